@@ -76,10 +76,10 @@ impl Context {
             return Ok(false);
         }
         let contexts = self.home.contexts()?;
-        let named = self.context.as_ref().or(contexts.current.as_ref());
+        let configured = self.context.as_ref().or(contexts.current.as_ref());
         let has_address = self.node.as_ref().is_some_and(|node| node.contains(':'));
-        let remote = named.is_some_and(|name| contexts.remote.contains_key(name));
-        Ok(has_address || remote || (named.is_none() && self.home.clusters().is_empty()))
+        let remote = configured.is_some_and(|name| contexts.remote.contains_key(name));
+        Ok(has_address || remote || (configured.is_none() && self.home.clusters().is_empty()))
     }
 
     /// The cluster on this machine that `name`, the context or the circumstances mean.

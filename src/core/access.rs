@@ -157,11 +157,14 @@ impl Access {
             return None;
         }
         let key = self.key_on(link)?;
-        let place = self.roster.gateway(&key)?;
-        if place.node != hello.node {
-            return Some(format!("{} holds the key of {} and says that it is {}", hello.addr, place.node, hello.node));
+        let assignment = self.roster.gateway(&key)?;
+        if assignment.node != hello.node {
+            return Some(format!(
+                "{} holds the key of {} and says that it is {}",
+                hello.addr, assignment.node, hello.node
+            ));
         }
-        let region = place.region.as_ref().filter(|region| **region != hello.region)?;
+        let region = assignment.region.as_ref().filter(|region| **region != hello.region)?;
         let Hello { node, region: claimed, .. } = hello;
         Some(format!(
             "{node} was let in for region {region}, and says that it is of {claimed}. To move it, run `sensorctl token \
@@ -287,12 +290,12 @@ impl Access {
             return news;
         }
         for (key, line) in news.iter().filter(|(_, line)| !line.holds()) {
-            let Some(place) = line.place() else { continue };
+            let Some(assignment) = line.place() else { continue };
             if self.me.is_some_and(|me| self.roster.is_outpost(&me)) {
-                self.revoked.push(place.node.clone());
+                self.revoked.push(assignment.node.clone());
             }
-            let links = self.keys.iter().filter(|(_, held)| held.as_ref() == Some(key)).map(|(link, _)| *link);
-            self.facts.extend(links.map(|link| Fact::Removed { link, node: place.node.clone() }));
+            let links = self.keys.iter().filter(|(_, existing)| existing.as_ref() == Some(key)).map(|(link, _)| *link);
+            self.facts.extend(links.map(|link| Fact::Removed { link, node: assignment.node.clone() }));
         }
         news
     }

@@ -80,7 +80,7 @@ impl Archive {
         bodies_kept: usize,
         documents: Vec<Document>,
         bodies: Vec<Body>,
-        held: &[HeldBody],
+        stored: &[HeldBody],
     ) -> Self {
         let elsewhere = |document: &&Document| match &document.header().group {
             GroupId::Region(of) => of != region,
@@ -88,7 +88,7 @@ impl Archive {
         };
         let mut archive = Self {
             cache: Cache::default(),
-            retention: Retention::recover(bodies_kept, held, documents.iter().filter(elsewhere)),
+            retention: Retention::recover(bodies_kept, stored, documents.iter().filter(elsewhere)),
             fetches: VecMap::new(),
             waiting: Waiting::default(),
             differences: Differences::default(),

@@ -127,7 +127,7 @@ impl MemoryHistory {
             match item {
                 Keep::Tail(pieces) => {
                     // After a failed write the tail comes again as a whole.
-                    self.tail.retain(|held| pieces.iter().all(|piece| piece.place != held.place));
+                    self.tail.retain(|stored| pieces.iter().all(|piece| piece.place != stored.place));
                     self.tail.extend(pieces);
                 }
                 Keep::Block(block) => {
@@ -141,7 +141,7 @@ impl MemoryHistory {
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Release { chain, places } => {
-                    places.into_iter().for_each(|place| drop(self.copies.remove(&(chain.clone(), place))));
+                    places.into_iter().for_each(|position| drop(self.copies.remove(&(chain.clone(), position))));
                 }
             }
         }

@@ -152,9 +152,10 @@ impl Liveness {
 
     /// Counts members and suspects.
     pub fn count(&self, footprint: &mut Footprint) {
-        let doubted = |member: &&MemberState| member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
+        let suspected =
+            |member: &&MemberState| member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
         footprint.members = footprint.members.max(self.members.count());
-        footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(doubted).count();
+        footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(suspected).count();
     }
 
     /// Takes what happened since the last call, in order.
@@ -198,8 +199,8 @@ impl Liveness {
         if member.state != state {
             member.state = state;
             member.since = now;
-            if let Some(trouble) = &mut member.trouble {
-                trouble.sought = false;
+            if let Some(problem) = &mut member.trouble {
+                problem.sought = false;
             }
             for watched in self.links.values_mut().filter(|watched| watched.node == *node) {
                 watched.doubted = state != Life::Alive;
@@ -213,9 +214,9 @@ impl Liveness {
     fn schedule(&mut self, node: &NodeId) {
         let due = self.members.get(node).map_or(Mono::NEVER, |member| self.overdue(member));
         let Some(member) = self.members.get_mut(node) else { return };
-        let Some(trouble) = &mut member.trouble else { return };
-        let old = std::mem::replace(&mut trouble.due, due);
-        let over = due == Mono::NEVER && trouble.doubts.is_empty() && trouble.broken.is_none() && trouble.refuted == 0;
+        let Some(problem) = &mut member.trouble else { return };
+        let old = std::mem::replace(&mut problem.due, due);
+        let over = due == Mono::NEVER && problem.doubts.is_empty() && problem.broken.is_none() && problem.refuted == 0;
         if over {
             member.trouble = None;
         }
@@ -241,17 +242,17 @@ impl Liveness {
         let watched = Watched { node, up: now, heard: now, sent: now, doubted: false, kind, timers, hurried_until };
         self.links.insert(peer.link, watched);
         self.first.take();
-        if let Some(trouble) = &mut self.member(now, &peer.node).trouble {
-            trouble.broken = None;
+        if let Some(problem) = &mut self.member(now, &peer.node).trouble {
+            problem.broken = None;
             // The `@node` of a new start ends a suspicion of the one before, so nothing needs to be taken back.
-            trouble.doubts.retain(|_, doubt| doubt.of >= peer.start);
+            problem.doubts.retain(|_, suspicion| suspicion.of >= peer.start);
         }
         self.believe(now, &peer.node);
     }
 
     fn timers(&self, kind: LinkKind, node: &NodeId) -> Timers {
-        let told = self.members.get(node).filter(|member| member.known != Hlc::ZERO);
-        Timers::of(&self.params, kind, told.map(|member| Duration::from_millis(member.bears_ms.into())))
+        let reported = self.members.get(node).filter(|member| member.known != Hlc::ZERO);
+        Timers::of(&self.params, kind, reported.map(|member| Duration::from_millis(member.bears_ms.into())))
     }
 
     /// The link is the uplink of a metered region.
@@ -281,8 +282,8 @@ impl Liveness {
     /// We have heard from this node ourselves. That overrides what others suspect.
     fn believe(&mut self, now: Mono, node: &NodeId) {
         let own = self.params.node.clone();
-        let doubts = self.member(now, node).trouble.as_mut().map(|trouble| std::mem::take(&mut trouble.doubts));
-        if doubts.is_some_and(|doubts| doubts.contains_key(&own)) {
+        let suspicions = self.member(now, node).trouble.as_mut().map(|problem| std::mem::take(&mut problem.doubts));
+        if suspicions.is_some_and(|suspicions| suspicions.contains_key(&own)) {
             let withdrawn = Suspicion { of: Hlc::ZERO, refused: false };
             self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&withdrawn) });
         }
@@ -315,15 +316,15 @@ impl Liveness {
         let now = cx.now.mono;
         if !parted {
             let stood = now.since(watched.up);
-            let trouble = self.trouble(now, &watched.node);
-            trouble.broken = Some(now);
+            let problem = self.trouble(now, &watched.node);
+            problem.broken = Some(now);
             if stood >= SUSPICION_DELAY_MAX {
-                trouble.refuted = 0;
+                problem.refuted = 0;
             }
         }
         let member = self.member(now, &watched.node);
-        let doubted = member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
-        if doubted && member.state == Life::Alive {
+        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
+        if suspected && member.state == Life::Alive {
             self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
         } else {
             self.schedule(&watched.node)
@@ -336,10 +337,10 @@ impl Liveness {
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
         let now = cx.now.mono;
         if !self.is_linked(node) && self.member(now, node).told <= since {
-            let trouble = self.trouble(now, node);
-            if !refused && trouble.refuted > 0 && trouble.broken.is_none() {
+            let problem = self.trouble(now, node);
+            if !refused && problem.refuted > 0 && problem.broken.is_none() {
                 // We were wrong about it before, so it gets more time (L7).
-                trouble.broken = Some(now);
+                problem.broken = Some(now);
                 return self.schedule(node);
             }
             let why = if refused { SuspicionCause::Refused } else { SuspicionCause::Broken };
@@ -363,11 +364,11 @@ impl Liveness {
         }
         let known = member.known;
         let refused = why == SuspicionCause::Refused;
-        let trouble = self.trouble(now, node);
+        let problem = self.trouble(now, node);
         // The machine of a living process does not refuse connections, so there is no need to wait.
-        let wait = if refused || trouble.refuted == 0 { Duration::ZERO } else { suspicion_delay(trouble.refuted) };
-        let waited = trouble.broken.is_none_or(|at| at + wait <= now);
-        let news = trouble.doubts.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
+        let wait = if refused || problem.refuted == 0 { Duration::ZERO } else { suspicion_delay(problem.refuted) };
+        let waited = problem.broken.is_none_or(|at| at + wait <= now);
+        let news = problem.doubts.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
         if !waited || !news {
             return self.schedule(node);
         }
@@ -386,9 +387,9 @@ impl Liveness {
         suspicion: Suspicion,
         (why, at_once): (SuspicionCause, bool),
     ) {
-        let trouble = self.trouble(now, node);
-        trouble.doubts.insert(doubter.clone(), suspicion);
-        let agreed = trouble.doubts.len() > 1 && trouble.doubts.values().any(|doubt| doubt.refused);
+        let problem = self.trouble(now, node);
+        problem.doubts.insert(doubter.clone(), suspicion);
+        let agreed = problem.doubts.len() > 1 && problem.doubts.values().any(|doubt| doubt.refused);
         if self.state_of(node) == Some(Life::Alive) {
             self.set(now, node, Life::Suspect, why);
         }
@@ -424,9 +425,9 @@ impl Liveness {
         }
         if self.is_linked(node) {
             // Our link works, but it may only be the last one to break. So the suspicion is kept (L5).
-            let trouble = self.trouble(cx.now.mono, node);
-            trouble.doubts.insert(doubter.clone(), suspicion);
-            trouble.kept = Some(cx.now.mono);
+            let problem = self.trouble(cx.now.mono, node);
+            problem.doubts.insert(doubter.clone(), suspicion);
+            problem.kept = Some(cx.now.mono);
             self.schedule(node);
         } else {
             let why = if suspicion.refused { SuspicionCause::Refused } else { SuspicionCause::Silent };
@@ -436,8 +437,8 @@ impl Liveness {
 
     /// A node has reached its suspect after all, and takes back the suspicion.
     fn on_withdrawn(&mut self, now: Mono, doubter: &NodeId, node: &NodeId) {
-        let Some(trouble) = self.members.get_mut(node).and_then(|member| member.trouble.as_mut()) else { return };
-        let was_last = trouble.doubts.remove(doubter).is_some() && trouble.doubts.is_empty();
+        let Some(problem) = self.members.get_mut(node).and_then(|member| member.trouble.as_mut()) else { return };
+        let was_last = problem.doubts.remove(doubter).is_some() && problem.doubts.is_empty();
         if was_last && self.state_of(node) != Some(Life::Left) {
             self.set(now, node, Life::Alive, SuspicionCause::Broken);
         } else {
@@ -450,9 +451,9 @@ impl Liveness {
         let now = cx.now.mono;
         let Some(watched) = self.links.get_mut(&link) else { return };
         watched.heard = now;
-        let doubted = watched.doubted.then(|| watched.node.clone());
+        let suspected = watched.doubted.then(|| watched.node.clone());
         self.on_moved(link);
-        if let Some(node) = doubted
+        if let Some(node) = suspected
             && self.state_of(&node) != Some(Life::Left)
         {
             self.believe(now, &node);
@@ -473,18 +474,18 @@ impl Liveness {
         member.is_foreign = is_foreign;
         member.is_metered = info.metered.is_some();
         member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
-        if let Some(trouble) = &mut member.trouble {
+        if let Some(problem) = &mut member.trouble {
             if newborn {
                 // It was dead and has started again, so nobody was wrong (L8).
-                trouble.refuted = 0;
-            } else if trouble.doubts.get(own).is_some_and(|doubt| doubt.of < known) {
-                trouble.refuted += 1;
+                problem.refuted = 0;
+            } else if problem.doubts.get(own).is_some_and(|suspicion| suspicion.of < known) {
+                problem.refuted += 1;
             }
             // It lives, whether we have a link to it or not.
-            trouble.broken = None;
-            trouble.doubts.retain(|_, doubt| doubt.of >= known);
+            problem.broken = None;
+            problem.doubts.retain(|_, suspicion| suspicion.of >= known);
         }
-        let doubted = member.trouble.as_ref().is_some_and(|trouble| !trouble.doubts.is_empty());
+        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
         if is_foreign {
             let timers = self.timers(LinkKind::Cross, node);
             for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
@@ -494,7 +495,7 @@ impl Liveness {
         }
         if info.left {
             self.set(now, node, Life::Left, SuspicionCause::Broken);
-        } else if !doubted {
+        } else if !suspected {
             self.set(now, node, Life::Alive, SuspicionCause::Broken);
         } else {
             self.schedule(node);
@@ -503,42 +504,42 @@ impl Liveness {
 
     /// A node's entries were forgotten, or are too old to be kept.
     pub fn on_forgotten(&mut self, node: &NodeId) {
-        if let Some(trouble) = self.members.remove(node).and_then(|member| member.trouble) {
-            self.due.remove(&(trouble.due, node.clone()));
+        if let Some(problem) = self.members.remove(node).and_then(|member| member.trouble) {
+            self.due.remove(&(problem.due, node.clone()));
         }
     }
 
     fn overdue(&self, member: &MemberState) -> Mono {
-        let Some(trouble) = &member.trouble else { return Mono::NEVER };
+        let Some(problem) = &member.trouble else { return Mono::NEVER };
         match member.state {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
                 // A site may be changing its hub just when the objection comes, and has no link to another site (M7).
-                let is_indirect = member.is_metered || !trouble.doubts.contains_key(&self.params.node);
+                let is_indirect = member.is_metered || !problem.doubts.contains_key(&self.params.node);
                 let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
-                member.since + if trouble.sought { timeout + longer } else { timeout / 2 }
+                member.since + if problem.sought { timeout + longer } else { timeout / 2 }
             }
-            Life::Alive => trouble.broken_at().min(trouble.outlived_at(self.params.liveness.suspicion_timeout)),
+            Life::Alive => problem.broken_at().min(problem.outlived_at(self.params.liveness.suspicion_timeout)),
             Life::Dead | Life::Left => Mono::NEVER,
         }
     }
 
     /// True if the link to a member broke, and no new one stood in time.
     fn is_overdue(&self, now: Mono, node: &NodeId) -> bool {
-        let trouble = self.members.get(node).and_then(|member| member.trouble.as_ref());
-        trouble.is_some_and(|trouble| trouble.broken_at() <= now)
+        let problem = self.members.get(node).and_then(|member| member.trouble.as_ref());
+        problem.is_some_and(|problem| problem.broken_at() <= now)
     }
 
     /// Drops suspicions that our working link has outlived (L5).
     fn drop_outlived(&mut self, now: Mono, node: &NodeId) {
         let is_linked = self.is_linked(node);
         let timeout = self.params.liveness.suspicion_timeout;
-        let trouble = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
-        if let Some(trouble) = trouble.filter(|trouble| trouble.outlived_at(timeout) <= now) {
-            trouble.kept = None;
+        let problem = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
+        if let Some(problem) = problem.filter(|problem| problem.outlived_at(timeout) <= now) {
+            problem.kept = None;
             if is_linked {
-                trouble.doubts.clear();
+                problem.doubts.clear();
             }
         }
     }
@@ -565,8 +566,8 @@ impl Liveness {
                     self.doubt(now, own, &node, SuspicionCause::Broken);
                     // If the member is not suspected, the next failed dial starts this anew.
                     let alive = self.members.get_mut(&node).filter(|member| member.state == Life::Alive);
-                    if let Some(trouble) = alive.and_then(|member| member.trouble.as_mut()) {
-                        trouble.broken = None;
+                    if let Some(problem) = alive.and_then(|member| member.trouble.as_mut()) {
+                        problem.broken = None;
                     }
                 }
                 self.schedule(&node);
@@ -577,10 +578,10 @@ impl Liveness {
 
     /// A suspect has not objected: asks it directly after half of the time (L3), and takes it for dead at the end (L4).
     fn seek_or_bury(&mut self, now: Mono, node: &NodeId) {
-        let trouble = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
-        match trouble.filter(|trouble| !trouble.sought) {
-            Some(trouble) => {
-                trouble.sought = true;
+        let problem = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
+        match problem.filter(|problem| !problem.sought) {
+            Some(problem) => {
+                problem.sought = true;
                 self.facts.push(Fact::Seek { node: node.clone() });
                 self.schedule(node);
             }

@@ -20,7 +20,7 @@ impl Positions {
 
     /// True if a key was added at this position, and not removed.
     pub fn has(&self, key: &impl Hash, at: u32) -> bool {
-        self.0.find(hash(key), |held| *held == at).is_some()
+        self.0.find(hash(key), |existing| *existing == at).is_some()
     }
 
     /// Adds the item at a position. No other item may have its key.
@@ -30,7 +30,7 @@ impl Positions {
 
     /// Removes the item with this key and position.
     pub fn remove(&mut self, key: &impl Hash, at: u32) {
-        if let Ok(found) = self.0.find_entry(hash(key), |held| *held == at) {
+        if let Ok(found) = self.0.find_entry(hash(key), |existing| *existing == at) {
             found.remove();
         }
     }
@@ -92,8 +92,8 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 
     /// Sets the value of a key.
     pub fn insert(&mut self, key: K, value: V) {
-        if let Some(held) = self.get_mut(&key) {
-            *held = value;
+        if let Some(existing) = self.get_mut(&key) {
+            *existing = value;
             return;
         }
         self.items.push((key, value));

@@ -202,7 +202,7 @@ impl Line {
     /// The gateway whose key it is.
     pub fn place(&self) -> Option<&Assignment> {
         match &self.grant {
-            Grant::Gateway(place) | Grant::Outpost(place) => Some(place),
+            Grant::Gateway(assignment) | Grant::Outpost(assignment) => Some(assignment),
             _ => None,
         }
     }
@@ -284,7 +284,7 @@ impl Roster {
     /// The names of the outposts.
     pub fn outposts(&self) -> impl Iterator<Item = &NodeId> {
         self.lines.values().filter(|line| line.holds()).filter_map(|line| match &line.grant {
-            Grant::Outpost(place) => Some(&place.node),
+            Grant::Outpost(assignment) => Some(&assignment.node),
             _ => None,
         })
     }
@@ -299,7 +299,7 @@ impl Roster {
 
     /// Keys of the gateways called `node`.
     pub fn keys_of<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = Hash> + 'a {
-        let has = |line: &Line| line.holds() && line.place().is_some_and(|place| place.node == *node);
+        let has = |line: &Line| line.holds() && line.place().is_some_and(|assignment| assignment.node == *node);
         self.lines.iter().filter(move |(_, line)| has(line)).map(|(key, _)| *key)
     }
 
@@ -312,7 +312,7 @@ impl Roster {
         joined
             .into_iter()
             .filter_map(|key| self.gateway(key))
-            .map(|place| &place.node)
+            .map(|assignment| &assignment.node)
             .filter(|node| !seen.insert(*node))
             .collect()
     }
@@ -332,12 +332,12 @@ impl Roster {
             let has_room = self.lines.len() < LINES_MAX;
             match self.lines.get_mut(&about) {
                 // What several peers tell is new once.
-                Some(held) if *held == line => {}
-                Some(held) => {
-                    let before = held.clone();
-                    held.merge(&line);
-                    if *held != before {
-                        news.push((about, held.clone()));
+                Some(current) if *current == line => {}
+                Some(current) => {
+                    let before = current.clone();
+                    current.merge(&line);
+                    if *current != before {
+                        news.push((about, current.clone()));
                     }
                 }
                 None if has_room => {
@@ -360,8 +360,8 @@ impl Roster {
 
     /// The changes that remove these lines.
     pub fn removing(&self, about: impl IntoIterator<Item = Hash>, by: &NodeId, now: Wall) -> Vec<Change> {
-        let held = about.into_iter().filter_map(|about| Some((about, self.line(&about)?.clone())));
-        held.map(|(about, line)| (about, Line { removed: Some((now, by.clone())), ..line })).collect()
+        let current = about.into_iter().filter_map(|about| Some((about, self.line(&about)?.clone())));
+        current.map(|(about, line)| (about, Line { removed: Some((now, by.clone())), ..line })).collect()
     }
 
     /// The name of a newcomer, and the changes that let it in. `me` is the key of this gateway, which is called `by`.
@@ -395,27 +395,27 @@ impl Roster {
         is_taken: impl Fn(&NodeId) -> bool,
         naming: Naming,
     ) -> Result<(Assignment, Vec<Change>), NotAdmitted> {
-        let held = self.line(&newcomer.token).ok_or(NotAdmitted::Unknown)?;
-        let Grant::Newcomers { issuer, uses, until, node, region, outpost } = &held.grant else {
+        let current = self.line(&newcomer.token).ok_or(NotAdmitted::Unknown)?;
+        let Grant::Newcomers { issuer, uses, until, node, region, outpost } = &current.grant else {
             return Err(NotAdmitted::Unknown);
         };
         if *issuer != me {
             return Err(NotAdmitted::Unknown);
         }
-        if let Some(place) = self.gateway(&newcomer.key) {
+        if let Some(assignment) = self.gateway(&newcomer.key) {
             // It has used up this token as well: nobody else may find it and come in.
-            let has_used = held.used.contains_key(&newcomer.key) || held.used.len() >= *uses as usize;
-            let mut token = held.clone();
+            let has_used = current.used.contains_key(&newcomer.key) || current.used.len() >= *uses as usize;
+            let mut token = current.clone();
             token.used.insert(newcomer.key, now);
             let changes = if has_used { Vec::new() } else { vec![(newcomer.token, token)] };
-            return Ok((place.clone(), changes));
+            return Ok((assignment.clone(), changes));
         }
         if self.lines.contains_key(&newcomer.key) {
             return Err(NotAdmitted::Removed);
         }
-        if held.used.len() >= *uses as usize {
-            let (last, at) = held.used.iter().max_by_key(|(_, at)| **at).ok_or(NotAdmitted::Unknown)?;
-            let node = self.lines.get(last).and_then(Line::place).map(|place| place.node.clone());
+        if current.used.len() >= *uses as usize {
+            let (last, at) = current.used.iter().max_by_key(|(_, at)| **at).ok_or(NotAdmitted::Unknown)?;
+            let node = self.lines.get(last).and_then(Line::place).map(|assignment| assignment.node.clone());
             return Err(NotAdmitted::Used { node: node.ok_or(NotAdmitted::Unknown)?, at: *at });
         }
         if *until < now {
@@ -443,18 +443,19 @@ impl Roster {
             },
         };
         let mut changes = self.removing(self.keys_of(&name), by, now);
-        let mut token = held.clone();
+        let mut token = current.clone();
         token.used.insert(newcomer.key, now);
         changes.push((newcomer.token, token));
-        let place = Assignment { node: name, region: region.clone().or_else(|| newcomer.region.clone()) };
-        let grant = if *outpost { Grant::Outpost(place.clone()) } else { Grant::Gateway(place.clone()) };
+        let assignment = Assignment { node: name, region: region.clone().or_else(|| newcomer.region.clone()) };
+        let grant = if *outpost { Grant::Outpost(assignment.clone()) } else { Grant::Gateway(assignment.clone()) };
         changes.push((newcomer.key, Line::new(grant, by, now)));
-        Ok((place, changes))
+        Ok((assignment, changes))
     }
 
     /// The first of gw-1, gw-2, ... that nobody has or had.
     fn next_name(&self, is_taken: impl Fn(&NodeId) -> bool) -> NodeId {
-        let had: BTreeSet<&NodeId> = self.lines.values().filter_map(Line::place).map(|place| &place.node).collect();
+        let had: BTreeSet<&NodeId> =
+            self.lines.values().filter_map(Line::place).map(|assignment| &assignment.node).collect();
         let names = (1u32..).filter_map(|number| NodeId::new(&format!("gw-{number}")).ok());
         let mut free = names.filter(|name| !had.contains(name) && !is_taken(name));
         free.next().expect("there are more numbers than gateways")

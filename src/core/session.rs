@@ -157,12 +157,12 @@ enum State {
 
 impl Sessions {
     /// No links yet. `cluster` is the one to which this store belongs.
-    pub fn new(params: &Params, store: StoreId, life: u32, cluster: Option<ClusterId>) -> Self {
+    pub fn new(params: &Params, store: StoreId, incarnation: u32, cluster: Option<ClusterId>) -> Self {
         Self {
             params: params.clone(),
             store,
             start: None,
-            life,
+            life: incarnation,
             cluster,
             committed: false,
             links: VecMap::new(),
@@ -296,13 +296,23 @@ impl Sessions {
         let now = cx.now.mono;
         let state = State::Greeting;
         let opened = now;
-        let heard = now;
+        let last_seen = now;
         let greeted = now;
         let queued = Mono::NEVER;
         let founding = self.cluster.is_none();
-        let held =
-            Link { dialed, opened, heard, greeted, founding, peer: None, early: None, state, contested: None, queued };
-        self.links.insert(link, held);
+        let current = Link {
+            dialed,
+            opened,
+            heard: last_seen,
+            greeted,
+            founding,
+            peer: None,
+            early: None,
+            state,
+            contested: None,
+            queued,
+        };
+        self.links.insert(link, current);
         self.set_state(link, State::Greeting);
         self.greet(cx, link);
     }
@@ -364,9 +374,9 @@ impl Sessions {
 
     /// Closes a link that is in use.
     fn dismiss(&mut self, cx: &mut Cx<'_>, link: LinkId) {
-        if let Some(held) = self.links.remove(&link) {
-            self.retire(cx, link, &held);
-            self.links.insert(link, held);
+        if let Some(current) = self.links.remove(&link) {
+            self.retire(cx, link, &current);
+            self.links.insert(link, current);
             self.close(cx, link);
         }
     }
@@ -520,19 +530,21 @@ impl Sessions {
             }
             return;
         }
-        let rival = self.in_use.get(&hello.node).copied().filter(|rival| *rival != link);
-        if let Some((rival, older)) = rival.and_then(|rival| Some((rival, self.links.get(&rival)?.peer.clone()?))) {
+        let other_link = self.in_use.get(&hello.node).copied().filter(|other_link| *other_link != link);
+        if let Some((other_link, older)) =
+            other_link.and_then(|other_link| Some((other_link, self.links.get(&other_link)?.peer.clone()?)))
+        {
             if life(&older) != life(&hello) {
                 if older.region != self.params.region {
                     // Keepalives are rare between regions. A repeated HELLO asks for more.
-                    self.greet(cx, rival);
+                    self.greet(cx, other_link);
                 }
-                return self.set_state(link, State::Trial { rival, since: now, heard: None });
+                return self.set_state(link, State::Trial { rival: other_link, since: now, heard: None });
             }
-            if !self.prefers(link, rival, &hello.node) {
+            if !self.prefers(link, other_link, &hello.node) {
                 return self.close(cx, link);
             }
-            self.dismiss(cx, rival);
+            self.dismiss(cx, other_link);
         }
         self.set_state(link, State::Ready);
         self.refused = None;
@@ -639,7 +651,7 @@ impl Sessions {
 
     /// Ends the link of a peer that is not on the roster of a closed cluster.
     pub fn keep_out(&mut self, cx: &mut Cx<'_>, link: LinkId, why: String) {
-        let is_in_use = self.links.get(&link).is_some_and(|held| held.state == State::Ready);
+        let is_in_use = self.links.get(&link).is_some_and(|current| current.state == State::Ready);
         if is_in_use {
             cx.notice(Notice::PeerRefused { link, why: why.clone() });
             cx.send(link, SessionMessage::Error(ErrorMessage { code: ErrorCode::Access, message: why }));
@@ -666,8 +678,8 @@ impl Sessions {
     }
 
     fn set_state(&mut self, link: LinkId, state: State) {
-        let Some(held) = self.links.get_mut(&link) else { return };
-        held.state = state;
+        let Some(current) = self.links.get_mut(&link) else { return };
+        current.state = state;
         match state {
             State::Trial { .. } => self.trials.insert(link),
             _ => self.trials.remove(&link),
@@ -677,11 +689,11 @@ impl Sessions {
 
     /// Gives a link its place in the order of deadlines.
     fn queue(&mut self, link: LinkId) {
-        let Some(held) = self.links.get_mut(&link) else { return };
-        self.dues.remove(&(held.queued, link));
-        held.queued = due(held);
-        if held.queued < Mono::NEVER {
-            self.dues.insert((held.queued, link));
+        let Some(current) = self.links.get_mut(&link) else { return };
+        self.dues.remove(&(current.queued, link));
+        current.queued = due(current);
+        if current.queued < Mono::NEVER {
+            self.dues.insert((current.queued, link));
         }
     }
 
@@ -699,10 +711,10 @@ impl Sessions {
         let now = cx.now.mono;
         let now_due: Vec<LinkId> = self.dues.iter().take_while(|(due, _)| *due <= now).map(|(_, link)| *link).collect();
         for link in now_due {
-            let Some(held) = self.links.get(&link) else { continue };
-            match held.state {
-                _ if due(held) > now => {}
-                State::Known if held.heard + KNOWN_SILENCE_MAX > now => self.greet(cx, link),
+            let Some(current) = self.links.get(&link) else { continue };
+            match current.state {
+                _ if due(current) > now => {}
+                State::Known if current.heard + KNOWN_SILENCE_MAX > now => self.greet(cx, link),
                 State::Known | State::Greeting => self.close(cx, link),
                 State::Trial { rival, .. } => {
                     self.dismiss(cx, rival);

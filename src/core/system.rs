@@ -462,9 +462,7 @@ pub enum Meaning {
 #[inline]
 pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
     match RawReading::of(value.as_str()) {
-        Some(usual) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
-            Ok(Meaning::Reading(usual.time))
-        }
+        Some(raw) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => Ok(Meaning::Reading(raw.time)),
         _ => understand_any(channel, value),
     }
 }

@@ -117,7 +117,7 @@ impl<K: Ord, V> VecMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.0.binary_search_by(|(held, _)| held.borrow().cmp(key))
+        self.0.binary_search_by(|(existing, _)| existing.borrow().cmp(key))
     }
 }
 

@@ -66,17 +66,17 @@ impl Voters {
         Self::try_from(BTreeMap::from([(region, voters.into_iter().collect())]))
     }
 
-    /// True if those for whom `says` holds are a majority of regions, each by a majority of its voters.
-    pub fn is_quorum(&self, says: impl Fn(&Voter) -> bool) -> bool {
-        let counted = self.regions().values().filter(|voters| is_majority(voters, &says)).count();
+    /// True if those for whom `agrees` holds are a majority of regions, each by a majority of its voters.
+    pub fn is_quorum(&self, agrees: impl Fn(&Voter) -> bool) -> bool {
+        let counted = self.regions().values().filter(|voters| is_majority(voters, &agrees)).count();
         2 * counted > self.regions().len()
     }
 
-    /// True if the region of `voter` counts by those for whom `says` holds. A quorum that lacked this voter's word
+    /// True if the region of `voter` counts by those for whom `agrees` holds. A quorum that lacked this voter's word
     /// comes about with it only then.
-    pub fn counts_region_of(&self, voter: &Voter, says: impl Fn(&Voter) -> bool) -> bool {
+    pub fn counts_region_of(&self, voter: &Voter, agrees: impl Fn(&Voter) -> bool) -> bool {
         let home = self.region_of(&voter.node).and_then(|region| self.regions().get(region));
-        home.is_some_and(|voters| is_majority(voters, &says))
+        home.is_some_and(|voters| is_majority(voters, &agrees))
     }
 
     /// True if exactly this identity votes.
@@ -147,8 +147,8 @@ impl Voters {
     }
 }
 
-fn is_majority(voters: &BTreeSet<Voter>, says: impl Fn(&Voter) -> bool) -> bool {
-    2 * voters.iter().filter(|voter| says(voter)).count() > voters.len()
+fn is_majority(voters: &BTreeSet<Voter>, agrees: impl Fn(&Voter) -> bool) -> bool {
+    2 * voters.iter().filter(|voter| agrees(voter)).count() > voters.len()
 }
 
 #[cfg(test)]

@@ -157,17 +157,17 @@ impl Work {
                 Done::Compared { base: base.hash(), hash: body.hash(), difference }
             }
             Self::Find { body, origin } => {
-                let held = body.entries().map(|entries| {
+                let stored = body.entries().map(|entries| {
                     let own = entries.into_iter().filter(|entry| entry.origin == origin);
                     own.map(|entry| (entry.channel, entry.stamp)).collect()
                 });
-                Done::Found { held }
+                Done::Found { held: stored }
             }
             Self::Seal { pieces } => seal(&pieces, |_| None),
             Self::SealRetained { pieces, rules, region } => {
                 seal(&pieces, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
-            Self::Look(sights) => Done::Looked(sights.look()),
+            Self::Look(observations) => Done::Looked(observations.look()),
         }
     }
 
@@ -186,7 +186,9 @@ impl Work {
                 pieces.iter().map(|piece| piece.samples.len()).sum::<usize>() * 100
             }
             // Each is put into its group, and estimated there.
-            Self::Look(sights) => (sights.entries.len() + sights.before.len() + sights.changes.len()) * 3000,
+            Self::Look(observations) => {
+                (observations.entries.len() + observations.before.len() + observations.changes.len()) * 3000
+            }
         };
         nanos as u64 / 1000
     }
@@ -232,8 +234,8 @@ impl Readings {
         let (body, counts) = Body::of(readings());
         let taken = self.taken_at.wall();
         let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules));
-        let told = if self.summarized { chosen.as_ref() } else { None };
-        let summary = told.map(|chosen| summarize(chosen, self.index, taken));
+        let summarized = if self.summarized { chosen.as_ref() } else { None };
+        let summary = summarized.map(|chosen| summarize(chosen, self.index, taken));
         let fused = chosen.as_ref().map(|chosen| Box::new(fuse_region(chosen, taken)));
         Made { parent: self.parent, taken_at: self.taken_at, body, counts, fused, summary }
     }

@@ -28,7 +28,7 @@ impl Writes {
     pub fn on_persisted(&mut self, seq: PersistSeq) {
         assert!(seq <= self.last, "the driver confirms only what was asked for");
         self.durable = self.durable.max(seq);
-        while self.unanswered.front().is_some_and(|(asked, _)| *asked <= seq) {
+        while self.unanswered.front().is_some_and(|(requested, _)| *requested <= seq) {
             self.unanswered.pop_front();
         }
     }
@@ -45,7 +45,7 @@ impl Writes {
 
     /// How long the oldest unanswered write has been waiting; zero if none is.
     pub fn oldest_wait(&self, now: Mono) -> Duration {
-        self.unanswered.front().map_or(Duration::ZERO, |(_, asked)| now.since(*asked))
+        self.unanswered.front().map_or(Duration::ZERO, |(_, requested)| now.since(*requested))
     }
 }
 

@@ -72,7 +72,7 @@ impl Client {
         let path = format!("/v1/readings?pattern={}", encode(pattern));
         let answer: Readings = self.0.get(&path, TIMEOUT).await.map_err(Error::of_command)?;
         if let Some((region, why)) =
-            answer.forwarded.iter().find_map(|asked| Some((&asked.region, asked.error.as_ref()?)))
+            answer.forwarded.iter().find_map(|forwarded| Some((&forwarded.region, forwarded.error.as_ref()?)))
         {
             return Err(Error::new(ErrorKind::Unavailable, format!("region {region} could not be asked: {why}")));
         }

@@ -145,8 +145,8 @@ impl Fuser {
         let show = |(key, region): &(GroupKey, Option<RegionId>)| {
             show(&following.groups, key, region.as_ref(), now, explained)
         };
-        let shown: Vec<EstimateView> = subjects.iter().map(show).collect();
-        Ok(shown.into_iter().map(|shown| following.smooth(shown, self.smoothing, now)).collect())
+        let views: Vec<EstimateView> = subjects.iter().map(show).collect();
+        Ok(views.into_iter().map(|views| following.smooth(views, self.smoothing, now)).collect())
     }
 
     /// The sensors of the wanted estimates.
@@ -175,10 +175,10 @@ impl Fuser {
         let node = &self.node.params().node;
         let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
         let peers = sensors.iter().map(|(channel, unit)| {
-            let places = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
+            let memberships = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
             // What a rule puts together belongs together more surely than what has the same name.
             let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
-            places.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
+            memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
                 // The faulty one of three is compared with the two that agree.
                 let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
@@ -188,11 +188,11 @@ impl Fuser {
         Ok(peers.collect())
     }
 
-    /// What `look` makes of the groups, and of the wall clock that the node believes.
-    pub(crate) async fn with_groups<T>(&self, look: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
+    /// What `inspect` makes of the groups, and of the wall clock that the node believes.
+    pub(crate) async fn with_groups<T>(&self, inspect: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
-        Ok(look(&state.as_ref().expect("it has just caught up").groups, now))
+        Ok(inspect(&state.as_ref().expect("it has just caught up").groups, now))
     }
 
     /// Files what has changed, or everything at first; the wall clock that the node believes.
@@ -226,8 +226,8 @@ impl Fuser {
         // Subscribe first: what changes between the two is read twice rather than not at all.
         let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
-            let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-            (Regions::known_to(node), held.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
+            let stored = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+            (Regions::known_to(node), stored.map(|(key, entry)| (key.to_key(), entry.clone())).collect::<Vec<_>>())
         };
         let (regions, readings) = self.node.inspect(readings).await?;
         following.regions = regions;
@@ -327,16 +327,16 @@ impl Following {
         true
     }
 
-    fn smooth(&mut self, mut shown: EstimateView, smoothing: f64, now: Wall) -> EstimateView {
-        let estimate = &shown.estimate;
+    fn smooth(&mut self, mut views: EstimateView, smoothing: f64, now: Wall) -> EstimateView {
+        let estimate = &views.estimate;
         if let (true, Status::Ok, Some(value), Some(sigma)) =
             (smoothing > 0.0, estimate.status, estimate.value, estimate.sigma)
         {
             let fresh = || Smoother::new(smoothing * sigma);
             let smoother = self.smoothers.entry(estimate.subject.clone()).or_insert_with(fresh);
-            shown.smoothed = Some(smoother.update(now, value, sigma));
+            views.smoothed = Some(smoother.update(now, value, sigma));
         }
-        shown
+        views
     }
 }
 

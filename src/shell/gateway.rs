@@ -224,11 +224,11 @@ impl Gateway {
         let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
         let (admit, admission) = tokio::sync::watch::channel(None);
-        let troubles = Troubles::default();
+        let problems = Troubles::default();
         let wiring = Wiring {
             node: node.clone(),
             fuser: fuser.clone(),
-            troubles: troubles.clone(),
+            troubles: problems.clone(),
             receivers,
             admission,
             positions,
@@ -237,11 +237,12 @@ impl Gateway {
         let tasks = Tasks::start(wiring, settings);
         // The tasks hold the API through `admission`, so the API must not hold them.
         let weak = Arc::downgrade(&tasks);
-        let shown: SourcesStatus = Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
+        let sources_status: SourcesStatus =
+            Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
         let why = set_aside.as_ref().map(|(_, why)| why.clone());
-        let health = Health::new(node.clone(), shown.clone(), intake.clone(), troubles, why);
+        let health = Health::new(node.clone(), sources_status.clone(), intake.clone(), problems, why);
         let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
-        let mut serving = None;
+        let mut output_progress = None;
         if let Some(listener) = api_listener {
             let gate = OriginCheck::new(own_names(node.params()), config.api_hosts);
             let node = node.clone();
@@ -254,11 +255,11 @@ impl Gateway {
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
             let beginning = begun(node.clone());
-            let api = Api::new(node, shown, health, fuser, intake, auth, events);
+            let api = Api::new(node, sources_status, health, fuser, intake, auth, events);
             api.use_tasks(&tasks);
             admit.send_replace(Some(crate::http::admission::of(&api)));
             let stop = stop.clone();
-            serving = Some(task::spawn(async move {
+            output_progress = Some(task::spawn(async move {
                 beginning.await;
                 server::serve(listener, api, stop).await;
             }));
@@ -284,7 +285,7 @@ impl Gateway {
             stop,
             port,
             door,
-            serving,
+            serving: output_progress,
         })
     }
 
@@ -317,8 +318,8 @@ impl Gateway {
     /// Leaves the cluster, once the requests at hand are answered. [`Gateway::run`] ends then.
     pub async fn leave(&mut self) {
         self.door.close();
-        if let Some(serving) = &mut self.serving {
-            let _ = tokio::time::timeout(ANSWERED_WITHIN, serving).await;
+        if let Some(output_progress) = &mut self.serving {
+            let _ = tokio::time::timeout(ANSWERED_WITHIN, output_progress).await;
         }
         self.serving = None;
         self.tasks.leave().await;
@@ -346,10 +347,10 @@ impl Gateway {
         let mut storage = self.node.storage().clone();
         drop(self);
         let closes = async move {
-            let mut looks = tokio::time::interval(POLL_INTERVAL);
-            while let Err(held) = storage.close() {
-                storage = held;
-                looks.tick().await;
+            let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
+            while let Err(still_open) = storage.close() {
+                storage = still_open;
+                poll_timer.tick().await;
             }
         };
         let _ = tokio::time::timeout(CLOSES_WITHIN, closes).await;
@@ -368,9 +369,9 @@ async fn api_port(addr: &str) -> Result<TcpListener, ListenError> {
 /// is answered all the same.
 pub async fn begun(node: NodeHandle) {
     let begins = async {
-        let mut looks = tokio::time::interval(POLL_INTERVAL);
+        let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         while !node.inspect(|node, _| node.start().is_some()).await.unwrap_or(true) {
-            looks.tick().await;
+            poll_timer.tick().await;
         }
     };
     let _ = tokio::time::timeout(BEGINS_WITHIN, begins).await;

@@ -51,10 +51,10 @@ impl Manager {
         if self.0.is_none() {
             return;
         }
-        let mut looks = tokio::time::interval(POLL_INTERVAL);
+        let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         let mut told = String::new();
         loop {
-            looks.tick().await;
+            poll_timer.tick().await;
             let Ok(view) = node.view().await else { return };
             let waits = reasons::not_ready(&node, &view);
             let message = match &waits {

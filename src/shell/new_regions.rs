@@ -26,10 +26,10 @@ pub async fn run(node: NodeHandle) {
     // The name of a removed region is not used again.
     let mut removed = BTreeSet::new();
     let mut stranded = Vec::new();
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
+    poll_timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        poll_timer.tick().await;
         let Ok((about, now_stranded)) =
             node.inspect(|node, now| (keys_of_removed(node), stranded_regions(node, now))).await
         else {
@@ -54,7 +54,7 @@ pub async fn run(node: NodeHandle) {
             if has_top { Command::AddRegion { region: region.clone(), voters: vec![first] } } else { Command::Grow };
         match node.ask(command, TIMEOUT).await {
             Ok(Reply::Done) if has_top => info!(%region, "added the region of a new gateway"),
-            Ok(Reply::Done) => looks.reset_immediately(),
+            Ok(Reply::Done) => poll_timer.reset_immediately(),
             Ok(Reply::Refused { why: RefusedCommand::KnownRegion(region) }) => drop(removed.insert(region)),
             Ok(_) | Err(AskError::TimedOut(_)) => {}
             Err(AskError::Stopped) => return,

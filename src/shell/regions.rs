@@ -15,8 +15,8 @@ pub struct Regions(BTreeMap<NodeId, RegionId>);
 impl Regions {
     /// As a node knows them now.
     pub fn known_to(node: &Node) -> Self {
-        let said = node.replica().of_channel(system::NODE);
-        Self(said.filter_map(|(origin, entry)| Some((origin.clone(), region_in(entry)?))).collect())
+        let announced = node.replica().of_channel(system::NODE);
+        Self(announced.filter_map(|(origin, entry)| Some((origin.clone(), region_in(entry)?))).collect())
     }
 
     /// Takes note of an entry that changed; true if a gateway is in another region than was known.

@@ -87,8 +87,8 @@ impl Plan {
 
     fn params(&self, node: usize) -> Params {
         let mut voters: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        for place in 0..(self.regions * self.voters).min(self.nodes) {
-            voters.entry(self.region(place)).or_default().push(name(place));
+        for index in 0..(self.regions * self.voters).min(self.nodes) {
+            voters.entry(self.region(index)).or_default().push(name(index));
         }
         let mut params = Params::new("crowd", name(node), self.region(node), addr(node));
         params.bootstrap = voters.values().flatten().map(|id| id.as_str().into()).collect();
@@ -182,7 +182,7 @@ impl Crowd {
             documents: BTreeMap::new(),
             bodies: BTreeMap::new(),
         };
-        let mut crowd = Self {
+        let mut scale_sim = Self {
             members: (0..plan.nodes).map(|_| member()).collect(),
             conns: Vec::new(),
             queue: Queue::default(),
@@ -197,10 +197,10 @@ impl Crowd {
             steps: 0,
             plan,
         };
-        for node in 0..crowd.plan.nodes {
-            crowd.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
+        for node in 0..scale_sim.plan.nodes {
+            scale_sim.queue.at(node as u64 * apart_us, ScaleEvent::Start { node });
         }
-        crowd
+        scale_sim
     }
 
     /// Virtual time in µs.
@@ -214,8 +214,8 @@ impl Crowd {
     }
 
     /// The gateway with this number, if it runs.
-    pub fn node(&self, place: usize) -> Option<&Node> {
-        self.members[place].node.as_ref()
+    pub fn node(&self, index: usize) -> Option<&Node> {
+        self.members[index].node.as_ref()
     }
 
     /// Calls `onlooker` from now on.
@@ -269,7 +269,7 @@ impl Crowd {
 
     /// True if this update has reached every gateway since the last [`Crowd::take_held`].
     pub fn all_hold(&self, update: u64) -> bool {
-        self.held.iter().all(|held| held.iter().rev().any(|(noted, _, _)| *noted == update))
+        self.held.iter().all(|stored| stored.iter().rev().any(|(noted, _, _)| *noted == update))
     }
 
     /// Takes the updates that have reached each gateway: number, writer, and time of arrival in µs.
@@ -316,8 +316,8 @@ impl Crowd {
             ScaleEvent::Persisted { node, seq } => self.step(node, Event::Persisted { seq }),
             ScaleEvent::Loaded { node, content, hash } => {
                 let member = &self.members[node];
-                let held = if content == Content::Document { &member.documents } else { &member.bodies };
-                let bytes = held.get(&hash).cloned();
+                let stored = if content == Content::Document { &member.documents } else { &member.bodies };
+                let bytes = stored.get(&hash).cloned();
                 self.step(node, Event::Loaded { content, hash, bytes });
             }
             ScaleEvent::Computed { node, done } => self.step(node, Event::Computed { done }),
@@ -436,9 +436,9 @@ impl Crowd {
     fn hang_up(&mut self, node: usize, link: LinkId) {
         let (conn, side) = self.members[node].links[link.0 as usize - 1];
         if std::mem::replace(&mut self.conns[conn].open, false) {
-            let there = (self.now() + self.conns[conn].least_us).max(self.conns[conn].last[side]);
+            let arrival = (self.now() + self.conns[conn].least_us).max(self.conns[conn].last[side]);
             self.queue.after(0, ScaleEvent::Down { conn, side });
-            self.queue.at(there, ScaleEvent::Down { conn, side: 1 - side });
+            self.queue.at(arrival, ScaleEvent::Down { conn, side: 1 - side });
         }
     }
 }

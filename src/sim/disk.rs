@@ -48,8 +48,8 @@ impl Store {
     /// The first gap in the ledger of a group. `None` if the ledger has no gap, or is empty.
     pub fn lacks_of_ledger(&self, group: &GroupId) -> Option<Index> {
         let first = self.hard(group).map_or(Index(0), |hard| hard.accepted.index.epoch_start());
-        let held = self.ledger.range((group.clone(), first)..).take_while(|((of, _), _)| of == group);
-        (first.get()..).map(Index).zip(held).find_map(|(next, ((_, index), _))| (*index != next).then_some(next))
+        let stored = self.ledger.range((group.clone(), first)..).take_while(|((of, _), _)| of == group);
+        (first.get()..).map(Index).zip(stored).find_map(|(next, ((_, index), _))| (*index != next).then_some(next))
     }
 
     fn apply(&mut self, record: &Record) {
@@ -76,8 +76,8 @@ impl Store {
             Record::Own(entry) => {
                 self.own.insert(entry.channel.clone(), entry.clone());
             }
-            Record::KeepBody(held) => {
-                self.kept.insert(held.hash, *held);
+            Record::KeepBody(stored) => {
+                self.kept.insert(stored.hash, *stored);
             }
             Record::DropBody(hash) => {
                 self.bodies.remove(hash);
@@ -124,7 +124,7 @@ impl Store {
             clock_mark: self.clock_mark,
             bodies: bodies.collect(),
             documents,
-            bodies_held: self.kept.values().filter(|held| self.bodies.contains_key(&held.hash)).copied().collect(),
+            bodies_held: self.kept.values().filter(|stored| self.bodies.contains_key(&stored.hash)).copied().collect(),
             ledger: self.ledger.iter().map(|((g, i), h)| (g.clone(), Position { index: *i, hash: *h })).collect(),
             thinned: BTreeMap::new(),
             own: self.own.values().cloned().collect(),
@@ -302,8 +302,8 @@ impl Disk {
     /// Flips a bit in a hard state, in any document, or in a body that the next start needs.
     pub fn flip(&mut self, rng: &mut Rng) {
         let bodies = self.store.bodies_of(&self.store.needed());
-        let held: Vec<Hash> = self.store.documents.keys().copied().chain(bodies).collect();
-        if let Some(hash) = rng.pick(&held)
+        let stored: Vec<Hash> = self.store.documents.keys().copied().chain(bodies).collect();
+        if let Some(hash) = rng.pick(&stored)
             && rng.chance(0.5)
         {
             drop(self.rotten.insert(*hash))

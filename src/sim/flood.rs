@@ -121,17 +121,17 @@ impl Flood {
     /// Spreads one update. The gateways learn parents and prunes from it; the prunes take effect with the next update.
     pub fn spread(&mut self, tree: &mut Tree) -> Spread {
         let mut queue: BinaryHeap<Reverse<(u64, u32)>> = BinaryHeap::new();
-        let mut held = vec![false; self.plan.nodes];
+        let mut has_update = vec![false; self.plan.nodes];
         let mut arrivals = Vec::with_capacity(self.plan.nodes);
         let mut prunes = Vec::new();
         let mut messages = 0;
-        held[tree.origin] = true;
+        has_update[tree.origin] = true;
         arrivals.push(0);
         self.forward(tree, tree.origin, NONE, 0, &mut queue, &mut messages);
         // Each item of the queue is a time, and the end of a link at which a copy arrives then.
         while let Some(Reverse((at, end))) = queue.pop() {
             let node = self.peers[self.twins[end as usize] as usize] as usize;
-            if std::mem::replace(&mut held[node], true) {
+            if std::mem::replace(&mut has_update[node], true) {
                 if tree.parent[node] != end {
                     prunes.push(self.twins[end as usize]);
                 }

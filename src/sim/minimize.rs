@@ -18,13 +18,13 @@ pub fn minimize(scenario: &Scenario, seed: u64, mut tried: impl FnMut(&Cut)) -> 
     let mut cut = Cut::default();
     let mut best = go(&cut);
     let broken = best.violation.clone()?.oracle;
-    let mut attempt = |cut: Cut, best: &mut RunReport, kept: &mut Cut| {
+    let mut attempt = |cut: Cut, best: &mut RunReport, retained: &mut Cut| {
         tried(&cut);
         let report = go(&cut);
         let same = report.violation.as_ref().is_some_and(|violation| violation.oracle == broken);
         if same {
             *best = report;
-            *kept = cut;
+            *retained = cut;
         }
         same
     };

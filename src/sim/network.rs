@@ -199,7 +199,13 @@ impl Network {
     /// Opens a connection and returns its number. Side 0 knows of it at once, side 1 when it accepts.
     pub fn connect(&mut self, queue: &mut Queue, dialer: (usize, u32, LinkId), other: (usize, u32, LinkId)) -> usize {
         let conn = self.conns.len();
-        let end = |(member, life, link): (usize, u32, LinkId), up| End { member, life, link, up, closing: false };
+        let end = |(member, incarnation, link): (usize, u32, LinkId), up| End {
+            member,
+            life: incarnation,
+            link,
+            up,
+            closing: false,
+        };
         self.conns.push(Conn { ends: [end(dialer, true), end(other, false)], ways: Default::default() });
         self.links[dialer.0].insert(dialer.2, (conn, 0));
         let accepted = queue.now() + self.latency(dialer.0, other.0);

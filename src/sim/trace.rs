@@ -114,9 +114,9 @@ impl Trace {
                 self.number(4);
                 self.bytes(hash.as_bytes());
             }
-            Work::Look(sights) => {
-                self.numbers(&[8, sights.at.as_millis(), sights.rules.len() as u64]);
-                sights.entries.iter().for_each(|(key, entry)| self.entry(&KeyedEntry::new(key, entry)));
+            Work::Look(observations) => {
+                self.numbers(&[8, observations.at.as_millis(), observations.rules.len() as u64]);
+                observations.entries.iter().for_each(|(key, entry)| self.entry(&KeyedEntry::new(key, entry)));
             }
             Work::Seal { pieces } | Work::SealRetained { pieces, .. } => {
                 self.number(6);

@@ -41,14 +41,14 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub fn new(kept: &SavedToken) -> Result<Self, CliError> {
-        let token: Token = kept.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
+    pub fn new(saved: &SavedToken) -> Result<Self, CliError> {
+        let token: Token = saved.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
         if token.kind != TokenKind::Client {
             let hint =
                 "use it there, with `sensorctl join`; `sensorctl token read` on any gateway makes one for clients";
             return Err(CliError::usage("this token lets a new gateway in").hint(hint));
         }
-        let keys = Arc::new(RwLock::new(kept.keys.iter().copied().collect()));
+        let keys = Arc::new(RwLock::new(saved.keys.iter().copied().collect()));
         Ok(Self { token, keys, learned: OnceCell::new() })
     }
 
@@ -130,9 +130,9 @@ pub fn is_token(text: &str) -> bool {
 /// # Errors
 /// If it is no such token, or the cluster does not take it. If nobody answers it is kept all the same.
 pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
-    let mut kept = SavedToken { token: text.to_owned(), keys: Vec::new() };
-    let credentials = Credentials::new(&kept)?;
-    kept.token = credentials.token();
+    let mut saved = SavedToken { token: text.to_owned(), keys: Vec::new() };
+    let credentials = Credentials::new(&saved)?;
+    saved.token = credentials.token();
     let add = |addrs: &mut Vec<String>, addr: String| {
         if !addrs.contains(&addr) {
             addrs.push(addr);
@@ -146,7 +146,7 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
     match client.get::<GatewayKeys>("/v1/roster", TIMEOUT).await {
         Ok(roster) => {
             for gateway in roster.gateways {
-                kept.keys.push(gateway.key);
+                saved.keys.push(gateway.key);
                 gateway.api.into_iter().for_each(|addr| add(&mut addrs, addr));
             }
         }
@@ -155,7 +155,7 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
         }
         Err(error) => return Err(error),
     }
-    Ok((kept, addrs))
+    Ok((saved, addrs))
 }
 
 /// The proof that this process runs as root or as the user of the gateway that has sent this refusal, if it does.

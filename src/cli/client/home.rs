@@ -111,8 +111,8 @@ impl Home {
     /// Names of all local clusters.
     pub fn clusters(&self) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.0.join("clusters")) else { return Vec::new() };
-        let named = entries.flatten().filter(|entry| entry.path().join("cluster.json").is_file());
-        let mut names: Vec<String> = named.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        let folders = entries.flatten().filter(|entry| entry.path().join("cluster.json").is_file());
+        let mut names: Vec<String> = folders.filter_map(|entry| entry.file_name().into_string().ok()).collect();
         names.sort();
         names
     }

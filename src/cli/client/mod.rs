@@ -108,8 +108,8 @@ impl Client {
     /// If a name means nothing, or the token makes no sense.
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         let stated = Credentials::stated()?;
-        let named = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
-        let target = match named {
+        let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
+        let target = match configured {
             // A token says itself whom it is for.
             Some(addrs) if context.is_none() && !node.is_some_and(|node| node.contains(':')) => {
                 Target { addrs, cluster: None }

@@ -113,13 +113,13 @@ pub fn signal(node: &LocalNode, signal: Signal) -> bool {
 
 /// Waits until none of these nodes runs any more; false if one still does at the end of `timeout`.
 pub async fn ended(nodes: &[&LocalNode], timeout: Duration) -> bool {
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         while nodes.iter().any(|node| Processes::running(node).is_some()) {
             ticks.tick().await;
         }
     };
-    tokio::time::timeout(timeout, look).await.is_ok()
+    tokio::time::timeout(timeout, poll).await.is_ok()
 }
 
 /// Stops these nodes in order; whoever does not leave in time is killed. Returns the names of those killed.

@@ -69,12 +69,12 @@ impl Part<'_> {
                 return Ok(());
             }
             if let Keep::Block(block) = &mut item
-                && let Some(held) = history.block(&block.chain(), block.header.number)
+                && let Some(stored) = history.block(&block.chain(), block.header.number)
             {
-                if held.payload.is_some() || block.payload.is_none() {
+                if stored.payload.is_some() || block.payload.is_none() {
                     return Ok(());
                 }
-                Arc::make_mut(block).covers = held.covers;
+                Arc::make_mut(block).covers = stored.covers;
             }
             visit(item)
         });

@@ -82,13 +82,13 @@ impl<T: ?Sized> Column<T> {
 
 /// Rows as a table, `wide` or not; without a line break at its end.
 pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'a T>, wide: bool) -> String {
-    let shown: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
+    let listed: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
     let cell = |column: &Column<T>, content: &str| comfy_table::Cell::new(content).set_alignment(column.align);
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    table.set_header(shown.iter().map(|column| cell(column, &column.name.to_uppercase())));
+    table.set_header(listed.iter().map(|column| cell(column, &column.name.to_uppercase())));
     for row in rows {
-        table.add_row(shown.iter().map(|column| cell(column, &column.text(row))));
+        table.add_row(listed.iter().map(|column| cell(column, &column.text(row))));
     }
     // Columns stand two apart and begin at the margin.
     for (i, column) in table.column_iter_mut().enumerate() {

@@ -13,9 +13,9 @@ pub fn lines(source: &str, skipped: &[SkippedInput]) -> Vec<String> {
     let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     skipped.iter().for_each(|input| by_reason.entry(&input.why).or_default().push(&input.what));
     let line = |(why, names): (&str, Vec<&str>)| {
-        let (named, others) = names.split_at(names.len().min(LISTED_MAX));
+        let (listed, others) = names.split_at(names.len().min(LISTED_MAX));
         let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        printable(&format!("{source} skips {}{more}: {why}", named.join(", "))).to_string()
+        printable(&format!("{source} skips {}{more}: {why}", listed.join(", "))).to_string()
     };
     by_reason.into_iter().map(line).collect()
 }

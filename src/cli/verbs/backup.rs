@@ -134,20 +134,20 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
 /// Puts the new backup in the place of `file`. While backups lack a region, the last complete one is kept beside them: it may
 /// have the only copy of that region's history.
 fn replace_keeping_complete(new: &Path, file: &Path, is_complete: bool) -> std::io::Result<()> {
-    let mut kept = file.as_os_str().to_owned();
-    kept.push(".before-gap");
-    let kept = PathBuf::from(kept);
-    if !is_complete && file.exists() && !kept.exists() {
-        std::fs::rename(file, &kept)?;
+    let mut backup_path = file.as_os_str().to_owned();
+    backup_path.push(".before-gap");
+    let backup_path = PathBuf::from(backup_path);
+    if !is_complete && file.exists() && !backup_path.exists() {
+        std::fs::rename(file, &backup_path)?;
     }
     std::fs::rename(new, file)?;
-    if !kept.exists() {
+    if !backup_path.exists() {
         return Ok(());
     }
     if is_complete {
-        return std::fs::remove_file(kept);
+        return std::fs::remove_file(backup_path);
     }
-    say(&format!("the backup from before a part was missing is kept as {}", kept.display()));
+    say(&format!("the backup from before a part was missing is kept as {}", backup_path.display()));
     Ok(())
 }
 

@@ -90,15 +90,15 @@ pub async fn run(cx: &Context, args: ContextArgs) -> Result<(), CliError> {
             };
             let addrs = addrs.iter().map(|addr| address::plain(addr).map_err(CliError::usage));
             let addrs = addrs.collect::<Result<Vec<_>, _>>()?;
-            let (kept, addrs) = match &*token {
+            let (saved, addrs) = match &*token {
                 "" => (None, addrs),
                 token if !credentials::is_token(token) => {
                     return Err(CliError::usage(format!("{token} is not HOST:PORT")));
                 }
-                token => credentials::keep(token, addrs).await.map(|(kept, addrs)| (Some(kept), addrs))?,
+                token => credentials::keep(token, addrs).await.map(|(saved, addrs)| (Some(saved), addrs))?,
             };
             contexts.tokens.remove(&name);
-            contexts.tokens.extend(kept.map(|kept| (name.clone(), kept)));
+            contexts.tokens.extend(saved.map(|saved| (name.clone(), saved)));
             contexts.remote.insert(name.clone(), addrs);
             contexts.current.get_or_insert(name);
         }

@@ -139,17 +139,17 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     });
     let rejected = fused.estimates.iter().flat_map(|estimate| &estimate.rejected);
     let rejected = rejected.map(|row| (format!("{}:{}", row.node, row.channel), row.reason.clone()));
-    let doubted: BTreeMap<String, String> = rejected.chain(faulty).collect();
-    let mut what = match doubted.len() {
+    let suspects: BTreeMap<String, String> = rejected.chain(faulty).collect();
+    let mut what = match suspects.len() {
         0 => "no sensor is faulty, and none contradicts its neighbours".to_owned(),
         _ => {
-            doubted.iter().take(LISTED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", ")
+            suspects.iter().take(LISTED_MAX).map(|(name, why)| format!("{name} ({why})")).collect::<Vec<_>>().join(", ")
         }
     };
-    if doubted.len() > LISTED_MAX {
-        what += &format!(" and {} more", doubted.len() - LISTED_MAX);
+    if suspects.len() > LISTED_MAX {
+        what += &format!(" and {} more", suspects.len() - LISTED_MAX);
     }
-    Finding { warning: false, check: "sensors", ok: doubted.is_empty(), what }
+    Finding { warning: false, check: "sensors", ok: suspects.is_empty(), what }
 }
 
 /// What wears a flash card out, and what fills it.

@@ -74,8 +74,8 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
     let key = |row: &ReadingRow| format!("{}:{}", row.node, row.channel);
     let mut rows: Vec<&ReadingRow> = found.readings.iter().filter(|row| !row.channel.starts_with('@')).collect();
     // A channel may have a wildcard in its name.
-    if let Some(named) = rows.iter().copied().find(|row| key(row) == pattern) {
-        rows = vec![named];
+    if let Some(matching) = rows.iter().copied().find(|row| key(row) == pattern) {
+        rows = vec![matching];
     }
     let forgets = rows.iter().map(|row| async {
         if found.forwarded.iter().any(|other| other.region == row.region) {

@@ -173,8 +173,8 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
 /// What the newest checkpoints hold, oldest first, and what is held now.
 async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines: &mut Lines) -> Result<(), CliError> {
     let pattern = encode(&selection.pattern);
-    let places = kept(client, args.history).await?;
-    for CheckpointRow { index, .. } in places.iter().rev() {
+    let stored = kept(client, args.history).await?;
+    for CheckpointRow { index, .. } in stored.iter().rev() {
         let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
         // Retention may drop a body between the listing and the question.
         if let Ok(readings) = client.get::<Readings>(&path, TIMEOUT).await {
@@ -183,7 +183,7 @@ async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines:
     }
     let now: Readings = client.get(&format!("/v1/readings?pattern={pattern}"), TIMEOUT).await?;
     // A region's checkpoints hold no readings of other regions. Their history covers the same time.
-    let oldest = places.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
+    let oldest = stored.last().and_then(|oldest| Some((&oldest.group, oldest.taken_at.parse::<Timestamp>().ok()?)));
     if let (Some((own, since)), Ok(pattern)) = (oldest, Pattern::parse(&selection.pattern)) {
         let regions: BTreeSet<&String> = now.readings.iter().map(|row| &row.region).collect();
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
@@ -207,19 +207,21 @@ const PAGE: u64 = 10_000;
 
 /// Up to `count` of the newest checkpoints whose readings are still kept, newest first.
 async fn kept(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliError> {
-    let mut kept = Vec::new();
-    let mut asked = format!("limit={FIRST}");
-    while kept.len() < count {
-        let page: Checkpoints = client.get(&format!("/v1/checkpoints?{asked}"), TIMEOUT).await?;
-        kept.extend(page.checkpoints.iter().filter(|row| row.body_held && row.index > 0).cloned());
+    let mut retained = Vec::new();
+    let mut query_text = format!("limit={FIRST}");
+    while retained.len() < count {
+        let page: Checkpoints = client.get(&format!("/v1/checkpoints?{query_text}"), TIMEOUT).await?;
+        retained.extend(page.checkpoints.iter().filter(|row| row.body_held && row.index > 0).cloned());
         match page.checkpoints.last().and_then(|oldest| oldest.index.checked_sub(1)) {
             // Beyond a page without any, there are none.
-            Some(next) if page.checkpoints.iter().any(|row| row.body_held) => asked = format!("limit={PAGE}&to={next}"),
+            Some(next) if page.checkpoints.iter().any(|row| row.body_held) => {
+                query_text = format!("limit={PAGE}&to={next}")
+            }
             _ => break,
         }
     }
-    kept.truncate(count);
-    Ok(kept)
+    retained.truncate(count);
+    Ok(retained)
 }
 
 async fn follow(
@@ -281,12 +283,12 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, unit: &Option<String>
 fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
     let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
     let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
-    for (place, (at, value)) in line.points.iter().enumerate() {
-        let usual = (place.saturating_sub(2)..=place + 2).filter(|other| *other != place).filter_map(distance).max();
-        let is_gap = distance(place).is_none_or(|distance| {
+    for (index, (at, value)) in line.points.iter().enumerate() {
+        let typical = (index.saturating_sub(2)..=index + 2).filter(|other| *other != index).filter_map(distance).max();
+        let is_gap = distance(index).is_none_or(|distance| {
             let next_break = line.breaks.get(line.breaks.partition_point(|time| *time <= at - distance));
             next_break.is_some_and(|time| time < at)
-                || usual.is_some_and(|usual| distance > (GAP * usual).max(GAP_MS_MIN))
+                || typical.is_some_and(|typical| distance > (GAP * typical).max(GAP_MS_MIN))
         });
         parts.extend(is_gap.then(Vec::new));
         parts.last_mut().expect("the first point begins a part").push((*at as f64, *value));
@@ -323,9 +325,9 @@ fn points(series: &[Series]) -> Vec<Point<'_>> {
 
 fn draw(lines: &Lines) -> Result<(), CliError> {
     let (width, height) = ratatui::crossterm::terminal::size().unwrap_or(SIZE);
-    let shown: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
-    let charts = by_unit(&shown);
-    let height = height.saturating_sub(2 + shown.len() as u16) / charts.len().max(1) as u16;
+    let listed: Vec<&Series> = lines.values().take(SERIES_MAX).collect();
+    let charts = by_unit(&listed);
+    let height = height.saturating_sub(2 + listed.len() as u16) / charts.len().max(1) as u16;
     let mut out = anstream::stdout().lock();
     for lines in &charts {
         let buffer = chart(lines, Rect::new(0, 0, width.clamp(40, 200), height.clamp(10, 40)));
@@ -334,8 +336,8 @@ fn draw(lines: &Lines) -> Result<(), CliError> {
             writeln!(out, "{}──\x1b[0m {}", ansi(COLORS[i % COLORS.len()]), printable(&legend(line)))?;
         }
     }
-    if lines.len() > shown.len() {
-        writeln!(out, "{} more lines are not shown: a narrower pattern shows them", lines.len() - shown.len())?;
+    if lines.len() > listed.len() {
+        writeln!(out, "{} more lines are not shown: a narrower pattern shows them", lines.len() - listed.len())?;
     }
     Ok(out.flush()?)
 }

@@ -196,14 +196,14 @@ fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
     Ok(file.tables)
 }
 
-fn print_kept(kept: &[String]) {
+fn print_kept(retained: &[String]) {
     const LISTED_MAX: usize = 6;
-    if kept.is_empty() {
+    if retained.is_empty() {
         return;
     }
-    let (named, others) = kept.split_at(kept.len().min(LISTED_MAX));
+    let (listed, others) = retained.split_at(retained.len().min(LISTED_MAX));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    say(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", named.join(", ")));
+    say(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", listed.join(", ")));
 }
 
 fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {

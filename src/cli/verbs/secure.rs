@@ -129,12 +129,12 @@ async fn gateways(
     let answered = status.nodes.iter().find(|node| node.id == status.answered_by);
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
     for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
-        let asked: Result<AccessState, CliError> = client.of_region(status, region).get("/v1/access", TIMEOUT).await;
-        let asked = asked.map_err(|error| {
+        let response: Result<AccessState, CliError> = client.of_region(status, region).get("/v1/access", TIMEOUT).await;
+        let response = response.map_err(|error| {
             CliError::failed(format!("no gateway of {region} says who belongs to it: {}", error.message))
                 .hint("upgrade the gateways there, or start one, and say it again")
         })?;
-        rows.extend(asked.gateways.into_iter().filter(|row| row.region == region));
+        rows.extend(response.gateways.into_iter().filter(|row| row.region == region));
     }
     let keyless = rows.iter().filter(|row| row.key.is_none() && row.liveness == "alive");
     let keyless = keyless.map(|row| row.id.clone()).collect();
@@ -200,11 +200,11 @@ async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessStat
     let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
     let deadline = tokio::time::Instant::now() + EVERYWHERE_WITHIN;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {
-        let asked = missing.iter().map(|(id, gateway)| async move {
+        let response = missing.iter().map(|(id, gateway)| async move {
             let state = gateway.get::<AccessState>("/v1/access", TIMEOUT).await;
             state.is_ok_and(|state| is_so(&state)).then_some(*id)
         });
-        for id in futures_util::future::join_all(asked).await.into_iter().flatten() {
+        for id in futures_util::future::join_all(response).await.into_iter().flatten() {
             missing.remove(id);
         }
         if !missing.is_empty() {

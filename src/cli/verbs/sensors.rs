@@ -62,8 +62,8 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     let mut silent = Vec::new();
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| node.region.as_str());
     let regions: BTreeSet<&str> = status.nodes.iter().map(|node| node.region.as_str()).collect();
-    let asked = regions.into_iter().map(|region| of_region(client, &status, region, Some(region) == home));
-    for (theirs, missing) in futures_util::future::join_all(asked).await {
+    let requests = regions.into_iter().map(|region| of_region(client, &status, region, Some(region) == home));
+    for (theirs, missing) in futures_util::future::join_all(requests).await {
         gateways.extend(theirs);
         silent.extend(missing);
     }
@@ -86,10 +86,10 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
 /// The sources of the gateways of one region, and the names of those that could not be asked.
 async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
     // Where readings stay in their region, only its own gateways know those among them that do not vote.
-    let there = client.of_region(status, region);
-    let theirs: Option<Status> = if is_home { None } else { there.get("/v1/status", TIMEOUT).await.ok() };
+    let region_client = client.of_region(status, region);
+    let theirs: Option<Status> = if is_home { None } else { region_client.get("/v1/status", TIMEOUT).await.ok() };
     let (client, status) =
-        theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&there, theirs));
+        theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&region_client, theirs));
     let nodes: Vec<&NodeStatus> =
         status.nodes.iter().filter(|node| node.region == region && node.liveness != "left").collect();
     let mut gateways = Vec::new();

@@ -84,20 +84,20 @@ pub async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
 }
 
 /// Looks until nothing is missing, for at most so long. What is missing then, if anything.
-async fn until(limit: Duration, look: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
+async fn until(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
     let mut last = "no gateway has answered".to_owned();
-    let looks = async {
+    let polling = async {
         let mut ticks = tokio::time::interval(INTERVAL);
         loop {
             ticks.tick().await;
-            match look().await {
+            match poll().await {
                 Ok(None) => return,
                 Ok(Some(missing)) => last = missing,
                 Err(error) => last = error.message,
             }
         }
     };
-    tokio::time::timeout(limit, looks).await.is_err().then_some(last)
+    tokio::time::timeout(limit, polling).await.is_err().then_some(last)
 }
 
 /// What the cluster lacks, if anything.

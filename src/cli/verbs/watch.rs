@@ -43,15 +43,15 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     let selection = Selection::resolve(&client, &args.pattern, None).await?;
     let mut left = args.count.unwrap_or(u64::MAX);
     let mut events = Events::open(&client, &selection.pattern, args.initial).await?;
-    let mut shown = SeenStamps::default();
+    let mut printed = SeenStamps::default();
     // Asked only once the stream is open, so that nothing changes unseen between the two.
-    let held = held(&client, &selection.pattern).await?;
-    if cx.format.is_for_people() && held.is_empty() {
+    let current = held(&client, &selection.pattern).await?;
+    if cx.format.is_for_people() && current.is_empty() {
         // A pattern that is wrong would be silent for ever.
         say(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
-    for row in &held {
-        shown.note(row);
+    for row in &current {
+        printed.note(row);
     }
     let mut out = std::io::stdout();
     if cx.format == Format::Csv {
@@ -61,7 +61,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     while left > 0 {
         match events.next().await {
             Ok(WatchEvent::Reading(row)) => {
-                if !selection.includes_reading(&row) || (!shown.note(&row) && shown.is_again) {
+                if !selection.includes_reading(&row) || (!printed.note(&row) && printed.is_again) {
                     continue;
                 }
                 write!(out, "{}", line(cx.format, &row))?;
@@ -72,13 +72,13 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             Ok(WatchEvent::Unreachable(region)) => {
                 say(&format!("region {region} cannot be reached: its readings are missing until it is back"));
                 is_whole = false;
-                shown.is_again = true;
+                printed.is_again = true;
             }
             Err(error) if is_away(&error) => {
                 // With all readings that are there: some have changed meanwhile.
                 let open = async || Events::open(&client, &selection.pattern, true).await;
                 events = Patience::default().until_back(&error, open).await?;
-                shown.is_again = true;
+                printed.is_again = true;
             }
             Err(error) => return Err(error),
         }
@@ -88,8 +88,8 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
 
 /// What the gateway holds itself: `watch` shows no more.
 async fn held(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
-    let held: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
-    Ok(held.readings)
+    let current: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
+    Ok(current.readings)
 }
 
 /// The newest stamp of each channel that the user has seen, or that was there before.

@@ -247,11 +247,11 @@ impl Alarm {
 impl Alarms {
     /// Goes on to `now`, when the rules have found this.
     pub fn judge(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
-        let places: BTreeMap<&str, usize> =
+        let indices: BTreeMap<&str, usize> =
             rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
         let finding: BTreeSet<usize> = found.keys().map(|(at, _)| *at).collect();
         let on = self.alarms.iter().filter(|alarm| alarm.is_on());
-        let ringing: BTreeSet<usize> = on.filter_map(|alarm| places.get(alarm.rule.as_str()).copied()).collect();
+        let ringing: BTreeSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
             // It names one thing, and there is no such thing.
             if rule.is_expected {
@@ -260,13 +260,13 @@ impl Alarms {
         }
         let wrong: BTreeSet<usize> =
             found.iter().filter(|(_, finding)| finding.verdict == Verdict::Wrong).map(|((at, _), _)| *at).collect();
-        let receivers: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
+        let receivers: BTreeSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
         let last = &mut self.last;
         self.alarms.retain_mut(|alarm| {
             if !alarm.is_on() {
                 return alarm.is_retained(&receivers, now);
             }
-            let Some(at) = places.get(alarm.rule.as_str()).copied() else {
+            let Some(at) = indices.get(alarm.rule.as_str()).copied() else {
                 return end(alarm, Some(Ending::RuleRemoved), now);
             };
             if alarm.is_overflow() {
@@ -334,13 +334,13 @@ impl Alarms {
     /// Keeps one alarm for each rule that has things without room. It waits and rings as they would.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
         for (rule, count) in rules.iter().zip(omitted) {
-            let held = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
-            let sight = Sight { value: Some(*count as f64), cause: Some(Cause::Overflow), ..Sight::default() };
+            let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
+            let observation = Sight { value: Some(*count as f64), cause: Some(Cause::Overflow), ..Sight::default() };
             let finding = match count {
                 0 => Finding::new(Verdict::Right, Sight::default()),
-                _ => Finding::new(Verdict::Wrong, sight),
+                _ => Finding::new(Verdict::Wrong, observation),
             };
-            let at = match held {
+            let at = match existing {
                 Some(at) => at,
                 None if *count == 0 => continue,
                 None => {
@@ -477,11 +477,14 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
 
 /// Makes a message of a new cause, which nobody has seen yet. A value that is lost counts after the rule's delay, so that a
 /// sensor with gaps does not wake people again and again.
-fn note_cause(alarm: &mut Alarm, told: Option<Cause>, rule: &Checked, now: Wall) {
+fn note_cause(alarm: &mut Alarm, notified_cause: Option<Cause>, rule: &Checked, now: Wall) {
     let since = alarm.unsure.take().map_or(now, |(_, since)| since);
-    let Some(told) = told.filter(|told| Some(*told) != alarm.sight.cause) else { return };
+    let Some(notified_cause) = notified_cause.filter(|notified_cause| Some(*notified_cause) != alarm.sight.cause)
+    else {
+        return;
+    };
     if alarm.sight.cause == Some(Cause::CannotTell) && now < since + rule.delay() {
-        alarm.unsure = Some((told, since));
+        alarm.unsure = Some((notified_cause, since));
         return;
     }
     alarm.seen = None;

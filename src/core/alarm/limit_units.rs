@@ -21,16 +21,16 @@ impl Checked {
 }
 
 /// A value in the unit of a rule's limits. It has none if it cannot be converted to a stated unit.
-pub(super) fn convert(rule: &Checked, sight: Sight) -> Sight {
+pub(super) fn convert(rule: &Checked, observation: Sight) -> Sight {
     let stated = rule.rule().unit.as_ref();
-    let Some(from) = sight.unit.as_deref() else { return sight };
-    let Some(to) = stated.or_else(|| rule.units.iter().find(|to| is_convertible(from, to))) else { return sight };
+    let Some(from) = observation.unit.as_deref() else { return observation };
+    let Some(to) = stated.or_else(|| rule.units.iter().find(|to| is_convertible(from, to))) else { return observation };
     match Conversion::between(Some(from), to) {
         Ok(conversion) => Sight {
-            value: sight.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
-            sigma: sight.sigma.map(|sigma| conversion.sigma(sigma)).filter(|sigma| sigma.is_finite()),
+            value: observation.value.map(|value| conversion.value(value)).filter(|value| value.is_finite()),
+            sigma: observation.sigma.map(|sigma| conversion.sigma(sigma)).filter(|sigma| sigma.is_finite()),
             unit: Some(to.clone()),
-            ..sight
+            ..observation
         },
         Err(_) => {
             let detail = format!("the limit is in {to} and the value in {from}");

@@ -65,8 +65,8 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub(crate) fn new(verdict: Verdict, sight: Sight) -> Self {
-        Self { verdict, sight, since: None, evidence: None, is_partial: false, contradicted_until: None }
+    pub(crate) fn new(verdict: Verdict, observation: Sight) -> Self {
+        Self { verdict, sight: observation, since: None, evidence: None, is_partial: false, contradicted_until: None }
     }
 
     /// The finding about a subject that should exist and has no reading. `last` is what was last known of it.
@@ -90,9 +90,9 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut found = Findings::new();
     let mut unitless = Vec::new();
     let mut add = |at: usize, about: About, finding: Finding| {
-        let held = found.entry((at, about)).or_insert_with(|| finding.clone());
-        if finding.verdict > held.verdict {
-            *held = finding;
+        let existing = found.entry((at, about)).or_insert_with(|| finding.clone());
+        if finding.verdict > existing.verdict {
+            *existing = finding;
         }
     };
     if rules.iter().any(Checked::watches_groups) {
@@ -146,25 +146,25 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
             Of::Gateways(names) => {
                 for (node, is_lost) in scene.gateways.iter().filter(|(node, _)| names.matches(node.as_str())) {
                     let about = About { gateway: Some(node.to_string()), ..About::default() };
-                    let sight = Sight { cause: is_lost.then_some(Cause::Lost), ..Sight::default() };
+                    let observation = Sight { cause: is_lost.then_some(Cause::Lost), ..Sight::default() };
                     let verdict = if *is_lost { Verdict::Wrong } else { Verdict::Right };
-                    add(at, about, Finding::new(verdict, sight));
+                    add(at, about, Finding::new(verdict, observation));
                 }
             }
             Of::Regions(names) => {
-                let named = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
-                let named = named.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
-                let is_there = |name: &String| scene.regions.keys().any(|region| region.as_str() == name);
-                let missing = names.one.iter().filter(|name| !is_there(name));
-                for (region, cause) in named.chain(missing.map(|name| (name.clone(), Some(Cause::CannotTell)))) {
+                let matching = scene.regions.iter().filter(|(region, _)| names.matches(region.as_str()));
+                let matching = matching.map(|(region, is_lost)| (region.to_string(), is_lost.then_some(Cause::Lost)));
+                let exists = |name: &String| scene.regions.keys().any(|region| region.as_str() == name);
+                let missing = names.one.iter().filter(|name| !exists(name));
+                for (region, cause) in matching.chain(missing.map(|name| (name.clone(), Some(Cause::CannotTell)))) {
                     let about = About { other_region: Some(region), ..About::default() };
                     let verdict = match cause {
                         None => Verdict::Right,
                         Some(_) if scene.begins_for_regions() => Verdict::Wrong,
                         Some(_) => Verdict::Between,
                     };
-                    let sight = Sight { cause, ..Sight::default() };
-                    add(at, about, Finding::new(verdict, sight));
+                    let observation = Sight { cause, ..Sight::default() };
+                    add(at, about, Finding::new(verdict, observation));
                 }
             }
         }
@@ -316,62 +316,62 @@ impl Scene<'_> {
 
 fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
     let is_sure = estimate.status == Status::Ok;
-    let sight = Sight {
+    let observation = Sight {
         value: if is_sure { estimate.value } else { None },
         sigma: if is_sure { estimate.sigma } else { None },
         unit: estimate.subject.unit.clone(),
         ..Sight::default()
     };
     match (rule.wrong, estimate.status) {
-        (Wrong::Disagree, Status::Inconsistent) => blamed(sight, Cause::Disagree, None),
-        (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, sight),
+        (Wrong::Disagree, Status::Inconsistent) => blamed(observation, Cause::Disagree, None),
+        (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
         // Nobody is left to contradict anybody.
-        (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, sight),
-        _ => measured(rule, sight),
+        (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
+        _ => measured(rule, observation),
     }
 }
 
 fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) -> Finding {
     let speaks = reading.value.is_some() && reading.quality != Quality::Bad;
-    let sight = Sight { unit: reading.unit.clone(), ..Sight::default() };
+    let observation = Sight { unit: reading.unit.clone(), ..Sight::default() };
     let known = || {
         let value = scene.rules.calibrated(scene.region, &key.origin, &key.channel, reading).or(reading.value);
-        Sight { value, sigma: reading.sigma, ..sight.clone() }
+        Sight { value, sigma: reading.sigma, ..observation.clone() }
     };
     let is_within = |limit_ms: u64| i128::from(scene.at.millis_after(reading.time)) < i128::from(limit_ms);
     let is_current = || is_within(scene.rules.ttl_of(scene.region, &key.origin, &key.channel, reading.interval_s));
     let finding = match rule.wrong {
-        Wrong::Silent if !speaks => blamed(sight, Cause::Silent, None),
+        Wrong::Silent if !speaks => blamed(observation, Cause::Silent, None),
         Wrong::Silent if rule.delay().is_zero() && is_current() => Finding::new(Verdict::Right, known()),
         // The last reading shows since when the sensor is silent, so the alarm need not wait.
         Wrong::Silent if is_within(rule.rule().for_ms.max(1)) => Finding::new(Verdict::Right, known()),
         Wrong::Silent => blamed(known(), Cause::Silent, Some(reading.time)),
         _ if reading.usable_value().is_some() && is_current() => measured(rule, known()),
-        _ => measured(rule, sight),
+        _ => measured(rule, observation),
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
 }
 
 /// Compares a value with limits. Without a value nobody can tell.
-fn measured(rule: &Checked, sight: Sight) -> Finding {
+fn measured(rule: &Checked, observation: Sight) -> Finding {
     let Wrong::Beyond { above, below, until } = rule.wrong else {
-        return Finding::new(Verdict::Between, sight);
+        return Finding::new(Verdict::Between, observation);
     };
-    let sight = limit_units::convert(rule, sight);
-    let Some(value) = sight.value else { return blamed(sight, Cause::CannotTell, None) };
+    let observation = limit_units::convert(rule, observation);
+    let Some(value) = observation.value else { return blamed(observation, Cause::CannotTell, None) };
     if let Some(limit) = above.filter(|limit| value > *limit) {
-        return blamed(Sight { limit: Some(limit), ..sight }, Cause::Above, None);
+        return blamed(Sight { limit: Some(limit), ..observation }, Cause::Above, None);
     }
     if let Some(limit) = below.filter(|limit| value < *limit) {
-        return blamed(Sight { limit: Some(limit), ..sight }, Cause::Below, None);
+        return blamed(Sight { limit: Some(limit), ..observation }, Cause::Below, None);
     }
     let is_back = until.is_none_or(|until| if above.is_some() { value <= until } else { value >= until });
     let verdict = if is_back { Verdict::Right } else { Verdict::Between };
-    Finding::new(verdict, sight)
+    Finding::new(verdict, observation)
 }
 
-fn blamed(sight: Sight, cause: Cause, since: Option<Wall>) -> Finding {
-    Finding { since, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..sight }) }
+fn blamed(observation: Sight, cause: Cause, since: Option<Wall>) -> Finding {
+    Finding { since, ..Finding::new(Verdict::Wrong, Sight { cause: Some(cause), ..observation }) }
 }
 
 #[cfg(test)]

@@ -144,16 +144,20 @@ impl Notification {
 
     /// Whether this tells the same reader of the same alarm.
     pub fn is_like(&self, other: &Self) -> bool {
-        let about = |letter: &Self| (letter.alarm.number, letter.region.clone(), letter.to.clone(), letter.unconfirmed);
+        let about = |notification: &Self| {
+            (notification.alarm.number, notification.region.clone(), notification.to.clone(), notification.unconfirmed)
+        };
         about(self) == about(other)
     }
 }
 
 impl Mark {
     /// Whether this was about the letter, or a later one to the same reader.
-    pub fn covers(&self, letter: &Notification) -> bool {
-        let is_same = Some(self.number) == letter.alarm.number && self.region == letter.region && self.to == letter.to;
-        is_same && self.is_of(&letter.alarm) && self.news >= letter.alarm.news
+    pub fn covers(&self, notification: &Notification) -> bool {
+        let is_same = Some(self.number) == notification.alarm.number
+            && self.region == notification.region
+            && self.to == notification.to;
+        is_same && self.is_of(&notification.alarm) && self.news >= notification.alarm.news
     }
 
     fn is_of(&self, alarm: &Alarm) -> bool {
@@ -184,10 +188,12 @@ impl Alarms {
 
     pub(super) fn counting(&self) -> BTreeMap<&str, &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
-        for (since, rule) in self.said.values().flat_map(|said| said.rules.iter().map(|rule| (said.since, rule))) {
-            let held = newest.entry(&rule.name).or_insert((since, rule));
-            if held.0 < since {
-                *held = (since, rule);
+        for (since, rule) in
+            self.said.values().flat_map(|announced| announced.rules.iter().map(|rule| (announced.since, rule)))
+        {
+            let existing = newest.entry(&rule.name).or_insert((since, rule));
+            if existing.0 < since {
+                *existing = (since, rule);
             }
         }
         let of_files = newest.into_values().map(|(_, rule)| rule).take(RULES_MAX);
@@ -273,11 +279,11 @@ impl Alarms {
     }
 }
 
-/// An alarm as its next message has it, for a receiver that has had the message `told`.
-fn next_message(mut alarm: Alarm, told: u64) -> Alarm {
+/// An alarm as its next message has it, for a receiver that has had the message `last_sent`.
+fn next_message(mut alarm: Alarm, last_sent: u64) -> Alarm {
     match alarm.last_wrong.take() {
-        Some(sight) if told + 1 < alarm.news => {
-            Alarm { state: State::Ringing, sight, news: alarm.news - 1, over: None, ended: None, ..alarm }
+        Some(observation) if last_sent + 1 < alarm.news => {
+            Alarm { state: State::Ringing, sight: observation, news: alarm.news - 1, over: None, ended: None, ..alarm }
         }
         _ => alarm,
     }

@@ -17,11 +17,11 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 const ALARM_ERROR_CHARS_MAX: usize = 100;
 
 impl Alarms {
-    /// Names a gateway for each message that is to be sent. Only those that are `there` can send, the first of them that
+    /// Names a gateway for each message that is to be sent. Only those that are `alive` can send, the first of them that
     /// knows how.
-    pub fn address(&mut self, there: &[NodeId]) {
+    pub fn address(&mut self, alive: &[NodeId]) {
         let newest = self.alarms.iter().filter_map(|alarm| alarm.news_at).max();
-        self.route(there, &BTreeMap::new(), newest.unwrap_or_default());
+        self.route(alive, &BTreeMap::new(), newest.unwrap_or_default());
     }
 
     /// Like [`Alarms::address`], by what the gateways that are `alive` report of their receivers.
@@ -51,7 +51,7 @@ impl Alarms {
         if !rule.send.is_empty() {
             return rule.send.clone();
         }
-        let all: BTreeSet<&String> = self.said.values().flat_map(|said| &said.sends).collect();
+        let all: BTreeSet<&String> = self.said.values().flat_map(|announced| &announced.sends).collect();
         let first: Vec<String> = all.into_iter().filter(|name| !rule.escalate.contains(name)).cloned().collect();
         if first.is_empty() { rule.escalate.clone() } else { first }
     }

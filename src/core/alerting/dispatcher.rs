@@ -319,9 +319,9 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
     requested
 }
 
-/// The highest term in which a gateway has claimed to lead a region. Against a living `rival`, only living gateways count.
-fn newest_term(inputs: &Inputs<'_>, region: &RegionId, rival: &NodeId) -> Option<Term> {
-    let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(rival);
+/// The highest term in which a gateway has claimed to lead a region. Against a living `claimant`, only living gateways count.
+fn newest_term(inputs: &Inputs<'_>, region: &RegionId, claimant: &NodeId) -> Option<Term> {
+    let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(claimant);
     let claims = inputs.read_all::<LeaderClaim>(system::LEADER);
     claims.filter(|(node, claim)| claim.region == *region && counts(node)).map(|(_, claim)| claim.term).max()
 }

@@ -42,7 +42,7 @@ impl Episode {
     }
 
     pub fn raise_peak(&mut self, other: Sight) {
-        let excess = |sight: &Sight| Some((sight.value? - sight.limit?).abs());
+        let excess = |observation: &Sight| Some((observation.value? - observation.limit?).abs());
         if excess(&other) > excess(&self.peak) {
             self.peak = other;
         }

@@ -114,13 +114,13 @@ impl Unconfirmed {
     }
 
     /// A minority may lack the very sensors for which an agreed alarm fires, so a part of a group does not resolve that.
-    fn distrust_partial(&self, looked: &mut Looked) {
+    fn distrust_partial(&self, evaluation: &mut Looked) {
         let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
         let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
-        for ((at, about), finding) in &mut looked.found {
+        for ((at, about), finding) in &mut evaluation.found {
             if finding.is_partial
                 && finding.verdict == Verdict::Right
-                && agreed.contains(&(&looked.rules[*at].rule().name, about))
+                && agreed.contains(&(&evaluation.rules[*at].rule().name, about))
             {
                 finding.verdict = Verdict::Unknown;
             }
@@ -243,11 +243,11 @@ impl Evaluator {
             unconfirmed.requests_remote = requests_remote;
         } else if requests_remote || !inputs.params.alarms.sends.is_empty() {
             let alarms = inputs.committed.clone();
-            let shown = Some(alarms.clone());
+            let visible = Some(alarms.clone());
             self.unconfirmed = Some(Unconfirmed {
                 last_agreed: alarms.last,
                 alarms,
-                shown,
+                shown: visible,
                 requests_remote,
                 sent: Vec::new(),
                 flaws: None,
@@ -272,7 +272,7 @@ impl Evaluator {
         let before =
             std::mem::replace(&mut self.last_entries, if needs_entries { entries.clone() } else { Vec::new() });
         let evaluated = std::mem::replace(&mut self.expired_evaluated, self.expired.len());
-        let sights = Sights {
+        let observations = Sights {
             at: cx.now.wall,
             region: inputs.params.region.clone(),
             fusion: (**inputs.fusion).clone(),
@@ -286,7 +286,7 @@ impl Evaluator {
         };
         self.is_running = true;
         self.is_outdated = false;
-        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(sights)) });
+        cx.fx.push(Effect::Compute { work: Work::Look(Box::new(observations)) });
     }
 
     /// Takes the alarms one step further. The leader asks for a document: at once if somebody is to be notified (W3).
@@ -294,7 +294,7 @@ impl Evaluator {
         &mut self,
         now: Now,
         inputs: &Inputs<'_>,
-        mut looked: Looked,
+        mut evaluation: Looked,
         backfill: &Backfill,
         facts: &mut Vec<Fact>,
     ) {
@@ -304,19 +304,19 @@ impl Evaluator {
         }
         // Ticks are an interval apart, and the next one must not find this a moment too early.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
-        self.presence.apply(inputs, &looked.rules, &mut looked.found);
+        self.presence.apply(inputs, &evaluation.rules, &mut evaluation.found);
         if let Some(unconfirmed) = &mut self.unconfirmed {
-            step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, looked.clone());
+            step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, evaluation.clone());
         }
         let Some(alarms) = &mut self.leading else { return };
-        let mut flaws = flaws(inputs, alarms, &looked);
-        let rules = looked.rules.clone();
+        let mut warnings = flaws(inputs, alarms, &evaluation);
+        let rules = evaluation.rules.clone();
         alarms.mark_all(&receipts(inputs).marks);
-        step(alarms, inputs, &self.presence, looked);
+        step(alarms, inputs, &self.presence, evaluation);
         backfill.adopt(now.wall, inputs, &rules, alarms);
         route(alarms, inputs, now.wall);
-        flaws.undelivered = listed(alarms.undelivered(now.wall));
-        self.flaws = Some(flaws);
+        warnings.undelivered = listed(alarms.undelivered(now.wall));
+        self.flaws = Some(warnings);
         if alarms.is_news_to(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
         } else if alarms.waits_unlike(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
@@ -386,24 +386,24 @@ fn step_unconfirmed(
     inputs: &Inputs<'_>,
     presence: &Presence,
     backfill: &Backfill,
-    mut looked: Looked,
+    mut evaluation: Looked,
 ) {
-    unconfirmed.distrust_partial(&mut looked);
+    unconfirmed.distrust_partial(&mut evaluation);
     if unconfirmed.shown.is_none() {
         // New alarms are the leader's.
         let active = unconfirmed.alarms.active();
-        looked.found.retain(|(at, about), _| active.contains(&(looked.rules[*at].rule().name.as_str(), about)));
-        looked.rules = looked.rules.iter().map(|rule| rule.clone().among_regions(|_| false)).collect();
-        looked.excursions.clear();
+        evaluation.found.retain(|(at, about), _| active.contains(&(evaluation.rules[*at].rule().name.as_str(), about)));
+        evaluation.rules = evaluation.rules.iter().map(|rule| rule.clone().among_regions(|_| false)).collect();
+        evaluation.excursions.clear();
     }
     let Marks { mut marks, unconfirmed: remote } = receipts(inputs);
     marks.retain(|mark| mark.number <= unconfirmed.last_agreed);
     marks.extend(remote);
     marks.append(&mut unconfirmed.sent);
     unconfirmed.alarms.mark_all(&marks);
-    let now = looked.at;
-    let rules = looked.rules.clone();
-    step(&mut unconfirmed.alarms, inputs, presence, looked);
+    let now = evaluation.at;
+    let rules = evaluation.rules.clone();
+    step(&mut unconfirmed.alarms, inputs, presence, evaluation);
     if unconfirmed.shown.is_some() {
         backfill.adopt(now, inputs, &rules, &mut unconfirmed.alarms);
     }
@@ -421,11 +421,11 @@ fn step_unconfirmed(
         }
         return unconfirmed.hand_over(inputs.committed);
     }
-    let mut shown = unconfirmed.alarms.clone();
-    for alarm in shown.alarms.iter_mut().filter(|alarm| !unconfirmed.is_agreed(alarm)) {
+    let mut visible = unconfirmed.alarms.clone();
+    for alarm in visible.alarms.iter_mut().filter(|alarm| !unconfirmed.is_agreed(alarm)) {
         alarm.number = None;
     }
-    unconfirmed.shown = Some(shown);
+    unconfirmed.shown = Some(visible);
     unconfirmed.note_undelivered(inputs, now);
 }
 
@@ -434,8 +434,8 @@ fn listed(undelivered: BTreeMap<&String, &String>) -> BTreeMap<String, String> {
     undelivered.into_iter().take(WARNINGS_MAX).map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect()
 }
 
-fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, looked: Looked) {
-    let Looked { rules, at, mut found, excursions } = looked;
+fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
+    let Looked { rules, at, mut found, excursions } = evaluation;
     let region = &inputs.params.region;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
@@ -508,19 +508,19 @@ fn receipts(inputs: &Inputs<'_>) -> Marks {
 }
 
 /// The rules that match nothing, and those with a receiver that no living gateway has.
-fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, looked: &Looked) -> RuleWarnings {
-    let matched: BTreeSet<usize> = looked.found.keys().map(|(at, _)| *at).collect();
+fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
+    let matched: BTreeSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
     let reached: BTreeSet<&String> = senders(inputs, alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
-    let mut flaws = RuleWarnings::default();
-    for (_, rule) in looked.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
-        let list = if inputs.is_for_this_region(rule) { &mut flaws.unmatched_here } else { &mut flaws.unmatched };
+    let mut warnings = RuleWarnings::default();
+    for (_, rule) in evaluation.rules.iter().enumerate().filter(|(at, _)| !matched.contains(at)).take(WARNINGS_MAX) {
+        let list = if inputs.is_for_this_region(rule) { &mut warnings.unmatched_here } else { &mut warnings.unmatched };
         list.insert(rule.rule().name.clone());
     }
-    let unreachable = looked.rules.iter().map(Checked::rule).filter_map(|rule| {
+    let unreachable = evaluation.rules.iter().map(Checked::rule).filter_map(|rule| {
         let missing = rule.send.iter().chain(&rule.escalate).find(|name| !reached.contains(name)).cloned();
         Some((rule.name.clone(), missing.or_else(|| reached.is_empty().then(String::new))?))
     });
-    flaws.unreachable = unreachable.take(WARNINGS_MAX).collect();
-    flaws.reports_lost = looked.rules.iter().any(|rule| rule.rule().when == Some(When::Lost));
-    flaws
+    warnings.unreachable = unreachable.take(WARNINGS_MAX).collect();
+    warnings.reports_lost = evaluation.rules.iter().any(|rule| rule.rule().when == Some(When::Lost));
+    warnings
 }

@@ -184,6 +184,6 @@ fn fitting<'a>(incidents: impl Iterator<Item = &'a Incident>, bytes_max: usize) 
 fn last_resumed(inputs: &Inputs<'_>, region: &RegionId) -> u64 {
     let reports = inputs.read_all::<RulesReport>(rules_report::CHANNEL);
     let resumed = reports.filter_map(|(node, report)| Some((node, *report.resumed.get(inputs.me())?)));
-    let there = resumed.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == *region));
-    there.map(|(_, id)| id).max().unwrap_or_default()
+    let in_region = resumed.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == *region));
+    in_region.map(|(_, id)| id).max().unwrap_or_default()
 }

@@ -93,8 +93,8 @@ impl Alerting {
     }
 
     /// The rules were evaluated.
-    pub fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, looked: Looked) {
-        self.evaluator.on_evaluated(cx.now, inputs, looked, &self.backfill, &mut self.facts);
+    pub fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
+        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.backfill, &mut self.facts);
         if inputs.leadership == Leadership::None {
             self.dispatch(cx, inputs);
         }

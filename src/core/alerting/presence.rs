@@ -227,7 +227,7 @@ impl Survey<'_> {
         // A time in the future is from a clock that was ahead.
         let since =
             if lost_since > self.now.wall + STAMP_AHEAD_MAX { self.now.wall - 2 * STAMP_AHEAD_MAX } else { lost_since };
-        self.peers.get(node).is_some_and(|heard| self.now.wall - self.now.mono.since(*heard) > since)
+        self.peers.get(node).is_some_and(|last_seen| self.now.wall - self.now.mono.since(*last_seen) > since)
             || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > since + STAMP_AHEAD_MAX)
     }
 
@@ -316,7 +316,7 @@ impl Survey<'_> {
         let inputs = self.inputs;
         let reports = |node: &NodeId| {
             let report = inputs.read::<RulesReport>(node, rules_report::CHANNEL);
-            report.and_then(|report| report.flaws).is_some_and(|flaws| flaws.reports_lost)
+            report.and_then(|report| report.flaws).is_some_and(|warnings| warnings.reports_lost)
         };
         let running =
             || regions.iter().filter(|(region, _)| matches!(statuses[region], Status::Present | Status::Unknown));

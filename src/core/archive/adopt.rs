@@ -37,20 +37,20 @@ impl Archive {
     /// propose that document again, and must then be able to send its body.
     pub fn on_committed(&mut self, document: &Document, accepted: Option<Hash>) -> Vec<Record> {
         let Some(hash) = document.header().body else { return Vec::new() };
-        let (held, gone) = self.retention.on_committed(document, hash, accepted);
-        self.keep_and_drop(held, gone)
+        let (stored, gone) = self.retention.on_committed(document, hash, accepted);
+        self.keep_and_drop(stored, gone)
     }
 
     /// A global document is committed. If it names a checkpoint of `region` whose body is held, that body is kept for
     /// as long as the global document is among the newest. Returns the records, as [`Archive::on_committed`] does.
     pub fn on_global(&mut self, document: &Document, region: &RegionId) -> Vec<Record> {
-        let named = document.header().regions.get(region).and_then(|at| self.cache.document(&at.hash));
-        let kept = named.and_then(|named| self.retention.on_named(document, named));
-        kept.map(|(held, gone)| self.keep_and_drop(held, gone)).unwrap_or_default()
+        let referenced = document.header().regions.get(region).and_then(|at| self.cache.document(&at.hash));
+        let retained = referenced.and_then(|referenced| self.retention.on_named(document, referenced));
+        retained.map(|(stored, gone)| self.keep_and_drop(stored, gone)).unwrap_or_default()
     }
 
-    fn keep_and_drop(&mut self, held: HeldBody, gone: Vec<Hash>) -> Vec<Record> {
+    fn keep_and_drop(&mut self, stored: HeldBody, gone: Vec<Hash>) -> Vec<Record> {
         gone.iter().for_each(|hash| self.cache.drop_body(hash));
-        std::iter::once(Record::KeepBody(held)).chain(gone.into_iter().map(Record::DropBody)).collect()
+        std::iter::once(Record::KeepBody(stored)).chain(gone.into_iter().map(Record::DropBody)).collect()
     }
 }

@@ -35,11 +35,11 @@ pub(super) struct Differences {
 impl Differences {
     /// Remembers a region's checkpoint that gossip has told of.
     pub(super) fn hear(&mut self, checkpoint: &CheckpointRef) {
-        let heard = self.heard.entry(checkpoint.region.clone()).or_default();
-        if heard.back().is_none_or(|newest| newest.index < checkpoint.index) {
-            heard.push_back(checkpoint.clone());
-            if heard.len() > HEARD_EACH {
-                heard.pop_front();
+        let announced = self.heard.entry(checkpoint.region.clone()).or_default();
+        if announced.back().is_none_or(|newest| newest.index < checkpoint.index) {
+            announced.push_back(checkpoint.clone());
+            if announced.len() > HEARD_EACH {
+                announced.pop_front();
             }
         }
     }
@@ -96,7 +96,7 @@ impl Differences {
 
     fn heard_at(&self, region: &RegionId, index: Index) -> Option<RegionCheckpoint> {
         let CheckpointRef { index, hash, taken_at, counts, .. } =
-            self.heard.get(region)?.iter().find(|heard| heard.index == index)?.clone();
+            self.heard.get(region)?.iter().find(|announced| announced.index == index)?.clone();
         Some(RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })
     }
 }

@@ -136,8 +136,8 @@ impl Archive {
     /// the peer that was asked.
     pub fn on_relayed_answer(&mut self, cx: &mut Cx<'_>, answer: ContentMessage, peers: &[NodeId]) {
         let ContentMessage::CheckpointBody(chunk) = answer else { return };
-        let asked = self.fetches.get(&(chunk.content, chunk.hash)).map(|fetch| fetch.from.clone());
-        if let Some(from) = asked {
+        let requested = self.fetches.get(&(chunk.content, chunk.hash)).map(|fetch| fetch.from.clone());
+        if let Some(from) = requested {
             self.on_checkpoint_body(cx, &from, chunk, peers);
         }
     }
@@ -155,7 +155,7 @@ impl Archive {
         let Some(fetch) = self.fetches.get_mut(&key).filter(is_asked) else { return };
         if let Some(base) = chunk.base {
             // Taken only if it differs from the very base that we named.
-            if fetch.base.take_if(|asked| *asked == base).is_some() {
+            if fetch.base.take_if(|requested| *requested == base).is_some() {
                 self.apply_difference(cx, chunk, base, from);
             }
             return;

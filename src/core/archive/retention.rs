@@ -41,8 +41,8 @@ struct Rotation {
 
 impl Rotation {
     /// Adds a body. Returns those that have left `newest` or `hourly`; some of them may still be kept for their hour.
-    fn add(&mut self, at: (Wall, Index), held: HeldBody, newest_retained: usize) -> Vec<HeldBody> {
-        self.newest.insert(at, held);
+    fn add(&mut self, at: (Wall, Index), stored: HeldBody, newest_retained: usize) -> Vec<HeldBody> {
+        self.newest.insert(at, stored);
         // An earlier checkpoint has a later time if the clocks were ahead (C9). Its body is not among the newest.
         let mut leaving: Vec<_> = self.newest.extract_if(at.., |(_, index), _| *index < at.1).collect();
         while self.newest.len() > newest_retained.max(1) {
@@ -69,21 +69,21 @@ impl Retention {
     /// Starts with the bodies on disk. `left` are documents accepted in regions that this node has left.
     pub(super) fn recover<'a>(
         newest_retained: usize,
-        held: &[HeldBody],
+        stored: &[HeldBody],
         left: impl Iterator<Item = &'a Document>,
     ) -> Self {
         let mut retention = Self {
             newest_retained,
-            written: held.iter().map(|held| held.hash).collect(),
+            written: stored.iter().map(|stored| stored.hash).collect(),
             tentative: VecMap::new(),
             of_region: Rotation::default(),
             of_globals: Rotation::default(),
             elsewhere: left.filter_map(|document| document.header().body).collect(),
         };
-        for held in held {
-            retention.of_region.newest.insert((held.taken_at, held.index), *held);
-            if let Some((taken_at, index)) = held.global {
-                retention.of_globals.newest.insert((taken_at, index), *held);
+        for stored in stored {
+            retention.of_region.newest.insert((stored.taken_at, stored.index), *stored);
+            if let Some((taken_at, index)) = stored.global {
+                retention.of_globals.newest.insert((taken_at, index), *stored);
             }
         }
         retention
@@ -113,9 +113,9 @@ impl Retention {
         accepted: Option<Hash>,
     ) -> (HeldBody, Vec<Hash>) {
         let header = document.header();
-        let global = self.find(&hash).and_then(|held| held.global);
-        let held = HeldBody { index: header.index, taken_at: header.taken_at.time.wall(), hash, global };
-        let over = |hash: &Hash, index: Index| index <= held.index && Some(*hash) != accepted;
+        let global = self.find(&hash).and_then(|stored| stored.global);
+        let stored = HeldBody { index: header.index, taken_at: header.taken_at.time.wall(), hash, global };
+        let over = |hash: &Hash, index: Index| index <= stored.index && Some(*hash) != accepted;
         let superseded = self.tentative.iter().filter(|(hash, index)| over(hash, **index)).map(|(hash, _)| *hash);
         let superseded: Vec<Hash> = superseded.collect();
         let mut gone = Vec::new();
@@ -123,31 +123,31 @@ impl Retention {
             self.tentative.remove(&hash);
             gone.push(hash);
         }
-        for old in self.of_region.add((held.taken_at, held.index), held, self.newest_retained) {
+        for old in self.of_region.add((stored.taken_at, stored.index), stored, self.newest_retained) {
             if Some(old.hash) == accepted {
                 self.tentative.insert(old.hash, old.index);
             }
             gone.push(old.hash);
         }
-        (held, self.drop_unless_retained(gone))
+        (stored, self.drop_unless_retained(gone))
     }
 
-    /// The committed document `global` names the checkpoint `named` of this region. Returns the reason to keep that
+    /// The committed document `global` names the checkpoint `referenced` of this region. Returns the reason to keep that
     /// checkpoint's body, and the bodies that are not kept any longer; `None` if the body is not on disk.
-    pub(super) fn on_named(&mut self, global: &Document, named: &Document) -> Option<(HeldBody, Vec<Hash>)> {
-        let hash = named.header().body.filter(|hash| self.is_written(hash))?;
-        let place = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
-        let at = place(global);
-        let (taken_at, index) = place(named);
+    pub(super) fn on_named(&mut self, global: &Document, referenced: &Document) -> Option<(HeldBody, Vec<Hash>)> {
+        let hash = referenced.header().body.filter(|hash| self.is_written(hash))?;
+        let position = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
+        let at = position(global);
+        let (taken_at, index) = position(referenced);
         let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None });
-        let held = HeldBody { global: Some(at), ..known };
-        let gone = self.of_globals.add(at, held, self.newest_retained).into_iter().map(|old| old.hash).collect();
-        Some((held, self.drop_unless_retained(gone)))
+        let stored = HeldBody { global: Some(at), ..known };
+        let gone = self.of_globals.add(at, stored, self.newest_retained).into_iter().map(|old| old.hash).collect();
+        Some((stored, self.drop_unless_retained(gone)))
     }
 
     fn find(&self, hash: &Hash) -> Option<&HeldBody> {
         let both = [&self.of_globals, &self.of_region];
-        both.into_iter().find_map(|rotation| rotation.newest.values().rev().find(|held| held.hash == *hash))
+        both.into_iter().find_map(|rotation| rotation.newest.values().rev().find(|stored| stored.hash == *hash))
     }
 
     /// Of the bodies in `gone`, those that no other reason keeps.
@@ -160,7 +160,7 @@ impl Retention {
     }
 
     fn is_kept(&self, hash: &Hash) -> bool {
-        self.of_region.all().chain(self.of_globals.all()).any(|held| held.hash == *hash)
+        self.of_region.all().chain(self.of_globals.all()).any(|stored| stored.hash == *hash)
             || self.tentative.contains_key(hash)
             || self.elsewhere.contains(hash)
     }

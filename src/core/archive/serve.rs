@@ -122,11 +122,11 @@ impl Archive {
         let (content, hash) = key;
         let message = if request.offset == 0 { request.base.and_then(|base| self.difference(key, base)) } else { None };
         let message = message.unwrap_or_else(|| {
-            let held = match content {
+            let stored = match content {
                 Content::Document => self.cache.document(&hash).map(|document| document.bytes().as_bytes()),
                 Content::Body => self.cache.body(&hash).map(Body::packed),
             };
-            chunk(content, hash, held, request.offset)
+            chunk(content, hash, stored, request.offset)
         });
         self.facts.push(Fact::Send { to: request.by.clone(), message });
     }

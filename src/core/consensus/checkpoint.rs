@@ -237,11 +237,11 @@ impl Group {
         });
         // C7: if we hold the parent, we know which voters may follow.
         let parent = document.header().parent == Some(ours.hash) && propose.hash != ours.hash;
-        let leaps = parent
+        let skips_a_step = parent
             && document.voters_in(&self.id).is_none_or(|voters| !self.voters_of(&self.accepted).may_become(&voters));
         // H4: no region may fall back behind the parent.
         let falls = parent && self.id == GroupId::Top && falls(&self.accepted, &document);
-        if other || misplaced || forked || leaps || falls { Err(Refusal::Malformed) } else { Ok(document) }
+        if other || misplaced || forked || skips_a_step || falls { Err(Refusal::Malformed) } else { Ok(document) }
     }
 
     fn refuse_proposal(&mut self, cx: &Cx<'_>, propose: &CheckpointPropose, refusal: Refusal) {

@@ -328,10 +328,10 @@ impl Group {
             return;
         }
         let first = LastAnswer { round: ack.round, at: cx.now.mono, holds: ack.holds };
-        let heard = leading.last_answers.entry(ack.voter.clone()).or_insert(first);
-        heard.round = heard.round.max(ack.round);
-        heard.holds = heard.holds.max(ack.holds);
-        heard.at = cx.now.mono;
+        let last_answer = leading.last_answers.entry(ack.voter.clone()).or_insert(first);
+        last_answer.round = last_answer.round.max(ack.round);
+        last_answer.holds = last_answer.holds.max(ack.holds);
+        last_answer.at = cx.now.mono;
         self.answer_reads();
     }
 
@@ -363,7 +363,7 @@ impl Group {
     /// True if a quorum has answered within an election timeout. At the start of its term a leader counts everybody.
     fn hears_quorum(&self, now: Mono) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
-        let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |heard| heard.at);
+        let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
         let fresh = |voter: &Voter| *voter == self.me || now.since(last(voter)) < self.answer_timeout();
         self.in_force().iter().all(|voters| voters.is_quorum(fresh))
     }

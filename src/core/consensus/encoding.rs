@@ -146,8 +146,8 @@ impl<'a, N: Names> Encoder<'a, N> {
         self.message(message);
     }
 
-    fn held(&mut self, held: &AfterWrite) {
-        match held {
+    fn held(&mut self, deferred_action: &AfterWrite) {
+        match deferred_action {
             AfterWrite::Send { to, message } => self.addressed(to, message),
             AfterWrite::Ask { to, message } => to.iter().for_each(|to| self.addressed(to, message)),
             AfterWrite::OwnVote { term } => {
@@ -193,11 +193,11 @@ impl Group {
         encoder.node(self.leader.as_ref());
         encoder.number(ahead(self.term_write));
         encoder.number(ahead(self.accepted_write));
-        for (write, held) in &self.deferred {
-            for held in held {
+        for (write, deferred_action) in &self.deferred {
+            for deferred_action in deferred_action {
                 let mut item = Encoder::new(encoder.names);
                 item.number(ahead(*write));
-                item.held(held);
+                item.held(deferred_action);
                 // What is sent twice is sent.
                 if !encoder.unordered.contains(&item.tokens) {
                     encoder.unordered.push(item.tokens);

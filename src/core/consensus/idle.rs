@@ -66,10 +66,10 @@ impl Group {
         // A voter that has been silent for long is left to the rounds, or its region would never be quiet.
         let is_silent = |voter: &Voter| {
             let answer = leading.last_answers.get(voter);
-            let heard = answer.map_or(leading.since, |answer| answer.at);
+            let last_seen = answer.map_or(leading.since, |answer| answer.at);
             let has_returned =
-                leading.returned.get(&voter.node).is_some_and(|until| heard + self.leader_timeout() < *until);
-            let is_late = answer.is_none_or(|answer| answer.round < leading.round) && now.since(heard) < timeout;
+                leading.returned.get(&voter.node).is_some_and(|until| last_seen + self.leader_timeout() < *until);
+            let is_late = answer.is_none_or(|answer| answer.round < leading.round) && now.since(last_seen) < timeout;
             is_late || has_returned || leading.learners.contains(voter)
         };
         let to: Vec<NodeId> = self.recipients(leading).into_iter().filter(is_silent).map(|voter| voter.node).collect();

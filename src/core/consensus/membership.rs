@@ -68,10 +68,10 @@ impl Group {
     fn wanted_step(&self, now: Mono, members: &[Member], unwanted: &BTreeSet<NodeId>) -> Option<VoterChange> {
         let voters = self.voters_of(&self.accepted);
         // A voter that answered a moment ago may be known to be dead by now.
-        let is_there = |voter: &Voter| !members.iter().any(|m| m.is_gone(voter));
+        let is_present = |voter: &Voter| !members.iter().any(|m| m.is_gone(voter));
         let may_go = |voter: &Voter| {
             self.is_ready(now, &voters, &VoterChange::Remove(voter.clone()))
-                && voters.without(voter).is_some_and(|next| next.is_quorum(is_there))
+                && voters.without(voter).is_some_and(|next| next.is_quorum(is_present))
         };
         self.next_step(&voters, members, unwanted, may_go)
     }
@@ -130,8 +130,8 @@ impl Group {
                 have.insert(new);
             }
         }
-        let there = |region: &RegionId| voters.regions().contains_key(region);
-        let arriving = wanted.iter().filter(|(region, _)| !there(region)).find(|(_, all)| {
+        let exists = |region: &RegionId| voters.regions().contains_key(region);
+        let arriving = wanted.iter().filter(|(region, _)| !exists(region)).find(|(_, all)| {
             let known = all.iter().filter(|voter| self.is_up_to_date(now, voter)).count();
             2 * known > all.len() && all.iter().all(|voter| voters.of_node(&voter.node).is_none())
         });
@@ -151,7 +151,7 @@ impl Group {
         if *newcomer == self.me {
             return true;
         }
-        let holds = leading.last_answers.get(newcomer).and_then(|heard| heard.holds);
+        let holds = leading.last_answers.get(newcomer).and_then(|last_answer| last_answer.holds);
         holds.is_some() && holds >= self.hard.committed && self.answers(now, newcomer)
     }
 

@@ -317,7 +317,11 @@ impl Group {
     /// The newest committed document of which `node` has told this leader.
     pub fn holds(&self, node: &NodeId) -> Option<Position> {
         let Part::Leader(leading) = &self.part else { return None };
-        leading.last_answers.iter().find(|(voter, _)| voter.node == *node).and_then(|(_, heard)| heard.holds)
+        leading
+            .last_answers
+            .iter()
+            .find(|(voter, _)| voter.node == *node)
+            .and_then(|(_, last_answer)| last_answer.holds)
     }
 
     /// True while this node leads.
@@ -368,14 +372,14 @@ impl Group {
     /// Does what waited for the disk.
     pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
         while let Some((_, durable)) = self.deferred.pop_first_if(|seq| cx.writes.is_durable(*seq)) {
-            for held in durable {
-                self.on_durable(cx, held);
+            for deferred_action in durable {
+                self.on_durable(cx, deferred_action);
             }
         }
     }
 
-    fn on_durable(&mut self, cx: &mut Cx<'_>, held: AfterWrite) {
-        match held {
+    fn on_durable(&mut self, cx: &mut Cx<'_>, deferred_action: AfterWrite) {
+        match deferred_action {
             AfterWrite::Send { to, message } => self.facts.push(Fact::Send { to, message }),
             // The campaign may have ended meanwhile.
             AfterWrite::Ask { to, message } if self.still_asks(&message) => self.facts.push(Fact::Ask { to, message }),
@@ -536,12 +540,12 @@ impl Group {
         }
     }
 
-    /// Does `held` as soon as `write` is durable.
-    fn after(&mut self, cx: &mut Cx<'_>, write: PersistSeq, held: AfterWrite) {
+    /// Does `deferred_action` as soon as `write` is durable.
+    fn after(&mut self, cx: &mut Cx<'_>, write: PersistSeq, deferred_action: AfterWrite) {
         if cx.writes.is_durable(write) {
-            self.on_durable(cx, held);
+            self.on_durable(cx, deferred_action);
         } else {
-            self.deferred.entry(write).or_default().push(held);
+            self.deferred.entry(write).or_default().push(deferred_action);
         }
     }
 

@@ -39,7 +39,7 @@ impl Group {
         }
         let in_force = self.in_force();
         let echoed = |read: &Read, voter: &Voter| {
-            *voter == self.me || leading.last_answers.get(voter).map(|heard| heard.round) >= read.round
+            *voter == self.me || leading.last_answers.get(voter).map(|last_answer| last_answer.round) >= read.round
         };
         let confirmed = |read: &Read| {
             read.round.is_some() && in_force.iter().all(|voters| voters.is_quorum(|voter| echoed(read, voter)))

@@ -62,13 +62,13 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     if !has_joined {
         members.extend(node.params().initial_voters.get(home).into_iter().flatten().cloned());
     }
-    let mut held = BTreeMap::<NodeId, Vec<_>>::new();
+    let mut stored = BTreeMap::<NodeId, Vec<_>>::new();
     for (holder, chain) in coverage::held(node) {
-        held.entry(chain.node.clone()).or_default().push((holder, chain));
+        stored.entry(chain.node.clone()).or_default().push((holder, chain));
     }
     // A released gateway lets its `@history` expire while it seals nothing.
     let known = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
-    let origins: BTreeSet<NodeId> = members.iter().chain(known).chain(held.keys()).cloned().collect();
+    let origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
     let origins: Vec<NodeId> =
         origins.into_iter().filter(|it| is_near(it) && pattern.matches_node(home.as_str(), it.as_str())).collect();
     let usual_keepers = keepers_among(members.iter().cloned(), &origins);
@@ -77,7 +77,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         let time = last_seen.entry(key.origin).or_default();
         *time = entry.stamp.wall().max(*time);
     }
-    let source = |(origin, usual): (NodeId, Vec<NodeId>)| {
+    let source = |(origin, default_keepers): (NodeId, Vec<NodeId>)| {
         let mut keepers: Vec<NodeId> = Vec::new();
         for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
             if keeper != *me && keeper != origin && !keepers.contains(&keeper) {
@@ -89,7 +89,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         let info = info_of(node, &origin);
         Source {
             keepers,
-            holders: Holders::new(held.get(&origin).map_or(&[], Vec::as_slice), usual),
+            holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_keepers),
             synced: history.synced().get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
             // Its liveness cannot tell: a gateway of which only suspicions are known counts as left too.

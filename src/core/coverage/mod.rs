@@ -28,11 +28,11 @@ pub struct Holders {
 pub type Answered = BTreeMap<NodeId, Option<Wall>>;
 
 impl Holders {
-    /// `held` says who holds which chains of the gateway.
-    pub fn new(held: &[(NodeId, Chain)], keepers: Vec<NodeId>) -> Self {
+    /// `stored` says who holds which chains of the gateway.
+    pub fn new(stored: &[(NodeId, Chain)], keepers: Vec<NodeId>) -> Self {
         let mut chains = BTreeMap::<_, BTreeSet<_>>::new();
-        for (holder, chain) in held {
-            if held.iter().all(|(_, other)| other.store != chain.store || other.number <= chain.number) {
+        for (holder, chain) in stored {
+            if stored.iter().all(|(_, other)| other.store != chain.store || other.number <= chain.number) {
                 chains.entry(chain.store).or_default().insert(holder.clone());
             }
         }
@@ -60,8 +60,8 @@ impl Holders {
 
 /// Who of this region holds which chains, as they say.
 pub fn held(node: &Node) -> Vec<(NodeId, Chain)> {
-    let said = node.replica().of_channel(system::HISTORY);
-    let here = said.filter(|(holder, _)| is_near(node, holder));
+    let announced = node.replica().of_channel(system::HISTORY);
+    let here = announced.filter(|(holder, _)| is_near(node, holder));
     let chains = here.filter_map(|(holder, entry)| Some((holder, entry.value.read::<Chains>().ok()?.chains)));
     chains.flat_map(|(holder, chains)| chains.into_iter().map(|chain| (holder.clone(), chain))).collect()
 }

@@ -24,8 +24,8 @@ const RECENT_SEALS: usize = 2;
 /// A position in a tail, as [`ChainProgress`] has it.
 pub(super) type Position = (Hlc, u64);
 
-pub(super) fn position(place: TailPosition) -> Position {
-    (place.life, place.number)
+pub(super) fn position(position: TailPosition) -> Position {
+    (position.life, position.number)
 }
 
 /// A chain that this gateway sends.
@@ -50,9 +50,9 @@ impl ChainTask {
     pub(super) fn has_original(&self, piece: &Piece, time: Wall) -> bool {
         self.originals.iter().any(|progress| {
             let (store, original) = piece.id(self.progress.store);
-            let (life, number) = progress.position_at(time);
+            let (incarnation, number) = progress.position_at(time);
             // Progress in a later life says nothing of the pieces that were lost at the end of an earlier one.
-            piece.is_copy() && store == progress.store && life == original.life && number >= original.number
+            piece.is_copy() && store == progress.store && incarnation == original.life && number >= original.number
         })
     }
 
@@ -109,10 +109,10 @@ impl Chains {
     pub fn tasks(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Vec<ChainTask> {
         let Some(history) = node.history() else { return Vec::new() };
         let me = &node.params().node;
-        let held = history.held();
-        self.0.retain(|chain, _| held.contains(chain));
+        let stored = history.held();
+        self.0.retain(|chain, _| stored.contains(chain));
         let mut tasks = Vec::new();
-        for chain in held {
+        for chain in stored {
             let owner = &chain.node;
             let state = self.0.entry(chain.clone()).or_default();
             let progress = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
@@ -177,7 +177,7 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
     let newest = history.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place);
-    let place = table.since.map_or(newest, |life| newest.min(TailPosition { life, number: 0 }));
+    let place = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
     ChainProgress::at(chain, position(place))
 }
 

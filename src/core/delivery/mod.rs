@@ -173,7 +173,7 @@ impl Delivery {
 
     fn entry_if_due(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Option<(Channel, Serving)> {
         let committed = node.group().and_then(|group| group.committed()?.index_in(group.id()));
-        let serving = Serving {
+        let output_progress = Serving {
             reaches,
             cluster: node.cluster(),
             began: table.began.or(committed).unwrap_or(Index(0)),
@@ -189,11 +189,15 @@ impl Delivery {
             start: node.start(),
             last_skip: self.last_skip(node).map(Box::new),
         };
-        if !self.published.as_ref().is_none_or(|(published, at)| table::is_due(published, &serving, now.since(*at))) {
+        if !self
+            .published
+            .as_ref()
+            .is_none_or(|(published, at)| table::is_due(published, &output_progress, now.since(*at)))
+        {
             return None;
         }
-        self.published = Some((serving.clone(), now));
-        Some((self.channel.clone(), serving))
+        self.published = Some((output_progress.clone(), now));
+        Some((self.channel.clone(), output_progress))
     }
 
     /// The gateways whose readings this gateway sends.

@@ -69,11 +69,13 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
     let entries = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
     let differing = entries.filter_map(|(key, entry)| {
         let info = node_info(node, key.origin).filter(|info| info.region == node.params().region)?;
-        let serving: Serving = entry.value.read().ok()?;
-        if serving.state != SenderState::Running || !is_current(node, key.origin, &info, &serving, entry.stamp) {
+        let output_progress: Serving = entry.value.read().ok()?;
+        if output_progress.state != SenderState::Running
+            || !is_current(node, key.origin, &info, &output_progress, entry.stamp)
+        {
             return None;
         }
-        let theirs = serving.settings?;
+        let theirs = output_progress.settings?;
         let both_named = ours.address.is_some() && theirs.address.is_some();
         let is_same_output = key.channel == channel || (both_named && ours.name == theirs.name);
         let settings = [
@@ -92,8 +94,8 @@ fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
 }
 
 /// Whether the writer of an entry is alive, and has written the entry since its last start.
-fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, serving: &Serving, stamp: Hlc) -> bool {
-    let is_of_this_start = serving.start.map_or(stamp >= info.start, |start| start == info.start);
+fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, output_progress: &Serving, stamp: Hlc) -> bool {
+    let is_of_this_start = output_progress.start.map_or(stamp >= info.start, |start| start == info.start);
     (*writer == node.params().node || node.life_of(writer) == Some(Liveness::Alive)) && is_of_this_start
 }
 
@@ -101,9 +103,9 @@ impl Table {
     /// The table as the gateways' current entries give it.
     pub fn of(node: &Node, channel: &Channel) -> Self {
         let entries = node.replica().of_channel(channel.as_str()).filter_map(|(origin, entry)| {
-            let serving = entry.value.read().ok()?;
-            let is_current = is_current(node, origin, &node_info(node, origin)?, &serving, entry.stamp);
-            Some((origin, serving, is_current))
+            let output_progress = entry.value.read().ok()?;
+            let is_current = is_current(node, origin, &node_info(node, origin)?, &output_progress, entry.stamp);
+            Some((origin, output_progress, is_current))
         });
         Self::from_entries(channel, node.cluster(), entries)
     }
@@ -111,8 +113,8 @@ impl Table {
     /// Adds the progress that was made under another channel.
     pub(super) fn inherit(&mut self, node: &Node, channel: &Channel) {
         let published = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
-        for serving in published.chain(node.serving(channel).cloned()) {
-            self.add(&Serving { acknowledges: false, ..serving }, node.cluster());
+        for output_progress in published.chain(node.serving(channel).cloned()) {
+            self.add(&Serving { acknowledges: false, ..output_progress }, node.cluster());
         }
     }
 
@@ -137,13 +139,13 @@ impl Table {
         entries: impl Iterator<Item = (&'a NodeId, Serving, bool)>,
     ) -> Self {
         let mut table = Self::default();
-        for (origin, serving, is_current) in entries {
-            table.add(&serving, cluster);
-            if serving.reaches && is_current {
+        for (origin, output_progress, is_current) in entries {
+            table.add(&output_progress, cluster);
+            if output_progress.reaches && is_current {
                 table.reaching.insert(origin.clone());
             }
-            if serving.state != SenderState::Replaced {
-                table.entries.insert(origin.clone(), serving);
+            if output_progress.state != SenderState::Replaced {
+                table.entries.insert(origin.clone(), output_progress);
             }
         }
         // Each target has its own order, so that they are spread over the gateways.
@@ -167,15 +169,15 @@ impl Table {
     }
 
     /// Adds the progress of one gateway.
-    pub(super) fn add(&mut self, serving: &Serving, cluster: Option<ClusterId>) {
+    pub(super) fn add(&mut self, output_progress: &Serving, cluster: Option<ClusterId>) {
         // A cluster that was recovered from an old checkpoint counts on from there.
-        if serving.cluster == cluster || (serving.cluster.is_none() && serving.reaches) {
-            self.taken = self.taken.max(serving.taken);
-            self.began = Some(self.began.map_or(serving.began, |began| began.min(serving.began)));
+        if output_progress.cluster == cluster || (output_progress.cluster.is_none() && output_progress.reaches) {
+            self.taken = self.taken.max(output_progress.taken);
+            self.began = Some(self.began.map_or(output_progress.began, |began| began.min(output_progress.began)));
         }
-        self.since = self.since.into_iter().chain(serving.since).min();
-        self.acknowledges |= serving.acknowledges;
-        self.join(&serving.readings);
+        self.since = self.since.into_iter().chain(output_progress.since).min();
+        self.acknowledges |= output_progress.acknowledges;
+        self.join(&output_progress.readings);
     }
 
     /// Adds how far the target has some chains.

@@ -118,8 +118,8 @@ impl Derived {
         let inputs = rule.of.iter().map(input).collect::<Result<_, String>>()?;
         let last = rule.of[0].rsplit([':', '/']).next().filter(|last| !last.contains(['*', '?', '[']));
         let quantity_name = if rule.operation != Operation::DewPoint { last } else { None };
-        let usual = quantity_name.unwrap_or(rule.operation.as_str());
-        let quantity = rule.quantity.as_deref().unwrap_or(usual).to_owned();
+        let default_name = quantity_name.unwrap_or(rule.operation.as_str());
+        let quantity = rule.quantity.as_deref().unwrap_or(default_name).to_owned();
         if quantity.is_empty() {
             return Err("quantity is empty; write for instance \"power\"".into());
         }

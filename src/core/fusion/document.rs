@@ -131,35 +131,36 @@ impl Chosen {
         let edition = rules.params().edition;
         let mut sensors: BTreeMap<GroupRef<'_>, u32> = BTreeMap::new();
         for (at, reading) in &readings {
-            for (place, _) in places(rules, region, at.origin, at.channel, reading) {
-                *sensors.entry(place).or_default() += 1;
+            for (group_ref, _) in places(rules, region, at.origin, at.channel, reading) {
+                *sensors.entry(group_ref).or_default() += 1;
             }
         }
-        let spanning = sensors.keys().filter(|place| spans_regions(rules, place.rule.as_deref()));
-        let told: Vec<GroupRef<'_>> = spanning.take(ESTIMATES_MAX).cloned().collect();
-        let wanted = sensors.iter().filter(|(place, count)| place.rule.is_some() || **count > 1);
-        let mut estimated: Vec<GroupRef<'_>> = wanted.map(|(place, _)| place.clone()).collect();
+        let spanning = sensors.keys().filter(|group_ref| spans_regions(rules, group_ref.rule.as_deref()));
+        let listed: Vec<GroupRef<'_>> = spanning.take(ESTIMATES_MAX).cloned().collect();
+        let wanted = sensors.iter().filter(|(group_ref, count)| group_ref.rule.is_some() || **count > 1);
+        let mut estimated: Vec<GroupRef<'_>> = wanted.map(|(group_ref, _)| group_ref.clone()).collect();
         let omitted = estimated.len().saturating_sub(ESTIMATES_MAX) as u64;
         estimated.truncate(ESTIMATES_MAX);
-        let chosen = told.iter().chain(&estimated);
-        let mut groups: BTreeMap<GroupRef<'_>, Vec<Held>> = chosen.map(|place| (place.clone(), Vec::new())).collect();
+        let chosen = listed.iter().chain(&estimated);
+        let mut groups: BTreeMap<GroupRef<'_>, Vec<Held>> =
+            chosen.map(|group_ref| (group_ref.clone(), Vec::new())).collect();
         for (at, reading) in &readings {
             let mut own = None;
-            for (place, rule) in places(rules, region, at.origin, at.channel, reading) {
-                let Some(group) = groups.get_mut(&place) else { continue };
+            for (group_ref, rule) in places(rules, region, at.origin, at.channel, reading) {
+                let Some(group) = groups.get_mut(&group_ref) else { continue };
                 let sensor = || Sensor { node: at.origin.clone(), channel: at.channel.clone() };
                 let own = own.get_or_insert_with(|| member(rules, region, sensor(), reading));
                 group.push(held(own, reading.unit.as_deref(), rule, edition));
             }
         }
-        let keys = |places: Vec<GroupRef<'_>>| places.iter().map(GroupRef::to_key).collect();
+        let keys = |memberships: Vec<GroupRef<'_>>| memberships.iter().map(GroupRef::to_key).collect();
         Self {
             region: region.clone(),
             rules: rules.clone(),
             estimated: keys(estimated),
             omitted,
-            told: keys(told),
-            groups: groups.into_iter().map(|(place, members)| (place.to_key(), members)).collect(),
+            told: keys(listed),
+            groups: groups.into_iter().map(|(group_ref, members)| (group_ref.to_key(), members)).collect(),
         }
     }
 
@@ -167,7 +168,7 @@ impl Chosen {
     fn part(&self, key: &GroupKey, exact_max: usize, at: Wall) -> (Part, Terms) {
         let all = self.groups.get(key).map(Vec::as_slice).unwrap_or_default();
         let mut units: BTreeMap<String, u64> = BTreeMap::new();
-        for unit in all.iter().filter_map(|held| held.unit.as_deref()) {
+        for unit in all.iter().filter_map(|current| current.unit.as_deref()) {
             match units.get_mut(unit) {
                 Some(count) => *count += 1,
                 None => _ = units.insert(unit.to_owned(), 1),
@@ -177,7 +178,7 @@ impl Chosen {
         if units.len() < 2 {
             units.clear();
         }
-        let members: Vec<Member> = all.iter().map(|held| held.in_unit(unit.as_deref())).collect();
+        let members: Vec<Member> = all.iter().map(|current| current.in_unit(unit.as_deref())).collect();
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
         let share = Share::new(members, exact_max, &terms, at);
         let GroupKey { quantity, rule, kind, .. } = key.clone();
@@ -202,24 +203,24 @@ pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     let Chosen { region, told, .. } = chosen;
     let parts = |exact_max: usize| told.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
     let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
-    let mut kept = parts(SUMMARY_EXACT_MAX);
-    if kept.iter().map(bytes).sum::<usize>() > SUMMARY_BYTES_MAX {
-        kept = parts(0);
-        kept.iter_mut().for_each(|part| part.share.forget_names());
+    let mut retained = parts(SUMMARY_EXACT_MAX);
+    if retained.iter().map(bytes).sum::<usize>() > SUMMARY_BYTES_MAX {
+        retained = parts(0);
+        retained.iter_mut().for_each(|part| part.share.forget_names());
     }
-    let told = kept.len();
+    let told = retained.len();
     let mut seen = BTreeSet::new();
     // Gateways of edition 1 tell groups apart by these three, and would take the one for the other.
-    kept.retain(|part| seen.insert((part.quantity.clone(), part.unit.clone(), part.rule.clone())));
-    let mut omitted = (told - kept.len()) as u64;
-    let mut sizes: Vec<usize> = kept.iter().map(bytes).collect();
+    retained.retain(|part| seen.insert((part.quantity.clone(), part.unit.clone(), part.rule.clone())));
+    let mut omitted = (told - retained.len()) as u64;
+    let mut sizes: Vec<usize> = retained.iter().map(bytes).collect();
     while sizes.iter().sum::<usize>() > SUMMARY_BYTES_MAX {
         let largest = (0..sizes.len()).max_by_key(|i| sizes[*i]).expect("something is too long");
-        kept.remove(largest);
+        retained.remove(largest);
         sizes.remove(largest);
         omitted += 1;
     }
-    Summary { region: region.clone(), index, taken: at, parts: kept, omitted }
+    Summary { region: region.clone(), index, taken: at, parts: retained, omitted }
 }
 
 /// The estimates across regions as of `at`, merged from their summaries, in any order; one a region counts, the newest.
@@ -232,14 +233,14 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
             let key = if is_first { part.first_key() } else { part.key(rules) };
             let regions = groups.entry(key).or_default();
             match regions.get(&summary.region) {
-                Some(held) if held.share.taken == part.share.taken && held.unit != part.unit => {
+                Some(current) if current.share.taken == part.share.taken && current.unit != part.unit => {
                     // A leader of edition 1 tells of °C and of C as of two groups. The larger one counts.
                     twice += 1;
-                    if held.share.sensors() >= part.share.sensors() {
+                    if current.share.sensors() >= part.share.sensors() {
                         continue;
                     }
                 }
-                Some(held) if !part.share.supersedes(&held.share) => continue,
+                Some(current) if !part.share.supersedes(&current.share) => continue,
                 _ => {}
             }
             regions.insert(summary.region.clone(), part);
@@ -342,10 +343,11 @@ fn same(fused: &Fused, again: &Fused) -> Result<(), String> {
     let pair = again.estimates.iter().zip(&fused.estimates).find(|(ours, theirs)| ours != theirs);
     Err(match pair {
         Some((ours, theirs)) => {
-            let shown = |e: &Estimate| e.value.map_or_else(|| e.status.as_str().to_owned(), |value| value.to_string());
+            let describe =
+                |e: &Estimate| e.value.map_or_else(|| e.status.as_str().to_owned(), |value| value.to_string());
             let subject = &theirs.subject;
-            let theirs = shown(theirs);
-            let ours = shown(ours);
+            let theirs = describe(theirs);
+            let ours = describe(ours);
             format!(
                 "its estimate of {} in {} is {theirs}, but its readings give {ours}",
                 subject.quantity, subject.group

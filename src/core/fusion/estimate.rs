@@ -454,14 +454,14 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     estimate.used = used.map(|(d, _)| d.count).sum();
     let outliers = estimate.n - sketch.faulty - estimate.used;
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
-    let named = sketch.extremes.iter().filter(|end| location.rejects(straight(end.value), end.sigma));
-    let named = named.take(outliers as usize).map(|end| Rejected {
+    let listed = sketch.extremes.iter().filter(|end| location.rejects(straight(end.value), end.sigma));
+    let listed = listed.take(outliers as usize).map(|end| Rejected {
         node: end.sensor.node.clone(),
         channel: end.sensor.channel.clone(),
         reason: OUTLIER.to_owned(),
         off: Some(straight(end.value) - location.value),
     });
-    estimate.rejected.extend(named);
+    estimate.rejected.extend(listed);
     estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
     estimate.conclude(&location, &weighed, &intervals, agreed, budget);
     if let Some(shared) = sketch.shared_sigma {

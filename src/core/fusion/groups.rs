@@ -52,14 +52,14 @@ impl Groups {
                 members.push((derived.key().clone(), held(&own, unit, None, edition)));
             }
         }
-        let same = self.places.get(&sensor).is_some_and(|places| {
-            places.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
-                && places.len() == members.len()
+        let same = self.places.get(&sensor).is_some_and(|memberships| {
+            memberships.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
+                && memberships.len() == members.len()
         });
         if !same {
             self.remove(&sensor);
-            let places = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
-            self.places.insert(sensor.clone(), places);
+            let memberships = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
+            self.places.insert(sensor.clone(), memberships);
         }
         for (key, member) in members {
             let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
@@ -88,8 +88,8 @@ impl Groups {
 
     /// All sensors with the time of their newest reading.
     pub fn sensors(&self) -> impl Iterator<Item = (&Sensor, Wall)> {
-        self.places.iter().filter_map(|(sensor, places)| {
-            let (key, region) = places.first()?;
+        self.places.iter().filter_map(|(sensor, memberships)| {
+            let (key, region) = memberships.first()?;
             Some((sensor, self.groups.get(key)?.get(region)?.get(sensor)?.member.time))
         })
     }
@@ -123,8 +123,8 @@ impl Groups {
 
     /// The unit that most of a group's sensors have.
     pub(super) fn unit_of(&self, key: &GroupKey, region: Option<&RegionId>) -> Option<String> {
-        let held = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
-        units::common(held.filter_map(|held| Some((held.unit.as_deref()?, 1))))
+        let current = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
+        units::common(current.filter_map(|current| Some((current.unit.as_deref()?, 1))))
     }
 
     /// A group's partial, of one region or of all, in the unit that most of its sensors have; that unit; and how it is
@@ -135,7 +135,7 @@ impl Groups {
         let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
         let mut partial = Partial::default();
         for (of, sensors) in regions {
-            let members: Vec<Member> = sensors.iter().map(|held| held.in_unit(unit.as_deref())).collect();
+            let members: Vec<Member> = sensors.iter().map(|current| current.in_unit(unit.as_deref())).collect();
             partial.merge(&Partial::of(of.clone(), Share::new(members, EXACT_MAX, &terms, at)));
         }
         (partial, unit, terms)
@@ -181,11 +181,12 @@ impl Groups {
             outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
         let mut found = Vec::new();
         for (region, sensors) in self.regions(key, subject.region.as_ref()) {
-            for held in
-                sensors.iter().filter(|held| held.member.is_only_marked() || outliers.contains(&held.member.sensor))
+            for current in sensors
+                .iter()
+                .filter(|current| current.member.is_only_marked() || outliers.contains(&current.member.sensor))
             {
-                let sensor = &held.member.sensor;
-                let share = Share::new(vec![held.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
+                let sensor = &current.member.sensor;
+                let share = Share::new(vec![current.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
                 let mut alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
                 match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
                     Some(index) => alone.marked = vec![Rejected { off: None, ..of.rejected.remove(index) }],
@@ -203,8 +204,8 @@ impl Groups {
     fn may_be_exceeded(&self, derived: &Derived, extreme: &Estimate) -> bool {
         extreme.rejected.iter().any(|rejected| {
             let sensor = Sensor { node: rejected.node.clone(), channel: rejected.channel.clone() };
-            let held = self.regions(derived.key(), None).find_map(|(_, sensors)| sensors.get(&sensor));
-            let value = held.and_then(|held| held.in_unit(extreme.subject.unit.as_deref()).out_of_range());
+            let current = self.regions(derived.key(), None).find_map(|(_, sensors)| sensors.get(&sensor));
+            let value = current.and_then(|current| current.in_unit(extreme.subject.unit.as_deref()).out_of_range());
             value.zip(extreme.value).is_some_and(|(value, extreme)| derived.is_beyond(value, extreme))
         })
     }
@@ -216,13 +217,16 @@ impl Groups {
     /// The groups that a derived value is computed from, in order.
     fn inputs<'a>(&'a self, derived: &'a Derived, region: Option<&'a RegionId>) -> impl Iterator<Item = &'a GroupKey> {
         let sensors = self.regions(derived.key(), region).flat_map(|(_, sensors)| sensors.iter());
-        let keys = sensors.flat_map(|held| self.of(&held.member.sensor)).map(|(key, _)| key);
+        let keys = sensors.flat_map(|current| self.of(&current.member.sensor)).map(|(key, _)| key);
         keys.filter(|key| derived.takes(key) && self.derived(key).is_none()).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// The sensors of a group in one region, with their numbers in `unit`.
     pub(super) fn members(&self, key: &GroupKey, region: &RegionId, unit: Option<&str>) -> Vec<Member> {
-        self.regions(key, Some(region)).flat_map(|(_, sensors)| sensors.iter()).map(|held| held.in_unit(unit)).collect()
+        self.regions(key, Some(region))
+            .flat_map(|(_, sensors)| sensors.iter())
+            .map(|current| current.in_unit(unit))
+            .collect()
     }
 
     /// Every region's groups, in order; where a rule's group has several regions, that of all of them first.

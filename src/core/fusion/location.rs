@@ -62,8 +62,8 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     let all = &weighed.data;
     let (part, gate, scale) = match weighed.student {
         Some(_) => {
-            let kept = kept(all, &weighed.part);
-            let (gate, scale) = gate(&kept, robust::number(all))?;
+            let retained = kept(all, &weighed.part);
+            let (gate, scale) = gate(&retained, robust::number(all))?;
             (weighed.part.clone(), gate, scale)
         }
         None => sift(all)?,
@@ -151,8 +151,8 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
         _ => 5.0,
     };
     // Where places differ, the ends are far out, and mostly right.
-    let places = 7.0 * (scale - 1.0).max(0.0);
-    let times = if n < MANY { healthy } else { (healthy + places).min(healthy.max(5.0)) };
+    let decimals = 7.0 * (scale - 1.0).max(0.0);
+    let times = if n < MANY { healthy } else { (healthy + decimals).min(healthy.max(5.0)) };
     Some((Gate { middle, middle_sigma, times: times * scale.max(1.0) }, scale))
 }
 

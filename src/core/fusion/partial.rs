@@ -282,14 +282,14 @@ impl Extremes {
                 let (other, e) = &voters[*b];
                 order(d.value, e.value).then_with(|| one.sensor.cmp(&other.sensor))
             };
-            let mut places: Vec<usize> = (0..voters.len()).collect();
-            if places.len() > LISTED_MAX {
-                places.select_nth_unstable_by(LISTED_MAX, by_value);
-                places.truncate(LISTED_MAX);
+            let mut indices: Vec<usize> = (0..voters.len()).collect();
+            if indices.len() > LISTED_MAX {
+                indices.select_nth_unstable_by(LISTED_MAX, by_value);
+                indices.truncate(LISTED_MAX);
             }
-            places.sort_unstable_by(by_value);
-            let named = places.into_iter().map(|at| (&voters[at].0.sensor, &voters[at].1));
-            named.map(|(sensor, d)| Extreme { value: d.value, sigma: d.sigma, sensor: sensor.clone() }).collect()
+            indices.sort_unstable_by(by_value);
+            let listed = indices.into_iter().map(|at| (&voters[at].0.sensor, &voters[at].1));
+            listed.map(|(sensor, d)| Extreme { value: d.value, sigma: d.sigma, sensor: sensor.clone() }).collect()
         };
         Self { lowest: end(|a, b| a.total_cmp(&b)), highest: end(|a, b| b.total_cmp(&a)) }
     }
@@ -571,7 +571,7 @@ impl Sketch {
         let mut uppers: Vec<f64> = data().map(|d| ends(d).hi).collect();
         keep_smallest(&mut uppers, f64::total_cmp);
         keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
-        let named = sorted.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
+        let listed = sorted.faulty.iter().take(LISTED_MAX).map(|(member, reason)| rejected(member, reason.clone()));
         Self {
             grid: Grid::of(data().map(|d| (d.value, d.sigma))),
             moments: data().fold(Moments::default(), |all, d| all.merge(&Moments::of(d))),
@@ -579,7 +579,7 @@ impl Sketch {
             uppers,
             stale: sorted.stale.len() as u64,
             faulty: sorted.faulty.len() as u64,
-            named: named.collect(),
+            named: listed.collect(),
             oldest: voters.iter().map(|(member, _)| member.time).min(),
             newest: voters.iter().map(|(member, _)| member.time).max(),
             extremes: if terms.edition == Edition::FIRST { Extremes::default() } else { Extremes::of(&voters) },
@@ -595,9 +595,9 @@ impl Sketch {
         let mut uppers = join(&self.uppers, &other.uppers);
         keep_smallest(&mut uppers, f64::total_cmp);
         keep_smallest(&mut lowers, |a, b| b.total_cmp(a));
-        let mut named = [self.named.clone(), other.named.clone()].concat();
-        named.sort_by(|a, b| (&a.node, &a.channel, &a.reason).cmp(&(&b.node, &b.channel, &b.reason)));
-        named.truncate(LISTED_MAX);
+        let mut listed = [self.named.clone(), other.named.clone()].concat();
+        listed.sort_by(|a, b| (&a.node, &a.channel, &a.reason).cmp(&(&b.node, &b.channel, &b.reason)));
+        listed.truncate(LISTED_MAX);
         Self {
             grid: self.grid.merge(&other.grid),
             moments: self.moments.merge(&other.moments),
@@ -605,7 +605,7 @@ impl Sketch {
             uppers,
             stale: self.stale + other.stale,
             faulty: self.faulty + other.faulty,
-            named,
+            named: listed,
             oldest: [self.oldest, other.oldest].into_iter().flatten().min(),
             newest: self.newest.max(other.newest),
             extremes: self.extremes.merge(&other.extremes),

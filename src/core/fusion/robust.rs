@@ -30,11 +30,11 @@ const STEPS_MAX: usize = 64;
 pub fn median(values: &mut [(f64, u64)]) -> Option<f64> {
     values.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
     let n: u64 = values.iter().map(|(_, count)| count).sum();
-    let at = |place: u64| {
+    let at = |rank: u64| {
         let mut before = 0;
         values.iter().find_map(|(value, count)| {
             before += count;
-            (before > place).then_some(*value)
+            (before > rank).then_some(*value)
         })
     };
     let low = at(n.checked_sub(1)? / 2)?;

@@ -43,7 +43,7 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
 pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
-    let shown = if fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
+    let observed = if fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
         likely_step(fresh.iter().map(|(_, value)| *value))
     } else {
         0.0
@@ -51,7 +51,7 @@ pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Pri
     let of_member = |(member, value): &(&Member, f64)| {
         let age_s = at.millis_after(member.time).max(0) as f64 / 1000.0;
         let aged = (1.0 + terms.walk * terms.walk * age_s).sqrt();
-        let by_step = member.step.or(member.sigma.is_none().then_some(shown)).unwrap_or(0.0) / 3f64.sqrt();
+        let by_step = member.step.or(member.sigma.is_none().then_some(observed)).unwrap_or(0.0) / 3f64.sqrt();
         let sigma = member.sigma.map(|sigma| {
             let own = sigma.max(by_step) * aged;
             (own * own + member.spread * member.spread).sqrt()
@@ -63,23 +63,23 @@ pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Pri
 
 /// Gives everybody an uncertainty: those who state none get that of the scatter of all, but no less than the median of
 /// what the others state.
-pub(super) fn weigh(said: &[Prior]) -> Weighed {
-    let mut stated: Vec<(f64, u64)> = said.iter().filter_map(|said| Some((said.sigma?, 1))).collect();
-    let silent = said.len() - stated.len();
-    let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(said) };
-    let usual = robust::median(&mut stated).unwrap_or(0.0);
-    let mut sizes: Vec<(f64, u64)> = said.iter().map(|said| (said.value.abs(), 1)).collect();
+pub(super) fn weigh(priors: &[Prior]) -> Weighed {
+    let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|priors| Some((priors.sigma?, 1))).collect();
+    let silent = priors.len() - stated.len();
+    let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
+    let typical = robust::median(&mut stated).unwrap_or(0.0);
+    let mut sizes: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.value.abs(), 1)).collect();
     let size = robust::median(&mut sizes).unwrap_or(0.0);
-    let weighed = said.iter().map(|said| {
-        let learned = || (scatter * student).max(usual).max(said.least) * said.aged;
+    let weighed = priors.iter().map(|priors| {
+        let learned = || (scatter * student).max(typical).max(priors.least) * priors.aged;
         // Numbers have no more digits: it keeps a weight finite.
-        let digits = (said.value.abs().max(size) * 1e-12).max(1e-100);
-        Datum { value: said.value, sigma: said.sigma.unwrap_or_else(learned).max(digits), count: 1 }
+        let digits = (priors.value.abs().max(size) * 1e-12).max(1e-100);
+        Datum { value: priors.value, sigma: priors.sigma.unwrap_or_else(learned).max(digits), count: 1 }
     });
-    let all_silent = silent == said.len() && silent > 0;
+    let all_silent = silent == priors.len() && silent > 0;
     Weighed {
         data: weighed.collect(),
-        part: if all_silent { near } else { vec![true; said.len()] },
+        part: if all_silent { near } else { vec![true; priors.len()] },
         student: all_silent.then_some(student),
     }
 }
@@ -88,24 +88,24 @@ pub(super) fn weigh(said: &[Prior]) -> Weighed {
 ///
 /// Near is what lies within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
 /// that range, for values that are equal may differ by as much.
-fn scatter(said: &[Prior]) -> (f64, f64, Vec<bool>) {
-    let n = said.len();
-    let mut values: Vec<f64> = said.iter().map(|said| said.value).collect();
+fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
+    let n = priors.len();
+    let mut values: Vec<f64> = priors.iter().map(|priors| priors.value).collect();
     values.sort_unstable_by(f64::total_cmp);
     let middle = values[(n - 1) / 2] + (values[n / 2] - values[(n - 1) / 2]) / 2.0;
     let honest = n - faults_tolerated(n as u64) as usize;
     let narrowest = values.windows(honest).map(|run| run[honest - 1] - run[0]).fold(f64::INFINITY, f64::min);
-    let mut least: Vec<(f64, u64)> = said.iter().map(|said| (said.sigma.unwrap_or(said.least), 1)).collect();
+    let mut least: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.sigma.unwrap_or(priors.least), 1)).collect();
     let step = 3f64.sqrt() * robust::median(&mut least).unwrap_or(0.0);
     let reach = reach(n) * (narrowest + step);
-    let near: Vec<bool> = said.iter().map(|said| (said.value - middle).abs() <= reach).collect();
-    let kept = || said.iter().zip(&near).filter(|(_, near)| **near).map(|(said, _)| said.value);
-    let count = kept().count();
+    let near: Vec<bool> = priors.iter().map(|priors| (priors.value - middle).abs() <= reach).collect();
+    let retained = || priors.iter().zip(&near).filter(|(_, near)| **near).map(|(priors, _)| priors.value);
+    let count = retained().count();
     if count < 2 {
         return (0.0, 1.0, near);
     }
-    let mean = kept().sum::<f64>() / count as f64;
-    let squares: f64 = kept().map(|value| (value - mean) * (value - mean)).sum();
+    let mean = retained().sum::<f64>() / count as f64;
+    let squares: f64 = retained().map(|value| (value - mean) * (value - mean)).sum();
     (CUT_OFF * (squares / (count - 1) as f64).sqrt(), robust::student(count as u64 - 1), near)
 }
 

@@ -58,14 +58,14 @@ impl Gossip {
     /// A peer of another region makes its link an uplink, asks for entries on one, or closes it.
     pub(crate) fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, sync: UplinkSync) {
         let Some(peer) = self.peers.get(&link).filter(|peer| peer.region != self.params.region) else { return };
-        let Some(held) = sync.held else { return self.overlay.part(cx, link) };
+        let Some(peer_fingerprints) = sync.held else { return self.overlay.part(cx, link) };
         if !self.uplinks.has(link) {
             self.uplinks.open(link, peer.region.clone(), false);
             self.overlay.on_uplink(link);
             self.repair.on_link_down(cx, link);
             self.push.on_link_down(cx.now.mono, link);
         }
-        self.uplinks.answer(cx, replica, link, held);
+        self.uplinks.answer(cx, replica, link, peer_fingerprints);
     }
 
     /// Entries came in a batch.

@@ -179,19 +179,19 @@ impl Gossip {
         self.uplinks.on_ready(link);
     }
 
-    /// A member published its `@node` entry. `life` says whether it is thought to be alive.
-    pub fn on_member(&mut self, node: &NodeId, info: &NodeInfo, life: Option<Life>) {
+    /// A member published its `@node` entry. `liveness` says whether it is thought to be alive.
+    pub fn on_member(&mut self, node: &NodeId, info: &NodeInfo, liveness: Option<Life>) {
         if *node != self.params.node {
             let foreign = info.region != self.params.region;
             let metered = info.metered == Some(Metering::On);
             self.overlay.on_member_metered(node, &info.addr, foreign, metered);
         }
-        self.overlay.on_member(node, &info.addr, &info.region, life);
+        self.overlay.on_member(node, &info.addr, &info.region, liveness);
     }
 
     /// A member is thought to be alive, or not.
-    pub fn on_life(&mut self, node: &NodeId, life: Life) {
-        self.overlay.on_life(node, life);
+    pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
+        self.overlay.on_life(node, liveness);
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
@@ -318,7 +318,7 @@ impl Gossip {
         let mut settled = BTreeSet::new();
         let Some(peer) = self.peers.get(&link) else { return settled };
         let from = peer.node.clone();
-        let abroad = peer.region != self.params.region;
+        let remote = peer.region != self.params.region;
         let wall = cx.now.wall;
         let settled_by = wall - self.params.gossip.settle_after;
         let mut confirmed = Vec::new();
@@ -328,19 +328,20 @@ impl Gossip {
             let own = origin == self.params.node;
             let is_shared = keyed.is_shared();
             let repaired = way == Mechanism::Repair || (keyed.repaired && !is_shared);
-            let asked = (keyed.confirm && !is_shared && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
-            let marked = (is_shared && way == Mechanism::Push && !abroad)
+            let to_confirm =
+                (keyed.confirm && !is_shared && origin == from).then(|| (keyed.channel.clone(), keyed.stamp));
+            let marked = (is_shared && way == Mechanism::Push && !remote)
                 .then(|| (Key::new(origin.clone(), keyed.channel.clone()), keyed.stamp));
             let is_reading = !has_priority(&keyed.channel);
             let marked_on = marked.as_ref().map(|_| link);
-            let outcome = if abroad && !own && keyed.scope == Scope::Region {
+            let outcome = if remote && !own && keyed.scope == Scope::Region {
                 Outcome::Refused { key: keyed.into_parts().0, why: EntryRefusal::Foreign }
             } else {
                 replica.admit(keyed, wall)
             };
             // A refused entry is not held, so it is not confirmed.
             if !matches!(outcome, Outcome::Refused { .. }) {
-                confirmed.extend(asked);
+                confirmed.extend(to_confirm);
             }
             match outcome {
                 Outcome::New { key, entry, meaning } => {
@@ -400,7 +401,7 @@ impl Gossip {
                 }
                 Outcome::Duplicate if way == Mechanism::Push => {
                     // Copies between regions, or off their trees, go on when all trees are learned.
-                    if is_reading && !abroad && !repaired {
+                    if is_reading && !remote && !repaired {
                         self.push.count_copy();
                     }
                     self.push.on_duplicate(cx.now.mono, link, &origin, repaired);

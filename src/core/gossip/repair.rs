@@ -499,15 +499,15 @@ impl Repair {
 
     fn is_filled(&self, now: Mono, link: LinkId) -> bool {
         let filling = self.partners.get(&link).and_then(|partner| partner.filling);
-        filling.is_some_and(|heard| self.is_recent(now, heard))
+        filling.is_some_and(|last_seen| self.is_recent(now, last_seen))
     }
 
     fn is_filled_by_another(&self, now: Mono, link: LinkId) -> bool {
         self.partners.keys().any(|other| *other != link && self.is_filled(now, *other))
     }
 
-    fn is_recent(&self, now: Mono, heard: Mono) -> bool {
-        now.since(heard) < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX
+    fn is_recent(&self, now: Mono, last_seen: Mono) -> bool {
+        now.since(last_seen) < self.params.gossip.repair_interval * SILENT_INTERVALS_MAX
     }
 
     /// When the next repair is due.
@@ -558,9 +558,9 @@ impl Answer {
             }
             Remaining::Rest { from, filter, .. } => {
                 let mut reached = None;
-                for (looks, (fingerprint, key, entry)) in replica.stream(self.terms.share, from).enumerate() {
+                for (scanned, (fingerprint, key, entry)) in replica.stream(self.terms.share, from).enumerate() {
                     let sent = self.terms.allow(entry) && !filter.holds(fingerprint);
-                    if (sent && add(key, entry)) || looks >= CHUNK_SCAN_MAX {
+                    if (sent && add(key, entry)) || scanned >= CHUNK_SCAN_MAX {
                         reached = Some(Cursor::after(key));
                         break;
                     }
@@ -606,8 +606,8 @@ impl Params {
     fn rest(&self, cx: &mut Cx<'_>, replica: &Replica, share: Share, both: bool) -> Rest {
         let count = replica.summary_of(share).0 as usize;
         let salt = cx.rng.bits() >> 12;
-        let held = replica.fingerprints(share).map(|(fingerprint, ..)| fingerprint);
-        let filter = Filter::of(count, self.frame_bytes_max / 4, salt, held);
+        let stored = replica.fingerprints(share).map(|(fingerprint, ..)| fingerprint);
+        let filter = Filter::of(count, self.frame_bytes_max / 4, salt, stored);
         Rest { filter: filter.into_bytes(), salt, both }
     }
 }

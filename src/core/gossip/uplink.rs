@@ -156,9 +156,9 @@ impl Uplinks {
     /// Asks the peer for what we lack. With `both`, it then asks the same.
     pub fn ask(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, both: bool) {
         let Some(uplink) = self.0.get(&link) else { return };
-        let held: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();
+        let stored: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();
         let salt = cx.rng.bits() >> 12;
-        let filter = Filter::of(held.len(), FILTER_BYTES_MAX, salt, held.into_iter()).into_bytes();
+        let filter = Filter::of(stored.len(), FILTER_BYTES_MAX, salt, stored.into_iter()).into_bytes();
         cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: Some(Rest { filter, salt, both }) }));
     }
 

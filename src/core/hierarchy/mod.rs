@@ -211,18 +211,18 @@ impl Hierarchy {
         }
         self.routes.remove(region);
         let voters = self.group.voters();
-        let Some(there) = voters.regions().get(region) else { return };
-        self.group.remind(|voter| there.contains(voter));
+        let Some(in_region) = voters.regions().get(region) else { return };
+        self.group.remind(|voter| in_region.contains(voter));
     }
 
     /// There is a new link to a peer. If that one relays for its region, the voters there are asked again at once.
     pub fn on_peer_up(&mut self, peer: &NodeId) {
         let Some(region) = self.home(peer) else { return };
         let voters = self.group.voters();
-        let Some(there) = voters.regions().get(&region) else { return };
+        let Some(in_region) = voters.regions().get(&region) else { return };
         let own = region == self.region;
         let relays = self.regions.leader(&region).is_none_or(|claim| claim.node == *peer);
-        self.group.remind(|voter| if own { voter.node == *peer } else { relays && there.contains(voter) });
+        self.group.remind(|voter| if own { voter.node == *peer } else { relays && in_region.contains(voter) });
     }
 
     /// Number of questions that pass through this node, and of ways back that it remembers.
@@ -330,14 +330,14 @@ impl Hierarchy {
 
     /// Asks voters: those of our region directly, others through the leaders of their regions.
     fn ask(&mut self, to: &[NodeId], message: AgreementMessage, reaches: &impl Fn(&NodeId) -> bool) {
-        let mut abroad: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+        let mut remote: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
         for node in to {
             match self.home(node).filter(|region| *region != self.region) {
-                Some(region) => abroad.entry(region).or_default().push(node.clone()),
+                Some(region) => remote.entry(region).or_default().push(node.clone()),
                 None => self.facts.push(Fact::Send { to: node.clone(), message: message.clone().into() }),
             }
         }
-        for (region, to) in abroad {
+        for (region, to) in remote {
             self.ask_region(&region, to, message.clone().into(), reaches);
         }
     }
@@ -356,8 +356,8 @@ impl Hierarchy {
         // not be asked itself, since it may be the only one with a link. Nodes that vote in the region and not at the
         // top yet relay as well.
         let at_top = voters.regions().get(region).into_iter().flatten();
-        let there = at_top.chain(self.regions.voters(region).into_iter().flatten()).map(|voter| &voter.node);
-        let all = leader.into_iter().chain(&to).chain(there);
+        let in_region = at_top.chain(self.regions.voters(region).into_iter().flatten()).map(|voter| &voter.node);
+        let all = leader.into_iter().chain(&to).chain(in_region);
         let mut relays: Vec<&NodeId> = all.filter(|node| reaches(node)).collect();
         let mut seen = std::collections::BTreeSet::new();
         relays.retain(|node| seen.insert((*node).clone()));

@@ -115,22 +115,22 @@ impl Inbox {
     /// Takes news, and returns the answer.
     pub fn on_news(&mut self, news: &RegionNews) -> RegionNewsAck {
         let CheckpointRef { region, index, observers, .. } = news.checkpoint.clone();
-        let heard = self.0.entry(region.clone()).or_default();
-        let base = heard.bases.iter().find(|(index, _)| Some(*index) == news.base);
+        let received = self.0.entry(region.clone()).or_default();
+        let base = received.bases.iter().find(|(index, _)| Some(*index) == news.base);
         let made = base.and_then(|(_, base)| apply(base, &news.difference, VALUE_BYTES_MAX).ok());
         let lacks_base = news.base.is_some() && made.is_none();
         let text = made.or_else(|| news.summary.as_ref().map(|summary| summary.as_str().as_bytes().to_vec()));
-        if heard.index <= index {
-            heard.index = index;
-            heard.changed = news.changed;
-            heard.observers = observers;
-            heard.next = Duration::from_millis(news.next_ms);
+        if received.index <= index {
+            received.index = index;
+            received.changed = news.changed;
+            received.observers = observers;
+            received.next = Duration::from_millis(news.next_ms);
             if let Some(text) = text.filter(|text| text.len() <= VALUE_BYTES_MAX) {
                 let summary = serde_json::from_slice::<Summary>(&text).ok();
-                heard.summary = summary.filter(|summary| summary.region == region && summary.check().is_ok());
-                heard.bases.retain(|(base, _)| *base != index);
-                heard.bases.push_back((index, text));
-                heard.bases.drain(..heard.bases.len().saturating_sub(BASES_MAX));
+                received.summary = summary.filter(|summary| summary.region == region && summary.check().is_ok());
+                received.bases.retain(|(base, _)| *base != index);
+                received.bases.push_back((index, text));
+                received.bases.drain(..received.bases.len().saturating_sub(BASES_MAX));
             }
         }
         RegionNewsAck { route: news.route.clone(), region, index, lacks_base, was_whole: news.summary.is_some() }
@@ -143,7 +143,7 @@ impl Inbox {
 
     /// The newest summary of each region.
     pub fn summaries(&self) -> impl Iterator<Item = &Summary> {
-        self.0.values().filter_map(|heard| heard.summary.as_ref())
+        self.0.values().filter_map(|received| received.summary.as_ref())
     }
 }
 

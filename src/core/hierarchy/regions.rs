@@ -117,10 +117,10 @@ impl Regions {
     }
 
     /// The leader of a region has published its voters.
-    pub fn voting(&mut self, said: RegionVoters) {
-        let known = self.voters.get(&said.region).map(|(index, _)| *index);
-        if known < Some(said.index) && !said.voters.is_empty() {
-            self.voters.insert(said.region, (said.index, said.voters));
+    pub fn voting(&mut self, announced: RegionVoters) {
+        let known = self.voters.get(&announced.region).map(|(index, _)| *index);
+        if known < Some(announced.index) && !announced.voters.is_empty() {
+            self.voters.insert(announced.region, (announced.index, announced.voters));
         }
     }
 
@@ -221,8 +221,8 @@ impl Regions {
             let is_fenced = known.index.epoch() < parent.epoch_of(region);
             if parent.header().has_region(region) && before < Some(known.index) && !is_fenced {
                 let CheckpointRef { index, hash, taken_at, counts, .. } = known.clone();
-                let named = RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None };
-                regions.insert(region.clone(), named);
+                let referenced = RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None };
+                regions.insert(region.clone(), referenced);
             }
         }
         for at in regions.values_mut() {

@@ -59,7 +59,7 @@ impl Copy {
     }
 
     pub fn take_unwritten(&mut self) -> Vec<Arc<Piece>> {
-        std::mem::take(&mut self.unwritten).iter().filter_map(|place| self.pieces.get(place)).cloned().collect()
+        std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.pieces.get(position)).cloned().collect()
     }
 
     pub fn mark_unwritten(&mut self) {
@@ -73,16 +73,16 @@ impl Copy {
         let forgotten = self.forgotten(up_to.life, up_to);
         let covered: Vec<_> = self.pieces.extract_if(..=up_to, |_, _| true).collect();
         self.bytes -= covered.iter().map(|(_, piece)| piece.samples.len()).sum::<usize>();
-        (covered.into_iter().map(|(place, _)| place).collect(), forgotten)
+        (covered.into_iter().map(|(position, _)| position).collect(), forgotten)
     }
 
-    pub fn contains(&self, place: TailPosition) -> bool {
-        self.pieces.contains_key(&place)
+    pub fn contains(&self, position: TailPosition) -> bool {
+        self.pieces.contains_key(&position)
     }
 
     /// True if this piece is held, or is in a block that is.
-    fn has(&self, place: TailPosition) -> bool {
-        (self.covered.life == place.life && place <= self.covered) || self.pieces.contains_key(&place)
+    fn has(&self, position: TailPosition) -> bool {
+        (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
     }
 
     fn insert(&mut self, piece: Arc<Piece>) {
@@ -94,37 +94,40 @@ impl Copy {
     }
 
     /// The last piece before the first that is missing in this life. `before` is the last one of earlier lives.
-    fn gap(&mut self, life: Hlc, before: TailPosition) -> Option<TailPosition> {
-        if before.life < life && before > self.covered && !self.pieces.contains_key(&before) {
+    fn gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
+        if before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before) {
             return Some(self.covered);
         }
-        let known = [self.covered, self.contiguous].into_iter().filter(|place| place.life == life);
-        self.contiguous = known.max().unwrap_or(TailPosition { life, number: 0 });
-        for (place, _) in self.pieces.range(self.contiguous.next()..).take_while(|(place, _)| place.life == life) {
-            if *place != self.contiguous.next() {
+        let known = [self.covered, self.contiguous].into_iter().filter(|position| position.life == incarnation);
+        self.contiguous = known.max().unwrap_or(TailPosition { life: incarnation, number: 0 });
+        for (position, _) in
+            self.pieces.range(self.contiguous.next()..).take_while(|(position, _)| position.life == incarnation)
+        {
+            if *position != self.contiguous.next() {
                 return Some(self.contiguous);
             }
-            self.contiguous = *place;
+            self.contiguous = *position;
         }
         None
     }
 
-    /// The pieces of lives before `life` that their gateway may have forgotten, if it has the piece `remembered`. Each is
+    /// The pieces of lives before `incarnation` that their gateway may have forgotten, if it has the piece `remembered`. Each is
     /// reported once, and stays here until a block covers its position.
-    fn forgotten(&mut self, life: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
+    fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
         let settled = self.settled;
-        if settled >= life {
+        if settled >= incarnation {
             return Vec::new();
         }
-        self.settled = life;
+        self.settled = incarnation;
         // The first piece of each life names the last one that was recovered of the life before.
         let previous = |end: &TailPosition| {
             let first = self.pieces.get(&TailPosition { life: end.life, number: 1 })?;
             first.previous().filter(|previous| previous.life < end.life)
         };
         let ends: Vec<TailPosition> = std::iter::successors(Some(remembered), previous).collect();
-        let is_remembered = |place: TailPosition| ends.iter().any(|end| end.life == place.life && place <= *end);
-        let earlier = self.pieces().filter(|piece| (settled..life).contains(&piece.place.life));
+        let is_remembered =
+            |position: TailPosition| ends.iter().any(|end| end.life == position.life && position <= *end);
+        let earlier = self.pieces().filter(|piece| (settled..incarnation).contains(&piece.place.life));
         earlier.filter(|piece| !is_remembered(piece.place)).cloned().collect()
     }
 }
@@ -151,8 +154,8 @@ impl History {
             pieces.sort_by_key(|piece| piece.place);
             pieces.dedup_by_key(|piece| piece.place);
             if *chain == self.me && !self.fresh.is_empty() {
-                let place = TailPosition { life: self.last.life.next(), number: 0 };
-                pieces.push(Arc::new(Piece { place, samples: series::pack(&self.fresh) }));
+                let position = TailPosition { life: self.last.life.next(), number: 0 };
+                pieces.push(Arc::new(Piece { place: position, samples: series::pack(&self.fresh) }));
             }
             HistoryReturn { chain: chain.clone(), pieces }
         };
@@ -200,9 +203,9 @@ impl History {
         }
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
         let forgotten = copy.forgotten(last.life, before);
-        let mut places: Vec<TailPosition> = pieces.iter().map(|piece| piece.place).collect();
+        let mut positions: Vec<TailPosition> = pieces.iter().map(|piece| piece.place).collect();
         pieces.into_iter().for_each(|piece| copy.insert(piece));
-        places.retain(|place| copy.has(*place));
+        positions.retain(|position| copy.has(*position));
         let gap = copy.gap(last.life, before);
         copy.is_whole = gap.is_none();
         copy.is_recovered = false;
@@ -223,12 +226,12 @@ impl History {
             self.keep_soon(cx);
         }
         self.returns.add(cx.now.mono, &chain, &forgotten);
-        if places.is_empty() {
+        if positions.is_empty() {
             return;
         }
         let Some(medium) = confirm else { return };
         let to = from.clone();
-        let confirm = HistoryConfirm { chain, places, medium };
+        let confirm = HistoryConfirm { chain, places: positions, medium };
         match medium {
             Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
             Medium::Disk => self.keep_copies(cx, (to, confirm)),
@@ -246,9 +249,9 @@ impl History {
     /// Blocks of another gateway's chain cover its tail up to this piece.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
-        let (places, doubtful) = copy.drop_covered(covers);
+        let (positions, doubtful) = copy.drop_covered(covers);
         self.returns.add(cx.now.mono, chain, &doubtful);
-        self.release(cx, chain, places);
+        self.release(cx, chain, positions);
     }
 
     /// A keeper asks for the tail after this piece.

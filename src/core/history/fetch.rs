@@ -120,7 +120,7 @@ impl Fetching {
 
 impl History {
     /// A gateway says which chains it holds.
-    pub fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, said: &Chains) {
+    pub fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
         if *by == self.me.node {
             return;
         }
@@ -128,7 +128,7 @@ impl History {
             self.members_due = self.members_due.min(cx.now.mono + MEMBERS_DELAY);
         }
         self.forget_holder(by);
-        for chain in &said.chains {
+        for chain in &announced.chains {
             let name = Voter { node: chain.node.clone(), store: chain.store };
             self.fetching.holders.entry(name).or_default().insert(by.clone(), chain.number);
         }
@@ -283,8 +283,8 @@ impl History {
 
     /// Somebody asks for a chunk.
     pub(super) fn on_block_request(&mut self, cx: &mut Cx<'_>, from: &NodeId, chain: Voter, number: u64, offset: u64) {
-        if let Some((held, of, block)) = &self.fetching.served
-            && (held, *of) == (&chain, number)
+        if let Some((cached, of, block)) = &self.fetching.served
+            && (cached, *of) == (&chain, number)
         {
             let message = chunk(&chain, number, offset, block.as_deref());
             return self.facts.push(Fact::Send { to: from.clone(), message });
@@ -300,8 +300,8 @@ impl History {
 
     /// The driver has read a block for those that asked.
     pub fn on_block_read(&mut self, chain: Voter, number: u64, block: Option<Arc<Block>>) {
-        let asked = self.fetching.asked.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
-        for (to, _, _, offset) in asked {
+        let requested = self.fetching.asked.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
+        for (to, _, _, offset) in requested {
             self.facts.push(Fact::Send { to, message: chunk(&chain, number, offset, block.as_deref()) });
         }
         self.fetching.served = Some((chain, number, block));

@@ -58,8 +58,8 @@ impl History {
 
     /// The chains of one gateway, as far as they are held here.
     pub(crate) fn chains_of(&self, node: &NodeId) -> Chains {
-        let mut held = self.chains();
-        held.chains.retain(|chain| chain.node == *node);
-        held
+        let mut stored = self.chains();
+        stored.chains.retain(|chain| chain.node == *node);
+        stored
     }
 }

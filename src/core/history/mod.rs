@@ -231,15 +231,15 @@ impl History {
     }
 
     pub(crate) fn take_samples(&mut self, cx: &mut Cx<'_>, source: Source, samples: impl IntoIterator<Item = Sample>) {
-        let held = self.fresh.entry(source).or_insert_with_key(|(_, channel)| {
+        let stored = self.fresh.entry(source).or_insert_with_key(|(_, channel)| {
             self.fresh_text_bytes += channel.as_str().len();
             Vec::with_capacity(1)
         });
-        let before = held.len();
-        held.extend(samples);
-        self.fresh_len += held.len() - before;
+        let before = stored.len();
+        stored.extend(samples);
+        self.fresh_len += stored.len() - before;
         self.fresh_text_bytes +=
-            held[before..].iter().filter_map(|sample| sample.note.as_deref()).map(str::len).sum::<usize>();
+            stored[before..].iter().filter_map(|sample| sample.note.as_deref()).map(str::len).sum::<usize>();
         self.piece_due = self.piece_due.min(cx.now.mono + PIECE_INTERVAL);
         let may_grow = self.fresh_len
             < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(PIECE_SAMPLES_MAX * PIECE_GROWTH_MAX)
@@ -303,12 +303,12 @@ impl History {
         if fresh.is_empty() && self.last.number > 0 {
             return false;
         }
-        let place = self.last.next();
+        let position = self.last.next();
         let samples = series::pack(&fresh);
-        if place.number == 1 {
-            self.push(cx, Piece::first(place, samples, (self.me.store, self.before)));
+        if position.number == 1 {
+            self.push(cx, Piece::first(position, samples, (self.me.store, self.before)));
         } else {
-            self.push(cx, Piece { place, samples });
+            self.push(cx, Piece { place: position, samples });
         }
         true
     }
@@ -487,8 +487,8 @@ impl History {
     /// True if everything that `node` has measured is held here. A gateway that has just become its keeper, or is one no
     /// more, has a part of it.
     pub fn holds(&self, node: &NodeId) -> bool {
-        let mut held = self.heads.keys().chain(self.copies.keys());
-        let has_part = held.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
+        let mut stored = self.heads.keys().chain(self.copies.keys());
+        let has_part = stored.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
         let is_whole = || self.fetching.chains_of(node).all(|(chain, newest)| self.has(chain, newest));
         *node == self.me.node || has_part && is_whole() && self.has_whole_copies(node)
     }

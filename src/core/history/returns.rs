@@ -128,15 +128,15 @@ impl History {
             return;
         }
         self.take_pieces(cx, &chain, &pieces, Some(from));
-        let places = pieces.iter().map(|piece| piece.place).collect();
-        self.keep_own(cx, Some((from.clone(), HistoryConfirm { chain, places, medium: Medium::Disk })));
+        let positions = pieces.iter().map(|piece| piece.place).collect();
+        self.keep_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
     }
 
     /// A gateway has on its disk what was given back to it.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
         let Some(Pending { pieces, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = pieces.len();
-        confirm.places.iter().for_each(|place| drop(pieces.remove(place)));
+        confirm.places.iter().for_each(|position| drop(pieces.remove(position)));
         if pieces.len() < before {
             self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
             self.return_pieces(cx);

@@ -115,7 +115,7 @@ impl History {
         let mut next = Vec::new();
         let (mut number, mut parent) = head.map_or((0, Header::no_parent()), |head| (head.number, head.id));
         let count = blocks.len();
-        for (place, sealed) in blocks.into_iter().enumerate() {
+        for (index, sealed) in blocks.into_iter().enumerate() {
             number += 1;
             let header = Header {
                 node: chain.node.clone(),
@@ -130,7 +130,7 @@ impl History {
                 payload: Hash::of(&sealed.payload),
             };
             parent = header.id();
-            let covers = if place + 1 == count { up_to } else { head.map(|head| head.covers).unwrap_or_default() };
+            let covers = if index + 1 == count { up_to } else { head.map(|head| head.covers).unwrap_or_default() };
             next.push(Arc::new(Block { header, covers, payload: Some(sealed.payload) }));
         }
         next

@@ -64,7 +64,7 @@ impl History {
         let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
         for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
             // Its gateway may have sent a piece again meanwhile.
-            places.retain(|place| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*place)));
+            places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
             items.push(Keep::Release { chain, places });
         }
         if !self.storing.releases.is_empty() {
@@ -94,9 +94,9 @@ impl History {
     }
 
     /// These copies are no longer needed, once all that was taken into the own history so far is durable.
-    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &Voter, places: Vec<TailPosition>) {
-        if !places.is_empty() {
-            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places });
+    pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &Voter, positions: Vec<TailPosition>) {
+        if !positions.is_empty() {
+            self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places: positions });
             self.keep_soon(cx);
         }
     }

@@ -55,7 +55,7 @@ struct Writer {
 
 impl Writer {
     fn is_with(&self, keeper: &NodeId) -> bool {
-        self.confirmed.get(keeper).is_some_and(|places| places.len() == self.pieces.len())
+        self.confirmed.get(keeper).is_some_and(|positions| positions.len() == self.pieces.len())
     }
 
     fn copies(&self) -> usize {

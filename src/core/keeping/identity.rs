@@ -23,8 +23,8 @@ pub(crate) type SegmentId = (StoreId, TailPosition);
 
 impl Piece {
     /// The first segment after a start. `previous` is the last one that the store has recovered.
-    pub(crate) fn first(place: TailPosition, samples: Vec<u8>, previous: SegmentId) -> Self {
-        Self { place, samples }.with_trailer(previous, FOLLOWS)
+    pub(crate) fn first(position: TailPosition, samples: Vec<u8>, previous: SegmentId) -> Self {
+        Self { place: position, samples }.with_trailer(previous, FOLLOWS)
     }
 
     /// Of the first segment after a start, the last one that its gateway had recovered.
@@ -43,8 +43,8 @@ impl Piece {
     }
 
     /// This segment of the tail of `store` at a new position, with the same identity.
-    pub(crate) fn copied_to(&self, place: TailPosition, store: StoreId) -> Self {
-        let copy = Self { place, samples: self.samples.clone() };
+    pub(crate) fn copied_to(&self, position: TailPosition, store: StoreId) -> Self {
+        let copy = Self { place: position, samples: self.samples.clone() };
         // Number 0 is a backup's snapshot of samples that were in no segment yet. Two of these may differ.
         if self.is_copy() || self.place.number == 0 { copy } else { copy.with_trailer((store, self.place), COPY_OF) }
     }
@@ -59,10 +59,10 @@ impl Piece {
 
     fn trailer(&self, tag: &[u8; 8]) -> Option<SegmentId> {
         let (rest, number) = self.samples.strip_suffix(tag)?.split_last_chunk()?;
-        let (rest, life) = rest.split_last_chunk()?;
+        let (rest, incarnation) = rest.split_last_chunk()?;
         let store = StoreId(u128::from_le_bytes(*rest.last_chunk()?));
-        let life = Hlc::from_bits(u64::from_le_bytes(*life));
-        Some((store, TailPosition { life, number: u64::from_le_bytes(*number) }))
+        let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
+        Some((store, TailPosition { life: incarnation, number: u64::from_le_bytes(*number) }))
     }
 }
 

@@ -303,8 +303,8 @@ impl Document {
     /// # Errors
     /// [`DocumentError`] if the bytes are malformed or another document's.
     pub fn parse_as(bytes: &str, expected: Hash) -> Result<Self, DocumentError> {
-        if let Some(held) = HELD.find(expected).filter(|held| *held.bytes == *bytes) {
-            return Ok(Self(held));
+        if let Some(cached) = HELD.find(expected).filter(|cached| *cached.bytes == *bytes) {
+            return Ok(Self(cached));
         }
         let found = Hash::of(bytes.as_bytes());
         if found != expected {

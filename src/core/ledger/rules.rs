@@ -203,8 +203,8 @@ fn narrowed_group(mut rule: GroupRule, regions: &BTreeSet<RegionId>, members: &[
     let globs: Vec<_> = rule.nodes.iter().filter_map(|text| glob::Pattern::new(text).ok()).collect();
     let is_named =
         |node: &NodeId| globs.is_empty() || globs.iter().any(|glob| glob.matches_with(node.as_str(), OPTIONS));
-    let named = members.iter().filter(|(node, region)| regions.contains(region) && is_named(node));
-    rule.nodes = named.map(|(node, _)| node.to_string()).collect();
+    let matching = members.iter().filter(|(node, region)| regions.contains(region) && is_named(node));
+    rule.nodes = matching.map(|(node, _)| node.to_string()).collect();
     if rule.nodes.is_empty() {
         rule.nodes.push(NO_GATEWAY.to_owned());
     }

@@ -118,8 +118,8 @@ impl Node {
         let newcomer = &Newcomer { region: self.region_to_bind(newcomer), ..newcomer.clone() };
         let admitted = roster.admit_naming(newcomer, me, &self.me.node, cx.now.wall, is_known, naming);
         match admitted {
-            Ok((place, changes)) => {
-                let welcome = self.welcome(place, changes.clone());
+            Ok((assignment, changes)) => {
+                let welcome = self.welcome(assignment, changes.clone());
                 self.change_roster(cx, request, changes, Reply::Admitted(Box::new(welcome)));
             }
             Err(why) => refuse(cx, request, RefusedCommand::NotAdmitted(why)),
@@ -171,11 +171,11 @@ impl Node {
     }
 
     /// All that a newcomer needs to run.
-    fn welcome(&self, place: Assignment, changes: Vec<Change>) -> Welcome {
+    fn welcome(&self, assignment: Assignment, changes: Vec<Change>) -> Welcome {
         let mut roster = self.access.roster().clone();
         roster.merge(changes);
-        let newcomer = &place.node;
-        let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == place.region.as_ref();
+        let newcomer = &assignment.node;
+        let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == assignment.region.as_ref();
         let known =
             self.replication.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
         let own = std::iter::once(self.params.addr.to_string());
@@ -185,12 +185,12 @@ impl Node {
             cluster: self.params.cluster.clone(),
             peers,
             cluster_id: self.cluster(),
-            region: place
+            region: assignment
                 .region
                 .clone()
                 .or_else(|| self.region_of(newcomer))
                 .unwrap_or_else(|| self.params.region.clone()),
-            node: place.node,
+            node: assignment.node,
             voters: self.params.initial_voters.clone(),
             roster: roster.lines().map(|(about, line)| (*about, line.clone())).collect(),
         }
@@ -201,7 +201,7 @@ impl Node {
         let objection = match &grant {
             Grant::Closed(_) | Grant::Outpost(_) => Some("this is no token".to_owned()),
             // One that is in already may have a second key, to take the place of the first.
-            Grant::Gateway(place) if self.access.roster().keys_of(&place.node).next().is_none() => {
+            Grant::Gateway(assignment) if self.access.roster().keys_of(&assignment.node).next().is_none() => {
                 Some("a gateway comes in by a token".to_owned())
             }
             Grant::Client { name, .. } if name.is_empty() || name.chars().count() > TOKEN_NAME_MAX => {
@@ -237,9 +237,9 @@ impl Node {
             if !unheard.is_empty() {
                 return refuse(cx, request, RefusedCommand::Unheard(unheard.join(", ")));
             }
-            let lives = |node: &NodeId| *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
+            let is_alive = |node: &NodeId| *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
             let keyless =
-                self.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && lives(node));
+                self.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && is_alive(node));
             let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
             if !keyless.is_empty() {
                 return refuse(cx, request, RefusedCommand::NoKey(keyless.join(", ")));
@@ -247,7 +247,8 @@ impl Node {
             changes = self.lines_of_members();
             // Keys from when the cluster was closed before.
             let others = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
-            let others = others.flat_map(|(key, place)| roster.keys_of(&place.node).filter(move |held| held != key));
+            let others = others
+                .flat_map(|(key, assignment)| roster.keys_of(&assignment.node).filter(move |existing| existing != key));
             let others: Vec<Hash> = others.collect();
             changes.extend(roster.removing(others, &self.me.node, cx.now.wall));
         }
@@ -260,13 +261,13 @@ impl Node {
 
     /// The gateways that this one knows and that are not on the roster, with the keys that they have told. All gateways write the same lines.
     fn lines_of_members(&self) -> Vec<Change> {
-        let there = self.replication.members().filter(|(_, info)| !info.left);
+        let alive = self.replication.members().filter(|(_, info)| !info.left);
         let line = |(node, info): (&NodeId, NodeInfo)| {
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
             let key = info.key.filter(|key| !self.access.roster().mentions(key))?;
             Some((key, Line::new(grant, node, info.start.wall())))
         };
-        there.filter_map(line).collect()
+        alive.filter_map(line).collect()
     }
 
     fn change_roster(&mut self, cx: &mut Cx<'_>, request: RequestId, changes: Vec<Change>, answer: Reply) {

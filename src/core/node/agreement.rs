@@ -51,8 +51,8 @@ impl Node {
             }
             consensus::Fact::Fetch { content, hash, from } => {
                 let from = self.within_reach(cx, from);
-                let held = self.region.group().map(Group::newest);
-                self.archive.fetch(cx, content, hash, held, from);
+                let current = self.region.group().map(Group::newest);
+                self.archive.fetch(cx, content, hash, current, from);
             }
             consensus::Fact::WantCheckpoint => self.make_checkpoint(cx),
             consensus::Fact::Committed { position, document } => self.on_committed(cx, position, &document),
@@ -186,7 +186,7 @@ impl Node {
                     history.on_sealed(cx, sealed);
                 }
             }
-            Done::Looked(looked) => self.on_evaluated(cx, looked),
+            Done::Looked(evaluation) => self.on_evaluated(cx, evaluation),
             Done::Found { held } => {
                 if let Ok(held) = held {
                     self.clients.on_checkpointed(cx, held, self.replication.last_stamp());

@@ -38,9 +38,9 @@ impl Node {
     /// The alarm rules that count in this region: the agreed ones, and those of files.
     #[doc(hidden)]
     pub fn alarm_rules(&self) -> Vec<Checked> {
-        let said = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
+        let announced = self.alarms().map(|alarms| alarms.said.clone()).unwrap_or_default();
         let units = self.alarms().map(|alarms| alarms.units.clone()).unwrap_or_default();
-        Alarms { said, units, agreed: self.rule_state.alarms.clone(), ..Alarms::default() }.rules()
+        Alarms { said: announced, units, agreed: self.rule_state.alarms.clone(), ..Alarms::default() }.rules()
     }
 
     /// Whether the heartbeat is sent: the region has a leader and a recent checkpoint, every firing alarm reaches its
@@ -65,7 +65,10 @@ impl Node {
     /// Whether a firing alarm of any region cannot reach one of its receivers.
     pub(super) fn has_undelivered_alarm(&self, now: Wall) -> bool {
         self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
-            || self.reports_of_living().filter_map(|report| report.flaws).any(|flaws| !flaws.undelivered.is_empty())
+            || self
+                .reports_of_living()
+                .filter_map(|report| report.flaws)
+                .any(|warnings| !warnings.undelivered.is_empty())
     }
 
     fn reports_of_living(&self) -> impl Iterator<Item = RulesReport> {
@@ -108,8 +111,8 @@ impl Node {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.flush(cx.now, inputs));
     }
 
-    pub(super) fn on_evaluated(&mut self, cx: &mut Cx<'_>, looked: Looked) {
-        self.with_alerting(cx, |alerting, cx, inputs| alerting.on_evaluated(cx, inputs, looked));
+    pub(super) fn on_evaluated(&mut self, cx: &mut Cx<'_>, evaluation: Looked) {
+        self.with_alerting(cx, |alerting, cx, inputs| alerting.on_evaluated(cx, inputs, evaluation));
     }
 
     pub(super) fn on_notified(&mut self, cx: &mut Cx<'_>, notification: &Notification, outcome: &Result<(), String>) {
@@ -220,7 +223,10 @@ impl Node {
     /// Whether the news of a region are overdue by the newest global document. `None` if that is old itself.
     fn is_overdue(&self, region: &RegionId, now: Wall) -> Option<bool> {
         let by_document = self.top()?.committed().map(Document::header).map(|header| {
-            (header.taken_at.time.wall(), header.regions.get(region).is_none_or(|named| named.stale_ms.is_some()))
+            (
+                header.taken_at.time.wall(),
+                header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some()),
+            )
         });
         let outline = self.quiet.top.as_ref().and_then(|claim| claim.outline.as_ref());
         let (taken, is_stale) =

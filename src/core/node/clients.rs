@@ -209,7 +209,7 @@ impl Clients {
         for (request, ack) in &mut self.peers {
             for (channel, stamp) in &confirm.entries {
                 // A newer entry of the channel counts as well.
-                if ack.stamps.iter().any(|(asked, at)| asked == channel && stamp >= at) {
+                if ack.stamps.iter().any(|(requested, at)| requested == channel && stamp >= at) {
                     ack.confirmed.entry(from.clone()).or_default().insert(channel.clone());
                 }
             }
@@ -252,18 +252,18 @@ impl Clients {
     /// Answers the requests about the votes of nodes that a committed document fulfils, and refuses the others if another
     /// node leads.
     pub fn answer_voting(&mut self, cx: &mut Cx<'_>, group: &Group) {
-        let said = group.committed().and_then(|document| Some((document.index_in(group.id())?, document)));
-        let is_done = |asked: &Voting| {
-            said.as_ref().is_some_and(|(index, document)| {
+        let committed = group.committed().and_then(|document| Some((document.index_in(group.id())?, document)));
+        let is_done = |requested: &Voting| {
+            committed.as_ref().is_some_and(|(index, document)| {
                 let votes =
-                    || document.voters_in(group.id()).is_some_and(|voters| voters.of_node(&asked.node).is_some());
-                *index > asked.after && (asked.may || !votes())
+                    || document.voters_in(group.id()).is_some_and(|voters| voters.of_node(&requested.node).is_some());
+                *index > requested.after && (requested.may || !votes())
             })
         };
-        let done = self.voting.extract_if(.., |asked| is_done(asked)).collect::<Vec<_>>();
-        done.into_iter().for_each(|asked| reply(cx, asked.request, Reply::Done));
+        let done = self.voting.extract_if(.., |requested| is_done(requested)).collect::<Vec<_>>();
+        done.into_iter().for_each(|requested| reply(cx, requested.request, Reply::Done));
         if !group.is_leader() {
-            self.voting.drain(..).for_each(|asked| refuse(cx, asked.request, RefusedCommand::Deposed));
+            self.voting.drain(..).for_each(|requested| refuse(cx, requested.request, RefusedCommand::Deposed));
         }
     }
 
@@ -293,7 +293,7 @@ impl Clients {
     /// Refuses all requests that wait for a committed document, since this node has left its cluster.
     pub fn refuse_undecided(&mut self, cx: &mut Cx<'_>, why: &RefusedCommand) {
         let checkpoint = self.checkpoint.drain(..).map(|(request, _)| request);
-        let voting = self.voting.drain(..).map(|asked| asked.request);
+        let voting = self.voting.drain(..).map(|requested| requested.request);
         let regions = self.regions.drain(..).map(|(request, ..)| request);
         let all = checkpoint.chain(voting).chain(regions).chain(self.growing.drain(..));
         all.for_each(|request| refuse(cx, request, why.clone()));

@@ -106,10 +106,12 @@ impl Node {
                 return Some(RefusedCommand::Reading { channel: channel.clone(), why: error.to_string() });
             }
         }
-        let there = || self.sessions.peers().len() as u32;
+        let peer_count = || self.sessions.peers().len() as u32;
         match ack {
             Ack::Checkpoint if self.group().is_none() => Some(self.not_joined()),
-            Ack::Peers(wanted) if wanted > there() => Some(RefusedCommand::TooFewPeers { wanted, there: there() }),
+            Ack::Peers(wanted) if wanted > peer_count() => {
+                Some(RefusedCommand::TooFewPeers { wanted, there: peer_count() })
+            }
             _ => None,
         }
     }
@@ -146,14 +148,14 @@ impl Node {
     fn on_forget(&mut self, cx: &mut Cx<'_>, request: RequestId, node: &NodeId) {
         let is_known = self.replica().of_origin(node).next().is_some();
         let votes = self.group().is_some_and(|group| group.voters().of_node(node).is_some());
-        let lives = *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
+        let is_alive = *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
         if !is_known {
             return refuse(cx, request, RefusedCommand::UnknownNode(node.clone()));
         }
         if votes {
             return refuse(cx, request, RefusedCommand::IsVoter(node.clone()));
         }
-        if lives {
+        if is_alive {
             return refuse(cx, request, RefusedCommand::IsAlive(node.clone()));
         }
         match self.replication.publish_forget(cx, node, self.region.part()) {

@@ -11,21 +11,26 @@ impl Node {
     /// Takes up the progress that was stored before this start.
     pub(super) fn recall_deliveries(&mut self, own: &[KeyedEntry]) {
         for keyed in own.iter().filter(|keyed| keyed.channel.as_str().starts_with(system::OUTPUT)) {
-            if let Ok(serving) = keyed.value.read() {
-                self.deliveries.insert(keyed.channel.clone(), serving);
+            if let Ok(output_progress) = keyed.value.read() {
+                self.deliveries.insert(keyed.channel.clone(), output_progress);
             }
         }
     }
 
     /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
     /// written at once: to lose that would cost readings.
-    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, serving: Serving) {
-        let beginning = |serving: &Serving| {
-            (serving.since, serving.readings.len(), serving.acknowledges, serving.state == SenderState::Replaced)
+    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, output_progress: Serving) {
+        let beginning = |output_progress: &Serving| {
+            (
+                output_progress.since,
+                output_progress.readings.len(),
+                output_progress.acknowledges,
+                output_progress.state == SenderState::Replaced,
+            )
         };
-        let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&serving));
-        self.replication.publish(cx, channel.clone(), Value::of(&serving));
-        self.deliveries.insert(channel, serving);
+        let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&output_progress));
+        self.replication.publish(cx, channel.clone(), Value::of(&output_progress));
+        self.deliveries.insert(channel, output_progress);
         if begins {
             self.replication.write_own(cx);
         }

@@ -124,8 +124,9 @@ impl Node {
 
 /// True if the region's checkpoints are long overdue. It may have lost a voter that it was just adding, of which the top never heard.
 fn is_stalled(global: &Document, region: &RegionId, now: Wall) -> bool {
-    let named = global.header().regions.get(region);
+    let referenced = global.header().regions.get(region);
     let began = global.epoch_document(region).map(|first| first.header().taken_at.time);
-    let newest = named.map(|named| named.taken_at).max(began);
-    named.is_none_or(|named| named.stale_ms.is_some()) && newest.is_some_and(|time| time.wall() + STALLED_AFTER < now)
+    let newest = referenced.map(|referenced| referenced.taken_at).max(began);
+    referenced.is_none_or(|referenced| referenced.stale_ms.is_some())
+        && newest.is_some_and(|time| time.wall() + STALLED_AFTER < now)
 }

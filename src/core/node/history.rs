@@ -161,7 +161,7 @@ impl Node {
         let Some(history) = &mut self.history else { return };
         history.follow(rules, &self.params.region);
         let replication = &self.replication;
-        let keeping: BTreeSet<&NodeId> =
+        let with_history: BTreeSet<&NodeId> =
             replication.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
         let mut alive = BTreeSet::new();
         let mut steady = BTreeSet::new();
@@ -171,17 +171,17 @@ impl Node {
         let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
         for member in replication.members_of_region(cx.now.mono) {
             unheard.remove(&member.voter.node);
-            let is_there = member.alive || member.since < REPLACED_AFTER;
-            if is_there {
+            let is_present = member.alive || member.since < REPLACED_AFTER;
+            if is_present {
                 stores.insert(member.voter.clone());
             } else {
                 confirming.remove(&member.voter.node);
             }
-            if keeping.contains(&member.voter.node) {
+            if with_history.contains(&member.voter.node) {
                 if member.alive && replication.life_of(&member.voter.node) != Some(Liveness::Dead) {
                     alive.insert(member.voter.node.clone());
                 }
-                if is_there {
+                if is_present {
                     steady.insert(member.voter.node);
                 }
             }

@@ -222,21 +222,21 @@ impl Node {
         ledger: &[(GroupId, Position)],
         thinned: &BTreeMap<GroupId, Index>,
     ) {
-        let mut held: BTreeMap<&GroupId, BTreeMap<Index, Position>> = BTreeMap::new();
+        let mut stored: BTreeMap<&GroupId, BTreeMap<Index, Position>> = BTreeMap::new();
         for (group, position) in ledger {
-            held.entry(group).or_default().insert(position.index, *position);
+            stored.entry(group).or_default().insert(position.index, *position);
         }
-        let top = |(group, held): (&&GroupId, &BTreeMap<Index, Position>)| {
-            Some(((*group).clone(), *held.values().next_back()?))
+        let top = |(group, stored): (&&GroupId, &BTreeMap<Index, Position>)| {
+            Some(((*group).clone(), *stored.values().next_back()?))
         };
-        self.ledger_top.extend(held.iter().filter_map(top));
+        self.ledger_top.extend(stored.iter().filter_map(top));
         if !self.follows_top()
-            && let Some(held) = held.get(&GroupId::Top)
+            && let Some(stored) = stored.get(&GroupId::Top)
         {
             // It holds single global documents (H16). If it gets a vote, it fetches all above the first that it lacks.
             let whole = thinned.get(&GroupId::Top).copied().map_or(Index(0), Index::next);
-            let unbroken = (whole.get()..).map_while(|index| held.get(&Index(index))).last();
-            match unbroken.or_else(|| held.range(..whole).next_back().map(|(_, position)| position)) {
+            let unbroken = (whole.get()..).map_while(|index| stored.get(&Index(index))).last();
+            match unbroken.or_else(|| stored.range(..whole).next_back().map(|(_, position)| position)) {
                 Some(position) => drop(self.ledger_top.insert(GroupId::Top, *position)),
                 None => drop(self.ledger_top.remove(&GroupId::Top)),
             }
@@ -245,12 +245,12 @@ impl Node {
         let groups = self.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
         for (own, voters) in groups.collect::<Vec<_>>() {
             let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node);
-            let (Some(peer), Some(held)) = (others.next(), held.get(&own)) else { continue };
+            let (Some(peer), Some(stored)) = (others.next(), stored.get(&own)) else { continue };
             // What is missing below this index has been thinned.
             let whole = thinned.get(&own).copied().map_or(Index(0), Index::next);
-            let whole = whole.max(held.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
-            let mut below = held.range(..whole).next_back().map(|(_, position)| *position);
-            for position in held.range(whole..).map(|(_, position)| *position) {
+            let whole = whole.max(stored.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
+            let mut below = stored.range(..whole).next_back().map(|(_, position)| *position);
+            for position in stored.range(whole..).map(|(_, position)| *position) {
                 if position.index > whole {
                     self.archive.note_hole(cx, &own, position, below, &peer);
                 }
@@ -321,11 +321,11 @@ impl Node {
     pub(super) fn go_on_seeking(&mut self, cx: &mut Cx<'_>, from: &NodeId) {
         let groups = [(GroupId::Top, self.joining.top_sought), (self.region.id(), self.joining.region_sought)];
         for (group, sought) in groups {
-            let there = match group {
+            let exists = match group {
                 GroupId::Top => self.top().is_some(),
                 GroupId::Region(_) => self.group().is_some(),
             };
-            if there || self.joining.group.is_some() {
+            if exists || self.joining.group.is_some() {
                 continue;
             }
             let Some(hash) = sought else { continue };

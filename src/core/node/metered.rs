@@ -122,8 +122,8 @@ impl Node {
 
     /// The hub that a living gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
-        let lives = *node == self.me.node || self.replication.life_of(node) == Some(Liveness::Alive);
-        if !lives {
+        let is_alive = *node == self.me.node || self.replication.life_of(node) == Some(Liveness::Alive);
+        if !is_alive {
             return None;
         }
         let report = entry.value.read::<UplinkReport>().ok()?;
@@ -151,9 +151,9 @@ impl Node {
     /// Publishes who is at the other end of our uplink, and now and then its traffic.
     fn report_uplink(&mut self, cx: &mut Cx<'_>) {
         let key = Key::new(self.me.node.clone(), system::channel(system::UPLINK));
-        let said = self.replica().get(&key).and_then(|entry| self.hub_by(&key.origin, entry));
+        let published = self.replica().get(&key).and_then(|entry| self.hub_by(&key.origin, entry));
         let report = self.own_report(cx.now.mono);
-        if said != report.hub || (report.hub.is_some() && self.metered.report_due <= cx.now.mono) {
+        if published != report.hub || (report.hub.is_some() && self.metered.report_due <= cx.now.mono) {
             self.metered.report_due =
                 cx.now.mono + Duration::from_secs(report.seconds).clamp(REPORT_AGAIN[0], REPORT_AGAIN[1]);
             self.replication.publish(cx, key.channel, Value::of(&report));
@@ -168,14 +168,14 @@ impl Node {
 
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
     pub(super) fn uplinks(&self, now: Mono) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
-        let is_there = |(hub, start): (NodeId, _)| {
+        let is_alive = |(hub, start): (NodeId, _)| {
             let lives = hub == self.me.node || self.replication.life_of(&hub) == Some(Liveness::Alive);
             self.replication.is_metered()
                 || (lives && self.replication.info_of(&hub).is_some_and(|info| info.start == start))
         };
         let uplink = |(node, entry): (&NodeId, &Entry)| {
             let report = if *node == self.me.node { self.own_report(now) } else { entry.value.read().ok()? };
-            if !self.hub_by(node, entry).is_some_and(is_there) {
+            if !self.hub_by(node, entry).is_some_and(is_alive) {
                 return None;
             }
             let region = self.replication.info_of(node)?.region;
@@ -335,8 +335,8 @@ impl Node {
         if history.host() == Some(&peer.node) {
             history.on_chains(cx, &peer.node, &chains);
         } else if !self.replication.is_metered() && history.on_guest(cx, peer.clone(), chains) {
-            let held = history.chains_of(&peer.node);
-            self.send_chains(cx, link, held);
+            let stored = history.chains_of(&peer.node);
+            self.send_chains(cx, link, stored);
         }
     }
 }

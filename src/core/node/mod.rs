@@ -138,15 +138,21 @@ impl Node {
         let sessions = Sessions::new(&params, identity.id, rng.bits() as u32, recovered.cluster);
         let documents = &recovered.documents;
         let bodies = &recovered.bodies;
-        let kept = params.consensus.bodies_kept;
+        let retained = params.consensus.bodies_kept;
         let mut node = Self {
             rng: rng.fork(),
             writes: Writes::default(),
             access: Access::new(recovered.roster, params.key),
             sessions,
             replication: Replication::new(&params, &me, recovered.clock_mark, recovered.last_seen),
-            archive: Archive::recover(&params.region, kept, documents.clone(), bodies.clone(), &recovered.bodies_held)
-                .thinned_after(params.consensus.documents_kept),
+            archive: Archive::recover(
+                &params.region,
+                retained,
+                documents.clone(),
+                bodies.clone(),
+                &recovered.bodies_held,
+            )
+            .thinned_after(params.consensus.documents_kept),
             ledger_top: VecMap::new(),
             region: Region::new(&params, &me),
             hierarchy: None,

@@ -65,7 +65,8 @@ impl Node {
     pub(super) fn send_news(&mut self, cx: &mut Cx<'_>) {
         let is_metered = self.replication.is_metered();
         let sends = self.is_leader() && (is_metered || self.is_quiet());
-        let is_gone = |node: &NodeId| self.replication.life_of(node).is_some_and(|life| life != Liveness::Alive);
+        let is_gone =
+            |node: &NodeId| self.replication.life_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
         let Some(leader) = sends.then(|| self.top_claim()).flatten().filter(|leader| !is_gone(&leader.node)) else {
             return;
         };
@@ -124,7 +125,7 @@ impl Node {
         if !header.has_region(region) {
             return;
         }
-        let is_missed = header.regions.get(region).is_none_or(|named| named.stale_ms.is_some());
+        let is_missed = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
         let is_first = self.quiet.inbox.of(region).is_none();
         hierarchy.regions_mut().committed(news.checkpoint.clone());
         let top = hierarchy.group_mut(cx, lead);
@@ -139,22 +140,24 @@ impl Node {
 
     /// The regions of the global document after `parent`.
     fn regions_to_name(&self, cx: &Cx<'_>, parent: &Document) -> BTreeMap<RegionId, RegionCheckpoint> {
-        let Some(said) = self.hierarchy.as_ref().map(hierarchy::Hierarchy::regions) else { return BTreeMap::new() };
+        let Some(announced) = self.hierarchy.as_ref().map(hierarchy::Hierarchy::regions) else {
+            return BTreeMap::new();
+        };
         let fresh = self.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);
-        let mut regions = said.contents(parent, cx.now.wall, fresh);
-        for (region, named) in &mut regions {
-            let Some(heard) = self.quiet.inbox.of(region) else { continue };
-            let bound = heard.next + (heard.next * (STALE_AFTER - 1)).min(LATE_MAX);
-            named.stale_ms.take_if(|age| Duration::from_millis(*age) <= bound && self.has_living_leader(region));
-            named.observers = heard.observers;
+        let mut regions = announced.contents(parent, cx.now.wall, fresh);
+        for (region, referenced) in &mut regions {
+            let Some(received) = self.quiet.inbox.of(region) else { continue };
+            let bound = received.next + (received.next * (STALE_AFTER - 1)).min(LATE_MAX);
+            referenced.stale_ms.take_if(|age| Duration::from_millis(*age) <= bound && self.has_living_leader(region));
+            referenced.observers = received.observers;
         }
         regions
     }
 
     fn has_living_leader(&self, region: &RegionId) -> bool {
         let leader = self.hierarchy.as_ref().and_then(|hierarchy| hierarchy.regions().leader(region));
-        let lives = |node| matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
-        leader.is_some_and(|claim| claim.node == self.me.node || lives(&claim.node))
+        let is_alive = |node| matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
+        leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
     }
 
     /// True if the next global document may wait: it would say nothing new, or news are about to come.
@@ -169,7 +172,7 @@ impl Node {
             return true;
         }
         let is_named = |(region, now): (&RegionId, &RegionCheckpoint)| {
-            let changed = self.quiet.inbox.of(region).map_or(now.index, |heard| heard.changed);
+            let changed = self.quiet.inbox.of(region).map_or(now.index, |received| received.changed);
             let before = header.regions.get(region);
             before.is_some_and(|before| changed <= before.index && before.stale_ms.is_some() == now.stale_ms.is_some())
         };

@@ -104,13 +104,13 @@ impl Node {
         let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&self.uplink_end(site.filter(|_| crosses)?)?));
         self.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
             let peers = self.sessions.peers();
-            let is_there = |peer: &&NodeId| self.replication.info_of(peer).map(|info| info.region) == region;
+            let is_in_region = |peer: &&NodeId| self.replication.info_of(peer).map(|info| info.region) == region;
             let regions = self.hierarchy.as_ref().map(|hierarchy| hierarchy.regions());
             let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
             // A leader has links to all voters of its region, and the top-level leader to all regions.
             let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
                 .chain(self.region.leader().filter(|_| !crosses))
-                .chain(peers.iter().filter(is_there))
+                .chain(peers.iter().filter(is_in_region))
                 .chain(regions.and_then(|regions| regions.top_leader()))
                 .chain(self.region.leader())
                 .chain(&peers);

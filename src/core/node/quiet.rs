@@ -134,8 +134,8 @@ impl Node {
     /// Learns the global checkpoint that `@top` names, unless this node can do without it (H16).
     pub(super) fn follow_top(&mut self, cx: &mut Cx<'_>, claim: &TopClaim, from: &NodeId) {
         let Some((index, hash)) = claim.committed else { return };
-        let held = || self.top().and_then(Group::committed).map(Outline::layout_of);
-        if self.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != held()) {
+        let current = || self.top().and_then(Group::committed).map(Outline::layout_of);
+        if self.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != current()) {
             let Some(hierarchy) = &mut self.hierarchy else { return };
             hierarchy.group_mut(cx, self.region.lead()).learn(cx, &mut self.archive, Position { index, hash }, from);
         }

@@ -206,9 +206,9 @@ impl Region {
     /// The voters that operators have removed, by the accepted document and by what was asked since. A node that is back
     /// on another data directory is not among them.
     fn removed(&self, replication: &Replication) -> BTreeSet<Voter> {
-        let said = self.group.as_ref().map(|group| group.accepted().header().removed.clone()).unwrap_or_default();
+        let committed = self.group.as_ref().map(|group| group.accepted().header().removed.clone()).unwrap_or_default();
         let mut removed: BTreeSet<Voter> =
-            said.into_iter().filter(|voter| !self.asked.contains_key(&voter.node)).collect();
+            committed.into_iter().filter(|voter| !self.asked.contains_key(&voter.node)).collect();
         removed.extend(self.asked.values().filter_map(|wish| match wish {
             Wish::Out(voter) => Some(voter.clone()),
             Wish::Back => None,
@@ -255,12 +255,13 @@ impl Region {
         let before = group.accepted().header().taken_at.time;
         let taken_at = replication.checkpoint_time(cx, stamp, before);
         let is_left_out = |origin: &NodeId| top == TopLevel::Present && replication.is_remote(origin);
-        let held = replication.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
+        let stored =
+            replication.replica().iter().filter(|(key, _)| !key.channel.is_system() && !is_left_out(key.origin));
         let readings = Readings {
             parent,
             index: group.next_index(),
             taken_at,
-            entries: held.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
+            entries: stored.map(|(key, entry)| (key.to_key(), entry.clone())).collect(),
             region: self.params.region.clone(),
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
             summarized: replication.has_other_regions(),

@@ -250,7 +250,9 @@ impl Node {
         let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
         let is_due = match self.replica().get(&key) {
             None => report != RulesReport::default(),
-            Some(held) => held.value != Value::of(&report) || held.stamp.wall() + self.params.retain / 3 < cx.now.wall,
+            Some(stored) => {
+                stored.value != Value::of(&report) || stored.stamp.wall() + self.params.retain / 3 < cx.now.wall
+            }
         };
         if is_due {
             self.replication.publish(cx, key.channel, Value::of(&report));

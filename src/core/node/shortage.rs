@@ -168,12 +168,12 @@ impl Node {
         if tree.root == Some(&self.me.node) {
             return self.decide_on_shared_tree(cx);
         }
-        let is_there =
+        let is_alive =
             |node: &NodeId| self.replication.info_of(node).is_some_and(|info| self.is_alive_in_region(node, &info));
         let voters = self.region.group().filter(|group| group.is_voter()).map(Group::voters);
-        let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_there(node));
+        let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_alive(node));
         let takes_over =
-            first == Some(&self.me.node) && !tree.root.is_some_and(is_there) && self.can_share_a_tree(MEMBERS_MIN);
+            first == Some(&self.me.node) && !tree.root.is_some_and(is_alive) && self.can_share_a_tree(MEMBERS_MIN);
         let is_used = tree.is_used;
         self.shortage.measure(now, tree);
         self.shortage.hold = None;
@@ -205,12 +205,12 @@ impl Node {
         let is_root = tree.root == Some(&self.me.node);
         let is_used = tree.is_used;
         let passed = tree.foreign;
-        let is_there =
+        let is_alive =
             |root: &NodeId| self.replication.info_of(root).is_some_and(|info| self.is_alive_in_region(root, &info));
         let shares = self.replication.has_many_regions
             && self.params.scope == Scope::Region
             && !self.replication.is_signing()
-            && tree.root.is_some_and(is_there);
+            && tree.root.is_some_and(is_alive);
         let voters = if shares { self.region.group().map(Group::voters) } else { None };
         self.replication
             .share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());

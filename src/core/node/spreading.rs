@@ -110,22 +110,22 @@ impl Node {
     }
 
     /// A new entry of another node was merged.
-    fn on_accepted(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: Key, entry: Entry, meaning: Meaning) {
-        match meaning {
+    fn on_accepted(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: Key, entry: Entry, system_value: Meaning) {
+        match system_value {
             Meaning::Reading(_) if self.replica().hides(key.borrowed(), &entry) => return,
             Meaning::Reading(_) => {}
-            _ => self.on_system_entry(cx, from, &key, &entry, meaning),
+            _ => self.on_system_entry(cx, from, &key, &entry, system_value),
         }
         cx.fx.push(Effect::Changed { key, entry });
     }
 
     #[inline(never)]
-    fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, meaning: Meaning) {
-        match &meaning {
+    fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, system_value: Meaning) {
+        match &system_value {
             Meaning::Node(info) => self.on_member(cx, &key.origin, info, entry.stamp),
             Meaning::Leader(claim) => {
                 self.region.on_claim(&key.origin, claim.clone());
-                self.on_region_entry(cx, from, &key.origin, &meaning);
+                self.on_region_entry(cx, from, &key.origin, &system_value);
                 if self.is_leader() {
                     self.pin_voters();
                 }
@@ -133,9 +133,9 @@ impl Node {
             // The neighbour that sent the entry is asked for the document, and not the leader (H10).
             Meaning::Checkpoint(checkpoint) => {
                 self.on_checkpoint_ref(cx, from, checkpoint);
-                self.on_region_entry(cx, from, &key.origin, &meaning);
+                self.on_region_entry(cx, from, &key.origin, &system_value);
             }
-            Meaning::Voters(_) | Meaning::Top(_) => self.on_region_entry(cx, from, &key.origin, &meaning),
+            Meaning::Voters(_) | Meaning::Top(_) => self.on_region_entry(cx, from, &key.origin, &system_value),
             Meaning::Waiting(waiting) => self.on_waiting(waiting),
             Meaning::SharedTree(tree) => self.replication.on_shared_tree(cx, &key.origin, entry.stamp, tree),
             Meaning::History(chains) => {

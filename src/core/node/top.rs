@@ -111,8 +111,8 @@ impl Node {
                 unreachable!("the hierarchy sends by itself")
             }
             consensus::Fact::Fetch { content, hash, from } => {
-                let held = self.hierarchy.as_ref().map(|hierarchy| hierarchy.group().newest());
-                self.archive.fetch(cx, content, hash, held, from);
+                let current = self.hierarchy.as_ref().map(|hierarchy| hierarchy.group().newest());
+                self.archive.fetch(cx, content, hash, current, from);
             }
             consensus::Fact::WantCheckpoint => self.propose_global(cx),
             consensus::Fact::Committed { position, document } => self.on_global_committed(cx, position, &document),
@@ -172,8 +172,8 @@ impl Node {
 
     /// The leader of a region, or of the top, has published something. Documents are fetched from the neighbour that
     /// sent the entry, so that not every node asks the leader (H10).
-    pub(super) fn on_region_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, meaning: &Meaning) {
-        if let (Meaning::Top(TopClaim { committed: Some((index, hash)), .. }), None) = (meaning, &self.hierarchy) {
+    pub(super) fn on_region_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, system_value: &Meaning) {
+        if let (Meaning::Top(TopClaim { committed: Some((index, hash)), .. }), None) = (system_value, &self.hierarchy) {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
             // versions do not start on a store that has such a one without its body.
             if *index > Index(0) {
@@ -183,7 +183,7 @@ impl Node {
         }
         let is_quiet = self.is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        match meaning {
+        match system_value {
             Meaning::Leader(claim) => self.on_leader_claim(cx, origin, claim),
             // In a quiet cluster, only the region itself has heard of it.
             Meaning::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
@@ -205,9 +205,9 @@ impl Node {
     /// Publishes the voters of our region after a commit, if this node leads it and they have changed.
     pub(super) fn publish_voters(&mut self, cx: &mut Cx<'_>, index: Index) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let Some(said) = self.region.voters_to_publish(index) else { return };
-        hierarchy.regions_mut().voting(said.clone());
-        self.replication.publish(cx, system::channel(system::VOTERS), Value::of(&said));
+        let Some(announced) = self.region.voters_to_publish(index) else { return };
+        hierarchy.regions_mut().voting(announced.clone());
+        self.replication.publish(cx, system::channel(system::VOTERS), Value::of(&announced));
     }
 
     /// Lets the top's voters follow those of the regions, if this node leads the top (H9).
@@ -231,7 +231,7 @@ impl Node {
 
     /// Gives a new top level everything that the leaders of regions have published.
     pub(super) fn replay_region_entries(&mut self, cx: &mut Cx<'_>) {
-        let said: Vec<(NodeId, Meaning)> = self
+        let announced: Vec<(NodeId, Meaning)> = self
             .replication
             .replica()
             .iter()
@@ -240,9 +240,9 @@ impl Node {
             })
             .filter_map(|(key, entry)| Some((key.origin.clone(), system::understand(key.channel, &entry.value).ok()?)))
             .collect();
-        for (origin, meaning) in said {
+        for (origin, system_value) in announced {
             let from = self.within_reach(cx, origin.clone());
-            self.on_region_entry(cx, &from, &origin, &meaning);
+            self.on_region_entry(cx, &from, &origin, &system_value);
         }
         self.tick_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).

@@ -131,7 +131,7 @@ impl Node {
             return;
         }
         let is_ours = |(to, number): &(NodeId, u32)| {
-            *to == self.me.node && self.turns.asked.iter().any(|(asked, _)| asked == number)
+            *to == self.me.node && self.turns.asked.iter().any(|(requested, _)| requested == number)
         };
         if let Some((_, number)) = given.filter(is_ours) {
             self.turns.asked.clear();
@@ -153,22 +153,22 @@ impl Node {
         let requesters = self.turn_requesters();
         let Some(voters) = self.region.group().map(Group::voters) else { return };
         let lead = self.turns.lead.get_or_insert_with(|| Lead { since: now, given: None, missing: BTreeMap::new() });
-        let is_there = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
+        let is_alive = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
         // A requester that is offline may have got its turn from an earlier leader.
-        let away = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_there(node));
+        let away = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_alive(node));
         let away = away.map(|node| (node.clone(), lead.missing.get(node).copied().unwrap_or(now)));
         lead.missing = away.collect();
         let since = lead.since;
         let given = lead.given.clone();
         let is_awaited = lead.missing.values().any(|since| now < *since + TURN_MAX);
-        let missing = voters.iter().filter(|voter| !is_there(&voter.node)).count();
+        let missing = voters.iter().filter(|voter| !is_alive(&voter.node)).count();
         let own = self.turn_of(&self.me.node);
         if let Some((to, number, at)) = given {
             // It may have asked again before it heard of its turn, and can take that while the first number is valid.
             let asks = self.turn_of(&to).asks;
             let may_take = asks.is_some() && now < at + self.timeouts(VALID);
             // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.
-            if now < at + TURN_MAX && (asks == Some(number) || may_take || !is_there(&to)) {
+            if now < at + TURN_MAX && (asks == Some(number) || may_take || !is_alive(&to)) {
                 return;
             }
             self.turns.lead.as_mut().expect("it is there").given = None;
@@ -178,9 +178,9 @@ impl Node {
         // Without the one that restarts, the others must still be most. Where they are too few even when all are there, no order
         // helps.
         let suffice = |node: &NodeId| {
-            let there = voters.len() - missing;
+            let alive = voters.len() - missing;
             let votes = voters.iter().any(|voter| voter.node == *node);
-            missing == 0 || 2 * (there - usize::from(votes)) > voters.len()
+            missing == 0 || 2 * (alive - usize::from(votes)) > voters.len()
         };
         let wants = members.iter().filter(|member| member.alive).map(|member| &member.voter.node);
         let mut wants: Vec<(bool, NodeId, u32)> = wants

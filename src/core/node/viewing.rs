@@ -116,7 +116,7 @@ impl Node {
         }
         let claim = self.quiet.top.as_ref()?;
         let (index, hash) = claim.committed.filter(|(index, _)| {
-            self.top().and_then(|top| top.hard().committed).is_none_or(|held| held.index < *index)
+            self.top().and_then(|top| top.hard().committed).is_none_or(|current| current.index < *index)
         })?;
         Some((Position { index, hash }, claim.outline.as_deref()?))
     }
@@ -139,14 +139,14 @@ impl Node {
         };
         let Some(hierarchy) = &self.hierarchy else { return vec![own] };
         let header = hierarchy.group().newest().header();
-        let said = hierarchy.regions();
+        let announced = hierarchy.regions();
         let outline = self.outlined().map(|(_, outline)| outline);
         let global = if outline.is_none() { hierarchy.group().committed() } else { None };
         let mut uplinks = self.uplinks(now.mono);
         let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
             let metered = self.is_region_metered(region);
             let uplink = uplinks.remove(region);
-            let voters: Vec<Voter> = said.voters(region).unwrap_or(listed).iter().cloned().collect();
+            let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
             let top_voters = match outline {
                 _ if header.metered.contains_key(region) => Vec::new(),
                 // The document that is held here may be old.
@@ -156,11 +156,11 @@ impl Node {
             if *region == own.id {
                 return RegionView { top_voters, metered, uplink, ..own.clone() };
             }
-            let claim = said.leader(region);
-            let named = global.and_then(|document| document.header().regions.get(region));
-            let heard = if outline.is_none() { said.checkpoint(region) } else { None };
-            let heard = heard.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
-            let known = [named.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), heard];
+            let claim = announced.leader(region);
+            let referenced = global.and_then(|document| document.header().regions.get(region));
+            let last_seen = if outline.is_none() { announced.checkpoint(region) } else { None };
+            let last_seen = last_seen.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
+            let known = [referenced.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), last_seen];
             let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);
             RegionView {
                 id: region.clone(),
@@ -175,7 +175,8 @@ impl Node {
                 voters,
                 top_voters,
                 observers: newest.and_then(|(.., observers)| observers),
-                stale: outline.map_or(named.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
+                stale: outline
+                    .map_or(referenced.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
                 metered,
                 uplink,
             }
@@ -209,7 +210,7 @@ impl Node {
                 // A region that was removed has no voters.
                 (_, Some(_)) if !top.is_some_and(|top| top.has_region(&info.region)) => false,
                 (_, Some(hierarchy)) => match hierarchy.regions().voters(&info.region) {
-                    Some(said) => said.contains(&identity),
+                    Some(announced) => announced.contains(&identity),
                     None => top.and_then(|top| top.voters_of(&info.region)).is_some_and(|all| all.contains(&identity)),
                 },
                 (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
@@ -234,7 +235,7 @@ impl Node {
                     key: info.key,
                     liveness: if own { Liveness::Alive } else { state },
                     entries: self.replica().count_of(node),
-                    last_heard: self.sessions.heard(node).map(|heard| now.mono.since(heard)),
+                    last_heard: self.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                     clock_offset_ms: self.replication.clock_offset_of(now, node),
                     holds: self.group().and_then(|group| group.holds(node)),
                     ails: self.replication.ailments_of(node),
@@ -246,10 +247,11 @@ impl Node {
 
 /// What people call each region: the word of the node that started last counts.
 fn labels(members: &[(&NodeId, NodeInfo)]) -> BTreeMap<RegionId, String> {
-    let said = members.iter().filter_map(|(_, info)| Some((info.start, &info.region, info.region_label.as_ref()?)));
-    let mut said: Vec<_> = said.filter(|(_, _, label)| check_label(label).is_ok()).collect();
-    said.sort();
-    said.into_iter().map(|(_, region, label)| (region.clone(), label.to_string())).collect()
+    let announced =
+        members.iter().filter_map(|(_, info)| Some((info.start, &info.region, info.region_label.as_ref()?)));
+    let mut announced: Vec<_> = announced.filter(|(_, _, label)| check_label(label).is_ok()).collect();
+    announced.sort();
+    announced.into_iter().map(|(_, region, label)| (region.clone(), label.to_string())).collect()
 }
 
 fn checkpoint_view(document: &Document, group: &GroupId) -> CheckpointView {

@@ -33,13 +33,13 @@ pub struct RawReading<'a> {
 impl<'a> RawReading<'a> {
     /// The reading that is all of `json`. `None` leaves the text to `serde_json` and [`Reading::check`].
     pub fn of(json: &'a str) -> Option<Self> {
-        Self::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(usual, _)| usual)
+        Self::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(raw, _)| raw)
     }
 
     /// The reading at the start of any text, and what follows it.
     pub fn at_start(text: &'a str) -> Option<(Self, &'a str)> {
         let mut rest = Rest(text);
-        let usual = Self {
+        let raw = Self {
             value: rest.field(r#"{"value":"#, finite)?,
             unit: rest.field(r#","unit":""#, |rest| plain(rest, UNIT_BYTES_MAX)),
             sigma: rest.field(r#","sigma":"#, unsigned),
@@ -51,7 +51,7 @@ impl<'a> RawReading<'a> {
             interval_s: rest.field(r#","interval_s":"#, unsigned).map(str::parse).transpose().ok()?,
             quantity: rest.field(r#","quantity":""#, |rest| plain(rest, UNIT_BYTES_MAX)),
         };
-        Some((usual, rest.0.strip_prefix('}')?))
+        Some((raw, rest.0.strip_prefix('}')?))
     }
 }
 

@@ -332,26 +332,26 @@ impl Replica {
         if self.forgotten.get(&key.origin).is_some_and(|up_to| entry.stamp <= *up_to) {
             return Outcome::Refused { key, why: EntryRefusal::Forgotten };
         }
-        let mut place = Err((0, 0));
+        let mut slot = Err((0, 0));
         if let Some((origin, origin_entries)) = self.by_origin.get_key_value(&key.origin) {
             key.origin = origin.clone();
-            place = origin_entries.find(&key.channel);
-            if let Some(held) = place.ok().map(|place| origin_entries.at(place)) {
-                if !entry.supersedes(&held.entry) {
-                    let below = held.entry.scope == Scope::Region && entry.scope == Scope::Global;
+            slot = origin_entries.find(&key.channel);
+            if let Some(stored) = slot.ok().map(|slot| origin_entries.at(slot)) {
+                if !entry.supersedes(&stored.entry) {
+                    let below = stored.entry.scope == Scope::Region && entry.scope == Scope::Global;
                     if below && system::understand(&key.channel, &entry.value).is_ok() {
-                        key.channel = held.channel.clone();
+                        key.channel = stored.channel.clone();
                         self.put_last_global(key, entry);
                     }
                     return Outcome::Duplicate;
                 }
-                key.channel = held.channel.clone();
+                key.channel = stored.channel.clone();
             }
         }
         match system::understand(&key.channel, &entry.value) {
-            Ok(meaning) => {
-                self.put(key.clone(), entry.clone(), place);
-                Outcome::New { key, entry, meaning }
+            Ok(system_value) => {
+                self.put(key.clone(), entry.clone(), slot);
+                Outcome::New { key, entry, meaning: system_value }
             }
             Err(_) => Outcome::Refused { key, why: EntryRefusal::Malformed },
         }
@@ -407,16 +407,17 @@ impl Replica {
         self.held(&key).is_some_and(|entry| self.hides(key.borrowed(), entry))
     }
 
-    /// A channel is forgotten, as somebody `said` at this time.
-    fn hide(&mut self, forget: ForgetChannel, said: Wall) {
+    /// A channel is forgotten, as somebody `published_at` at this time.
+    fn hide(&mut self, forget: ForgetChannel, published_at: Wall) {
         let ForgetChannel { origin, channel, up_to, time } = forget;
-        let said = said.max(up_to.wall());
-        let hidden = self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, said });
+        let published_at = published_at.max(up_to.wall());
+        let hidden =
+            self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, said: published_at });
         if up_to > hidden.up_to {
             hidden.up_to = up_to;
             hidden.time = time;
         }
-        hidden.said = said.max(hidden.said);
+        hidden.said = published_at.max(hidden.said);
     }
 
     /// Drops entries of all origins except `own` that are stamped after `bound`. Returns their number.
@@ -452,7 +453,7 @@ impl Replica {
 
     /// Keeps the newest global entry below one with the scope of the region.
     fn put_last_global(&mut self, key: Key, entry: Entry) {
-        if self.last_global.get(&key).is_some_and(|(_, held)| !entry.supersedes(held)) {
+        if self.last_global.get(&key).is_some_and(|(_, stored)| !entry.supersedes(stored)) {
             return;
         }
         let print = fingerprint(&key.origin, &key.channel, &entry);
@@ -480,13 +481,13 @@ impl Replica {
     }
 
     fn seek_and_put(&mut self, key: Key, entry: Entry) {
-        let place =
+        let slot =
             self.by_origin.get(&key.origin).map_or(Err((0, 0)), |origin_entries| origin_entries.find(&key.channel));
-        self.put(key, entry, place);
+        self.put(key, entry, slot);
     }
 
     /// Adds an entry at the place that was found for it.
-    fn put(&mut self, key: Key, entry: Entry, place: Slot) {
+    fn put(&mut self, key: Key, entry: Entry, slot: Slot) {
         if key.channel.as_str().starts_with(system::FORGET_CHANNEL)
             && let Ok(Meaning::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
         {
@@ -500,7 +501,7 @@ impl Replica {
             Some(origin_entries) => origin_entries,
             None => self.by_origin.add(&key.origin),
         };
-        match origin_entries.put(place, item) {
+        match origin_entries.put(slot, item) {
             // Other regions still hold the old entry, so it stays as the last global one.
             Some(old) if (old.entry.scope, scope) == (Scope::Global, Scope::Region) => {
                 self.last_global.insert(full, (old.fingerprint, old.entry));

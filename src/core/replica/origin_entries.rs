@@ -56,7 +56,7 @@ impl OriginEntries {
     }
 
     pub fn get(&self, channel: &Channel) -> Option<&Item> {
-        self.find(channel).ok().map(|place| self.at(place))
+        self.find(channel).ok().map(|slot| self.at(slot))
     }
 
     /// The item at a place that was found.
@@ -74,8 +74,8 @@ impl OriginEntries {
     }
 
     /// Puts an item at the place that [`OriginEntries::find`] has returned. Returns the item that it replaces.
-    pub fn put(&mut self, place: Slot, item: Item) -> Option<Item> {
-        let old = match place {
+    pub fn put(&mut self, slot: Slot, item: Item) -> Option<Item> {
+        let old = match slot {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
             Err((row, at)) => {
                 self.insert_at(row, at, item);

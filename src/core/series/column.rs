@@ -52,12 +52,13 @@ impl Column {
         if step == 0 {
             return best;
         }
-        let places: Vec<i64> = numbers.iter().map(|n| multiple(n.wrapping_sub(first), step)).collect();
-        let mut steps: Vec<i64> = places.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
-        let guesses = [Guess::Step(median(&mut steps)), Guess::Level(median(&mut places[1..].to_vec())), Guess::Trend];
+        let multiples: Vec<i64> = numbers.iter().map(|n| multiple(n.wrapping_sub(first), step)).collect();
+        let mut steps: Vec<i64> = multiples.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
+        let guesses =
+            [Guess::Step(median(&mut steps)), Guess::Level(median(&mut multiples[1..].to_vec())), Guess::Trend];
         best.width = u64::MAX;
         for guess in guesses {
-            let rests = rests(&places, guess);
+            let rests = rests(&multiples, guess);
             let (parameters, widths): (Vec<_>, Vec<_>) = rests.chunks(CHUNK).map(parameter).unzip();
             let width = fixed + guess.width() + widths.iter().sum::<u64>();
             if width < best.width {
@@ -80,9 +81,9 @@ impl Column {
         }
         match self.guess {
             Guess::Trend => bits.put(0, 2),
-            Guess::Step(usual) => {
+            Guess::Step(typical) => {
                 bits.put(1, 2);
-                bits.put_number(zigzag(usual));
+                bits.put_number(zigzag(typical));
             }
             Guess::Level(level) => {
                 bits.put(2, 2);
@@ -127,20 +128,20 @@ pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     };
     let mut numbers = Vec::with_capacity(count);
     numbers.push(first);
-    let mut place = 0i64;
+    let mut multiple = 0i64;
     let mut last_step = 0i64;
     while numbers.len() < count {
         let parameter = bits.take(6) as u32;
         for _ in 0..CHUNK.min(count - numbers.len()) {
             let rest = if parameter == NOTHING { 0 } else { unzigzag(take_rest(bits, parameter)) };
             let next = match guess {
-                Guess::Step(usual) => place.wrapping_add(usual).wrapping_add(rest),
-                Guess::Trend => place.wrapping_add(last_step).wrapping_add(rest),
+                Guess::Step(typical) => multiple.wrapping_add(typical).wrapping_add(rest),
+                Guess::Trend => multiple.wrapping_add(last_step).wrapping_add(rest),
                 Guess::Level(level) => level.wrapping_add(rest),
             };
-            last_step = next.wrapping_sub(place);
-            place = next;
-            numbers.push(first.wrapping_add(place.wrapping_mul(step)));
+            last_step = next.wrapping_sub(multiple);
+            multiple = next;
+            numbers.push(first.wrapping_add(multiple.wrapping_mul(step)));
         }
         bits.check()?;
     }
@@ -151,26 +152,26 @@ impl Guess {
     fn width(self) -> u64 {
         match self {
             Self::Trend => 0,
-            Self::Step(usual) => number_width(zigzag(usual)),
+            Self::Step(typical) => number_width(zigzag(typical)),
             Self::Level(level) => number_width(zigzag(level)),
         }
     }
 }
 
 /// What each number but the first differs from its guess.
-fn rests(places: &[i64], guess: Guess) -> Vec<u64> {
+fn rests(multiples: &[i64], guess: Guess) -> Vec<u64> {
     let mut last_step = 0i64;
     let rest = |pair: &[i64]| {
         let step = pair[1].wrapping_sub(pair[0]);
         let rest = match guess {
-            Guess::Step(usual) => step.wrapping_sub(usual),
+            Guess::Step(typical) => step.wrapping_sub(typical),
             Guess::Trend => step.wrapping_sub(last_step),
             Guess::Level(level) => pair[1].wrapping_sub(level),
         };
         last_step = step;
         zigzag(rest)
     };
-    places.windows(2).map(rest).collect()
+    multiples.windows(2).map(rest).collect()
 }
 
 /// The parameter that makes a chunk shortest, and the bits it takes then.

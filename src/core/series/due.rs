@@ -143,8 +143,8 @@ impl Due {
 
     /// The part of these records that belongs to this time.
     pub fn part<'a, T: Dated>(&self, records: &'a [T]) -> &'a [T] {
-        let place = |time: Wall| records.partition_point(|record| record.time() < time);
-        &records[place(self.from)..place(self.to)]
+        let index = |time: Wall| records.partition_point(|record| record.time() < time);
+        &records[index(self.from)..index(self.to)]
     }
 }
 

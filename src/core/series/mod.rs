@@ -161,10 +161,10 @@ pub fn each_rows(
 /// Puts records in order of time. Of several at one time, the last one given stays.
 pub fn arrange<T: Dated>(records: &mut Vec<T>) {
     records.sort_by_key(Dated::time);
-    records.dedup_by(|later, kept| {
-        let same = later.time() == kept.time();
+    records.dedup_by(|later, existing| {
+        let same = later.time() == existing.time();
         if same {
-            std::mem::swap(later, kept);
+            std::mem::swap(later, existing);
         }
         same
     });

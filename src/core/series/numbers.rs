@@ -21,11 +21,11 @@ pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     if columns[0].is_empty() {
         return;
     }
-    let places = places(columns.iter().flatten());
-    bits.put(places.map_or(BITS, |places| places as u64), 4);
+    let decimals = places(columns.iter().flatten());
+    bits.put(decimals.map_or(BITS, |decimals| decimals as u64), 4);
     let integers = |column: &Vec<f64>| -> Vec<i64> {
-        match places {
-            Some(places) => column.iter().filter_map(|number| whole(*number, places)).collect(),
+        match decimals {
+            Some(decimals) => column.iter().filter_map(|number| whole(*number, decimals)).collect(),
             None => column.iter().map(|number| ordered(number.to_bits() as i64)).collect(),
         }
     };
@@ -95,22 +95,22 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
 /// The fewest decimal places with which all numbers can be written, if they can.
 pub fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
     // More places never hurt a number that has fewer, as long as it stays below the largest whole one.
-    let more = |places, number: &f64| (places..TENS.len()).find(|places| whole(*number, *places).is_some());
-    let places = numbers.clone().try_fold(0, more)?;
-    numbers.clone().all(|number| whole(*number, places).is_some()).then_some(places)
+    let more = |decimals, number: &f64| (decimals..TENS.len()).find(|decimals| whole(*number, *decimals).is_some());
+    let decimals = numbers.clone().try_fold(0, more)?;
+    numbers.clone().all(|number| whole(*number, decimals).is_some()).then_some(decimals)
 }
 
 /// The number with its point moved to the right, if that is whole and gives the very same number back.
-fn whole(number: f64, places: usize) -> Option<i64> {
-    let moved = number * TENS[places];
+fn whole(number: f64, decimals: usize) -> Option<i64> {
+    let moved = number * TENS[decimals];
     let integer = (moved + 0.5f64.copysign(moved)) as i64;
-    let same = (integer as f64 / TENS[places]).to_bits() == number.to_bits();
+    let same = (integer as f64 / TENS[decimals]).to_bits() == number.to_bits();
     (same && moved.abs() < WHOLE_MAX).then_some(integer)
 }
 
 /// The number with so many decimal places, if it can be written so.
-pub fn rounded(number: f64, places: usize) -> Option<f64> {
-    let ten = TENS.get(places)?;
+pub fn rounded(number: f64, decimals: usize) -> Option<f64> {
+    let ten = TENS.get(decimals)?;
     let moved = number * ten;
     (moved.abs() < WHOLE_MAX).then(|| moved.round() / ten)
 }

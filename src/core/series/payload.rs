@@ -113,14 +113,14 @@ pub fn named(
     }
 }
 
-/// Reads one channel after the other, so that memory is needed for one alone. `judge` names a channel and says whether it
+/// Reads one channel after the other, so that memory is needed for one alone. `select` names a channel and says whether it
 /// is wanted. With a time, only the records within it are given.
 ///
 /// # Errors
 /// As [`unpack`], here or for any channel.
 pub fn channels<R: Record>(
     bytes: &[u8],
-    mut judge: impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError>,
+    mut select: impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError>,
     within: Option<Range<Wall>>,
 ) -> Result<impl Iterator<Item = Result<(Source, Vec<R>), SeriesError>>, SeriesError> {
     let [format, kind, rest @ ..] = bytes else { return Err(SeriesError::Cut) };
@@ -139,15 +139,15 @@ pub fn channels<R: Record>(
     let mut records = 0usize;
     let mut last = None;
     let all = 0..contents.channels.len();
-    let mut read = move |place: usize| {
-        let entry = &contents.channels[place];
+    let mut read = move |index: usize| {
+        let entry = &contents.channels[index];
         let packed = split(&mut rest, entry.bytes)?;
         let times = times.get_mut(entry.times).ok_or(SeriesError::Malformed("a column of times"))?;
         records = records.saturating_add(times.records);
         if records > records_max(bytes.len()) {
             return Err(SeriesError::TooMany { bytes: bytes.len() });
         }
-        let (source, is_wanted) = judge(&contents, entry)?;
+        let (source, is_wanted) = select(&contents, entry)?;
         if last.replace(source.clone()).is_some_and(|last| last >= source) {
             return Err(SeriesError::Malformed("the order of channels"));
         }
@@ -155,8 +155,8 @@ pub fn channels<R: Record>(
             return Ok(None);
         }
         let times = times.get()?;
-        let place = |time: Wall| times.partition_point(|at| (*at as u64) < time.as_millis());
-        let part = within.as_ref().map_or(0..times.len(), |within| place(within.start)..place(within.end));
+        let index = |time: Wall| times.partition_point(|at| (*at as u64) < time.as_millis());
+        let part = within.as_ref().map_or(0..times.len(), |within| index(within.start)..index(within.end));
         if within.is_some() && part.is_empty() {
             return Ok(None);
         }
@@ -166,7 +166,7 @@ pub fn channels<R: Record>(
         }
         Ok(Some((source, found)))
     };
-    Ok(all.filter_map(move |place| read(place).transpose()))
+    Ok(all.filter_map(move |index| read(index).transpose()))
 }
 
 /// Reads what one channel had to say at these times.
@@ -210,8 +210,8 @@ impl Times {
         let sum =
             times().zip((1i64..).step_by(2)).fold(0i64, |sum, (t, weight)| sum.wrapping_add(t.wrapping_mul(weight)));
         let alike = self.places.entry((records.len(), sum)).or_default();
-        if let Some(place) = alike.iter().find(|place| times().eq(self.columns[**place].iter().copied())) {
-            return *place;
+        if let Some(index) = alike.iter().find(|index| times().eq(self.columns[**index].iter().copied())) {
+            return *index;
         }
         alike.push(self.columns.len());
         self.columns.push(times().collect());

@@ -248,7 +248,7 @@ impl Record for Row {
         }
         let places: Vec<&mut f64> = all.into_iter().filter_map(|values| values.sigma.as_mut()).collect();
         let [sigmas] = numbers::take(bits, places.len())?;
-        places.into_iter().zip(sigmas).for_each(|(place, sigma)| *place = sigma);
+        places.into_iter().zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
         Ok(())
     }
 }

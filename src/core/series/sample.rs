@@ -109,10 +109,10 @@ impl Record for Sample {
         let with_sigma = count(|sample| sample.sigma.is_some());
         let [values] = numbers::take(bits, with_value)?;
         let [sigmas] = numbers::take(bits, with_sigma)?;
-        let places = samples.iter_mut().filter_map(|sample| sample.value.as_mut());
-        places.zip(values).for_each(|(place, value)| *place = value);
-        let places = samples.iter_mut().filter_map(|sample| sample.sigma.as_mut());
-        places.zip(sigmas).for_each(|(place, sigma)| *place = sigma);
+        let slots = samples.iter_mut().filter_map(|sample| sample.value.as_mut());
+        slots.zip(values).for_each(|(slot, value)| *slot = value);
+        let slots = samples.iter_mut().filter_map(|sample| sample.sigma.as_mut());
+        slots.zip(sigmas).for_each(|(slot, sigma)| *slot = sigma);
         Ok(())
     }
 }

@@ -219,9 +219,9 @@ impl Summarizer {
     /// Counts the time for which the last value has held in this span, up to then.
     fn hold(&mut self, until: Wall) {
         let (Some((since, _)), Some(end), Some(value)) = (self.newest, self.valid_until(), self.last) else { return };
-        let held = until.min(end).as_millis().saturating_sub(since.max(self.from).as_millis());
-        if held > 0 {
-            self.span.by_time.add(value, 1.0, held, self.turn);
+        let duration_ms = until.min(end).as_millis().saturating_sub(since.max(self.from).as_millis());
+        if duration_ms > 0 {
+            self.span.by_time.add(value, 1.0, duration_ms, self.turn);
             if self.profile.kind != Kind::Sum {
                 self.span.widen(value, value);
             }

@@ -80,8 +80,8 @@ fn current(versions: &[Sample]) -> Sample {
     }
     let mut values: Vec<String> = Vec::new();
     for version in versions {
-        let named = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
-        for value in named.chain(version.differs_from(last).then(|| version.describe())) {
+        let listed = version.replaced().into_iter().flat_map(|values| values.split(", ")).map(str::to_owned);
+        for value in listed.chain(version.differs_from(last).then(|| version.describe())) {
             if values.len() < LISTED_MAX && !values.contains(&value) {
                 values.push(value);
             }

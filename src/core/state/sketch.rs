@@ -82,15 +82,15 @@ fn draw(state: &mut u64) -> f64 {
     ((*state >> 11) + 1) as f64 * (1.0 / (1u64 << 53) as f64)
 }
 
-/// The place after `place`, by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
+/// The place after `index`, by inverting its distribution: that none of `i + 1 ..= j` is hit has probability
 /// `(i + 1)(i + 2) / (j + 1)(j + 2)`, nearly `((i + 1.5) / (j + 1.5))^2`.
 ///
 /// Square roots and quotients are rounded alike by all IEEE 754 machines, so all nodes draw the same.
-fn after(place: i32, drawn: f64) -> i32 {
-    let skip = (f64::from(place) + 1.5) * (1.0 / drawn.sqrt() - 1.0);
+fn after(index: i32, drawn: f64) -> i32 {
+    let skip = (f64::from(index) + 1.5) * (1.0 / drawn.sqrt() - 1.0);
     // SAFETY: `max` and `min` leave a number that fits. With `as`, the compiler takes one place at a time.
     let skip: i32 = unsafe { skip.max(0.0).min(SYMBOLS_MAX as f64).to_int_unchecked() };
-    place.wrapping_add(1).wrapping_add(skip)
+    index.wrapping_add(1).wrapping_add(skip)
 }
 
 impl Iterator for SymbolIndices {
@@ -98,9 +98,9 @@ impl Iterator for SymbolIndices {
 
     fn next(&mut self) -> Option<usize> {
         // Later places are beyond every run of symbols.
-        let place = usize::try_from(self.next).ok().filter(|place| *place < SYMBOLS_MAX)?;
+        let index = usize::try_from(self.next).ok().filter(|index| *index < SYMBOLS_MAX)?;
         self.next = after(self.next, draw(&mut self.state));
-        Some(place)
+        Some(index)
     }
 }
 
@@ -147,7 +147,7 @@ impl Sketch {
     pub fn insert(&mut self, fingerprint: u64) {
         self.added = self.added.saturating_add(1);
         if self.added > BURST_MIN && self.deferred.len() < DEFERRED_MAX {
-            self.deferred.insert_unique(fingerprint, fingerprint, |held| *held);
+            self.deferred.insert_unique(fingerprint, fingerprint, |existing| *existing);
         } else {
             self.note(Change::Added(fingerprint));
         }
@@ -155,7 +155,7 @@ impl Sketch {
 
     /// Removes a fingerprint that was added before.
     pub fn remove(&mut self, fingerprint: u64) {
-        match self.deferred.find_entry(fingerprint, |held| *held == fingerprint) {
+        match self.deferred.find_entry(fingerprint, |existing| *existing == fingerprint) {
             Ok(deferred) => {
                 deferred.remove();
             }
@@ -238,7 +238,7 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
     // An array for each part, so that one instruction finds several places.
     let mut added = [Symbol::default(); PENDING_MAX];
     let mut states = [0; PENDING_MAX];
-    let mut places = [0; PENDING_MAX];
+    let mut indices = [0; PENDING_MAX];
     let mut drawn = [0.0; PENDING_MAX];
     for (at, hashed) in changes.iter().map(|change| change.hashed()).enumerate() {
         added[at] = hashed.symbol;
@@ -249,7 +249,7 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
     while left > 0 {
         let mut at = 0;
         while at < left {
-            if let Some(symbol) = symbols[..end].get_mut(places[at] as usize) {
+            if let Some(symbol) = symbols[..end].get_mut(indices[at] as usize) {
                 symbol.add(added[at]);
                 drawn[at] = draw(&mut states[at]);
                 at += 1;
@@ -257,10 +257,10 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
                 left -= 1;
                 added[at] = added[left];
                 states[at] = states[left];
-                places[at] = places[left];
+                indices[at] = indices[left];
             }
         }
-        iter::zip(&mut places[..left], &drawn).for_each(|(place, drawn)| *place = after(*place, *drawn));
+        iter::zip(&mut indices[..left], &drawn).for_each(|(index, drawn)| *index = after(*index, *drawn));
     }
 }
 
@@ -281,11 +281,11 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
     left.truncate(ours.len());
     left.iter_mut().zip(ours).for_each(|(symbol, own)| symbol.add(own.negated()));
     let mut found = Difference::default();
-    let mut pure: Vec<usize> = (0..left.len()).filter(|place| left[*place].pure().is_some()).collect();
-    while let Some(place) = pure.pop() {
+    let mut pure: Vec<usize> = (0..left.len()).filter(|index| left[*index].pure().is_some()).collect();
+    while let Some(index) = pure.pop() {
         // It may be empty by now, after another fingerprint was removed.
-        let Some(fingerprint) = left[place].pure() else { continue };
-        let theirs = left[place].count == 1;
+        let Some(fingerprint) = left[index].pure() else { continue };
+        let theirs = left[index].count == 1;
         if theirs {
             found.theirs.push(fingerprint)
         } else {
@@ -297,11 +297,11 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
         }
         let Hashed { symbol, places } = Hashed::of(fingerprint);
         let taken = if theirs { symbol.negated() } else { symbol };
-        for place in places {
-            let Some(at) = left.get_mut(place) else { break };
+        for index in places {
+            let Some(at) = left.get_mut(index) else { break };
             at.add(taken);
             if at.pure().is_some() {
-                pure.push(place);
+                pure.push(index);
             }
         }
     }
@@ -320,8 +320,8 @@ pub fn distance(ours: &[Symbol], counts: &[i32]) -> u64 {
     let Some(all) = differs.next() else { return 0 };
     let mut sum = 0.0;
     let mut n = 0.0;
-    for (place, differ) in iter::zip(1.., differs) {
-        let share = 2.0 / f64::from(place + 2);
+    for (index, differ) in iter::zip(1.., differs) {
+        let share = 2.0 / f64::from(index + 2);
         let off = differ - share * all;
         sum += off * off / (share * (1.0 - share));
         n += 1.0;
@@ -368,13 +368,13 @@ impl Run {
     pub fn encode(&self, total: u64) -> (Vec<u8>, Vec<u8>) {
         let mut symbols = Vec::with_capacity(self.symbols.len() * 14);
         let mut counts = Vec::new();
-        for (place, symbol) in self.symbols.iter().enumerate() {
+        for (index, symbol) in self.symbols.iter().enumerate() {
             symbols.extend_from_slice(&symbol.sum.to_le_bytes());
             symbols.extend_from_slice(&symbol.check.to_le_bytes());
-            put_count(&mut symbols, symbol.count, expected(total, place));
+            put_count(&mut symbols, symbol.count, expected(total, index));
         }
-        for (place, count) in iter::zip(self.symbols.len().., &self.counts) {
-            put_count(&mut counts, *count, expected(total, place));
+        for (index, count) in iter::zip(self.symbols.len().., &self.counts) {
+            put_count(&mut counts, *count, expected(total, index));
         }
         (symbols, counts)
     }
@@ -388,14 +388,14 @@ impl Run {
         while !symbols.is_empty() {
             let (sum, rest) = symbols.split_first_chunk().ok_or(RunError::Cut)?;
             let (check, rest) = rest.split_first_chunk().ok_or(RunError::Cut)?;
-            let place = run.symbols.len();
-            let (count, rest) = take_count(rest, place, expected(total, place))?;
+            let index = run.symbols.len();
+            let (count, rest) = take_count(rest, index, expected(total, index))?;
             run.symbols.push(Symbol { sum: u64::from_le_bytes(*sum), check: u32::from_le_bytes(*check), count });
             symbols = rest;
         }
         while !counts.is_empty() {
-            let place = run.symbols.len() + run.counts.len();
-            let (count, rest) = take_count(counts, place, expected(total, place))?;
+            let index = run.symbols.len() + run.counts.len();
+            let (count, rest) = take_count(counts, index, expected(total, index))?;
             run.counts.push(count);
             counts = rest;
         }
@@ -408,8 +408,8 @@ impl Run {
     }
 }
 
-fn expected(total: u64, place: usize) -> i64 {
-    i64::try_from(2 * u128::from(total) / (place as u128 + 2)).unwrap_or(i64::MAX)
+fn expected(total: u64, index: usize) -> i64 {
+    i64::try_from(2 * u128::from(total) / (index as u128 + 2)).unwrap_or(i64::MAX)
 }
 
 fn put_count(into: &mut Vec<u8>, count: i32, expected: i64) {
@@ -422,18 +422,18 @@ fn put_count(into: &mut Vec<u8>, count: i32, expected: i64) {
     into.push(zigzag as u8);
 }
 
-fn take_count(bytes: &[u8], place: usize, expected: i64) -> Result<(i32, &[u8]), RunError> {
+fn take_count(bytes: &[u8], index: usize, expected: i64) -> Result<(i32, &[u8]), RunError> {
     let mut zigzag = 0u64;
     for (i, byte) in bytes.iter().enumerate() {
         let bits = u64::from(byte & 0x7f);
         // Ten groups of seven bits, the tenth with one.
         if i > 9 || (i == 9 && bits > 1) {
-            return Err(RunError::Count(place));
+            return Err(RunError::Count(index));
         }
         zigzag |= bits << (7 * i);
         if byte & 0x80 == 0 {
             let above = (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64);
-            let count = i32::try_from(above.wrapping_add(expected)).map_err(|_| RunError::Count(place))?;
+            let count = i32::try_from(above.wrapping_add(expected)).map_err(|_| RunError::Count(index))?;
             return Ok((count, &bytes[i + 1..]));
         }
     }

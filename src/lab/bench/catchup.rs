@@ -156,8 +156,9 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
             Line::Paused(report, paused) => format!("{} of {}", paused.keys, report.entries),
         }),
         output::number("holds all after", |line| {
-            let held = line.of_newcomers(|newcomer| newcomer.held_us).or(line.of_paused(|paused| paused.held_us));
-            or_dash(held.map(duration_us))
+            let arrival_time =
+                line.of_newcomers(|newcomer| newcomer.held_us).or(line.of_paused(|paused| paused.held_us));
+            or_dash(arrival_time.map(duration_us))
         }),
         output::number("bytes", |line| {
             or_dash(line.of_newcomers(|newcomer| newcomer.bytes).or(line.of_paused(|paused| paused.bytes)))
@@ -237,15 +238,15 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     // The first pushes of an origin teach the others its tree.
     push(&mut pool, 0).await?;
     let push_before = push(&mut pool, PUSHES).await?;
-    let place = pool.add().await?;
+    let index = pool.add().await?;
     let schedule = pushes(PUSHES);
     for i in 0..NODES {
         pool.order(i, &Order::Write { schedule }).await?;
     }
     let begun = machine_micros();
-    pool.join(place).await?;
+    pool.join(index).await?;
     let flood = Flood { writer: usize::MAX, keys: args.entries, before: 0, batch: 0, payload: 0 };
-    pool.order(place, &Order::Flood { flood }).await?;
+    pool.order(index, &Order::Flood { flood }).await?;
     let mut shares = Vec::new();
     let mut filled = None;
     while shares.len() < NODES || filled.is_none() {
@@ -255,13 +256,13 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
             _ => {}
         }
     }
-    let kept = kept(&mut pool, place, 0, 0).await?;
+    let stored = kept(&mut pool, index, 0, 0).await?;
     pool.stop().await;
-    let held = filled.into_iter().flat_map(|share| share.held_us).map(|(_, at)| at).max().unwrap_or(begun);
+    let arrival_time = filled.into_iter().flat_map(|share| share.held_us).map(|(_, at)| at).max().unwrap_or(begun);
     Ok(Newcomer {
-        held_us: held.saturating_sub(begun),
-        members_first: kept.members_before_keys > NODES as u64,
-        bytes: kept.received.bytes(),
+        held_us: arrival_time.saturating_sub(begun),
+        members_first: stored.members_before_keys > NODES as u64,
+        bytes: stored.received.bytes(),
         push_before,
         push_meanwhile: percentiles(schedule, &shares)?,
     })
@@ -284,15 +285,15 @@ fn pushes(count: u64) -> Schedule {
 async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError> {
     let schedule = pushes(count.max(20));
     pool.order_all(&Order::Write { schedule }).await?;
-    let wrote = |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None };
+    let wrote = |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None };
     let shares = pool.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
     percentiles(schedule, &shares)
 }
 
 fn percentiles(schedule: Schedule, shares: &[Share]) -> Result<Percentiles, CliError> {
     let notes: Vec<_> = shares.iter().flat_map(|share| share.notes.iter().cloned()).collect();
-    let times = Times::of(schedule, &notes, |_| 0).map_err(|(update, place)| {
-        CliError::unreachable(format!("node {place} did not come to hold update {update}"))
+    let times = Times::of(schedule, &notes, |_| 0).map_err(|(update, index)| {
+        CliError::unreachable(format!("node {index} did not come to hold update {update}"))
     })?;
     Ok(Percentiles::of(&times.accepted_to_all))
 }

@@ -187,8 +187,8 @@ impl Cluster {
     async fn death(&mut self, how: How) -> Result<Death, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;
-        while let Ok(heard) = tokio::time::timeout_at(until, self.pool.next(TIMEOUT)).await {
-            heard?;
+        while let Ok(received) = tokio::time::timeout_at(until, self.pool.next(TIMEOUT)).await {
+            received?;
         }
         let victim = self.rng.below(self.pool.plan().nodes);
         let begun = machine_micros();
@@ -202,7 +202,7 @@ impl Cluster {
         let mut back = BTreeMap::new();
         let alive = Mark::Alive { node: name(victim) };
         match how {
-            How::Killed => self.pool.restart(&[victim], &mut |told| back.extend(said(&told, &alive))).await?,
+            How::Killed => self.pool.restart(&[victim], &mut |message| back.extend(said(&message, &alive))).await?,
             How::Stopped => self.pool.signal(victim, Signal::CONT)?,
         }
         self.reported_by_all(victim, &alive, back).await?;
@@ -220,24 +220,26 @@ impl Cluster {
         let others = self.pool.plan().nodes - 1;
         let mut all = have;
         let listening = async {
-            while all.keys().filter(|place| **place != victim).count() < others {
-                let (_, told) = self.pool.next(TIMEOUT).await?;
-                if let Some((place, at_us)) = said(&told, what) {
-                    all.entry(place).or_insert(at_us);
+            while all.keys().filter(|index| **index != victim).count() < others {
+                let (_, message) = self.pool.next(TIMEOUT).await?;
+                if let Some((index, at_us)) = said(&message, what) {
+                    all.entry(index).or_insert(at_us);
                 }
             }
             Ok(())
         };
         // Members go on telling of other things: silence is not what ends this.
-        let heard = tokio::time::timeout(TIMEOUT, listening).await;
+        let received = tokio::time::timeout(TIMEOUT, listening).await;
         all.remove(&victim);
-        match heard {
-            Ok(heard) => heard.map(|()| all),
+        match received {
+            Ok(received) => received.map(|()| all),
             Err(_) => {
                 let word = if matches!(what, Mark::Died { .. }) { "dead" } else { "back" };
-                let told = all.len();
+                let message = all.len();
                 let victim = name(victim);
-                Err(CliError::unreachable(format!("{told} of {others} nodes said in a minute that {victim} is {word}")))
+                Err(CliError::unreachable(format!(
+                    "{message} of {others} nodes said in a minute that {victim} is {word}"
+                )))
             }
         }
     }
@@ -254,9 +256,9 @@ struct Death {
 /// Time of a report, by the number of the gateway that made it.
 type ReportTimes = BTreeMap<usize, u64>;
 
-/// Number of the gateway and time, if `told` reports `what`.
-fn said(told: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
-    match told {
+/// Number of the gateway and time, if `message` reports `what`.
+fn said(message: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
+    match message {
         WorkerMessage::Marked { place, at_us, mark } if mark == what => Some((*place, *at_us)),
         _ => None,
     }

@@ -61,14 +61,14 @@ impl Host {
 
 /// The commit that was given at build time, or else the one of the checkout that the executable is in.
 fn commit() -> Option<String> {
-    if let Some(said) = option_env!("SENSORCTL_COMMIT") {
-        return Some(said.to_owned());
+    if let Some(commit) = option_env!("SENSORCTL_COMMIT") {
+        return Some(commit.to_owned());
     }
     let exe = std::env::current_exe().ok()?;
     let checkout = exe.ancestors().find(|dir| is_own_checkout(dir))?;
     let describe = ["describe", "--always", "--dirty", "--exclude=*"];
-    let said = Command::new("git").arg("-C").arg(checkout).args(describe).output().ok()?;
-    said.status.success().then(|| String::from_utf8_lossy(&said.stdout).trim().to_owned())
+    let commit = Command::new("git").arg("-C").arg(checkout).args(describe).output().ok()?;
+    commit.status.success().then(|| String::from_utf8_lossy(&commit.stdout).trim().to_owned())
 }
 
 fn is_own_checkout(dir: &Path) -> bool {

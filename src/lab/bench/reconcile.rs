@@ -230,10 +230,10 @@ impl Pair {
     /// Delivers all messages until neither gateway sends any more.
     fn settle(&mut self, run: &mut Run) {
         loop {
-            let said = [std::mem::take(&mut self.fx[0]), std::mem::take(&mut self.fx[1])];
+            let outgoing = [std::mem::take(&mut self.fx[0]), std::mem::take(&mut self.fx[1])];
             let mut crossed = false;
             let mut any = false;
-            for (n, effects) in said.into_iter().enumerate() {
+            for (n, effects) in outgoing.into_iter().enumerate() {
                 for effect in effects {
                     match effect {
                         Effect::Send { link, message, notify } => {
@@ -294,7 +294,7 @@ impl Pair {
 
 fn is_held(replica: &Replica, keyed: &KeyedEntry) -> bool {
     let (key, entry) = keyed.clone().into_parts();
-    replica.get(&key).is_some_and(|held| !entry.supersedes(held))
+    replica.get(&key).is_some_and(|stored| !entry.supersedes(stored))
 }
 
 fn name(n: u32) -> NodeId {

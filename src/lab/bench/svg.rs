@@ -65,12 +65,12 @@ impl Axis {
 
     /// Place of a value on the axis, from 0 to 1.
     pub fn place(&self, value: f64) -> f64 {
-        let place = if self.log {
+        let position = if self.log {
             (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
         } else {
             (value - self.lo) / (self.hi - self.lo)
         };
-        place.clamp(0.0, 1.0)
+        position.clamp(0.0, 1.0)
     }
 
     /// Values that get a grid line.
@@ -256,12 +256,12 @@ fn close(mut svg: String, legend: &[(&str, usize, bool)]) -> String {
     svg + &html
 }
 
-fn at_x(place: f64) -> f64 {
-    MARGIN.0 + place * (WIDTH - MARGIN.0 - MARGIN.1)
+fn at_x(position: f64) -> f64 {
+    MARGIN.0 + position * (WIDTH - MARGIN.0 - MARGIN.1)
 }
 
-fn at_y(place: f64) -> f64 {
-    HEIGHT - MARGIN.3 - place * (HEIGHT - MARGIN.2 - MARGIN.3)
+fn at_y(position: f64) -> f64 {
+    HEIGHT - MARGIN.3 - position * (HEIGHT - MARGIN.2 - MARGIN.3)
 }
 
 fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {

@@ -272,7 +272,7 @@ impl Bench {
     async fn heat(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
         let first = self.heated + 1;
         self.pool.order_all(&Order::Heat { writer: 0, millis: args.hot_ms, first }).await?;
-        let heated = self.pool.answers(FLOOD_TIMEOUT, |told| match told {
+        let heated = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
             WorkerMessage::Heated { heat } => Some(heat),
             _ => None,
         });
@@ -280,15 +280,15 @@ impl Bench {
         let heat = heat.ok_or_else(|| CliError::failed("nobody has the node that was to be written to"))?;
         self.heated += heat.written;
         self.pool.order_all(&Order::Cool { value: self.heated }).await?;
-        let cooled = self.pool.answers(FLOOD_TIMEOUT, |told| match told {
+        let cooled = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
             WorkerMessage::Cooled { heard } => Some(heard),
             _ => None,
         });
         let heard: BTreeMap<usize, HotKeyState> = cooled.await?.into_iter().flatten().collect();
-        let elsewhere = heard.iter().filter(|(place, _)| **place != 0);
-        let seen = |(place, heard): (&usize, &HotKeyState)| heard.changes - self.seen.get(place).copied().unwrap_or(0);
+        let elsewhere = heard.iter().filter(|(index, _)| **index != 0);
+        let seen = |(index, heard): (&usize, &HotKeyState)| heard.changes - self.seen.get(index).copied().unwrap_or(0);
         let seen: u64 = elsewhere.map(seen).sum();
-        self.seen = heard.iter().map(|(place, heard)| (*place, heard.changes)).collect();
+        self.seen = heard.iter().map(|(index, heard)| (*index, heard.changes)).collect();
         let held_us = heard.values().map(|heard| heard.at_us).max().unwrap_or(heat.stopped_us);
         Ok(Hot {
             updates_per_s: per_second(heat.written, heat.took_us),
@@ -301,17 +301,17 @@ impl Bench {
 impl Flooded {
     fn of(flood: Flood, shares: &[FloodShare]) -> Self {
         let begun = shares.iter().find_map(|share| share.begun_us).unwrap_or(0);
-        let held = |of: &dyn Fn(usize) -> bool| {
-            let held = shares.iter().flat_map(|share| &share.held_us).filter(|(place, _)| of(*place));
-            held.map(|(_, at)| *at).max().unwrap_or(begun).saturating_sub(begun)
+        let arrival_time = |of: &dyn Fn(usize) -> bool| {
+            let arrival_time = shares.iter().flat_map(|share| &share.held_us).filter(|(index, _)| of(*index));
+            arrival_time.map(|(_, at)| *at).max().unwrap_or(begun).saturating_sub(begun)
         };
         let mut received = Traffic::default();
         shares.iter().for_each(|share| received.add(&share.received));
         let keys = flood.keys as f64;
         let rss: Option<u64> = shares.iter().map(|share| share.rss_kib).sum();
         Self {
-            updates_per_s: per_second(flood.keys, held(&|_| true)),
-            accepted_per_s: per_second(flood.keys, held(&|place| place == flood.writer)),
+            updates_per_s: per_second(flood.keys, arrival_time(&|_| true)),
+            accepted_per_s: per_second(flood.keys, arrival_time(&|index| index == flood.writer)),
             cpu_us_per_update: shares.iter().map(|share| share.cpu_us).sum::<u64>() as f64 / keys,
             data_messages_per_update: received.of("SENSOR_UPDATE").0 as f64 / keys,
             bytes_per_update: received.bytes() as f64 / keys,

@@ -176,8 +176,8 @@ fn no_target() -> Target {
 /// If no gateway answers.
 pub async fn first_value(client: &Client) -> Result<u64, CliError> {
     let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
-    let held: Readings = client.get(&path, TIMEOUT).await?;
-    Ok(values(&held).into_iter().map(|(_, _, value)| value + 1).max().unwrap_or(1))
+    let stored: Readings = client.get(&path, TIMEOUT).await?;
+    Ok(values(&stored).into_iter().map(|(_, _, value)| value + 1).max().unwrap_or(1))
 }
 
 fn values(readings: &Readings) -> Vec<(String, String, u64)> {
@@ -245,8 +245,8 @@ impl Worker {
             let invoked_us = machine_micros();
             let path = "/v1/checkpoints/latest?linearizable=true";
             if let Ok(latest) = self.to(&node).command::<Latest>(Method::GET, path, None::<&()>, TIMEOUT).await {
-                let found = latest.checkpoint.as_ref().map(place);
-                let index = found.as_ref().map(|place| place.index);
+                let found = latest.checkpoint.as_ref().map(position);
+                let index = found.as_ref().map(|position| position.index);
                 let answered_us = Some(machine_micros());
                 self.recorder.op(Op {
                     node: latest.node.clone(),
@@ -278,8 +278,8 @@ impl Worker {
     async fn ledger(&self, node: &LocalNode, limit: u64) -> Result<Vec<SeenCheckpoint>, CliError> {
         let invoked_us = machine_micros();
         let path = format!("/v1/checkpoints?limit={limit}");
-        let shown: Checkpoints = self.to(node).get(&path, TIMEOUT).await?;
-        let rows: Vec<SeenCheckpoint> = shown.checkpoints.iter().map(place).collect();
+        let response: Checkpoints = self.to(node).get(&path, TIMEOUT).await?;
+        let rows: Vec<SeenCheckpoint> = response.checkpoints.iter().map(place).collect();
         let what = Action::Ledger { rows: rows.clone() };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(rows)
@@ -288,8 +288,8 @@ impl Worker {
     async fn body(&self, node: &LocalNode, index: u64) -> Result<(), CliError> {
         let invoked_us = machine_micros();
         let path = format!("/v1/readings?as_of={index}&pattern={}", encode(&format!("*:{CHANNELS}*")));
-        let shown: Readings = self.to(node).get(&path, TIMEOUT).await?;
-        let what = Action::Body { index, values: self.values(&shown) };
+        let response: Readings = self.to(node).get(&path, TIMEOUT).await?;
+        let what = Action::Body { index, values: self.values(&response) };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(())
     }
@@ -297,8 +297,8 @@ impl Worker {
     async fn held(&self, node: &LocalNode) -> Result<(), CliError> {
         let invoked_us = machine_micros();
         let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
-        let shown: Readings = self.to(node).get(&path, TIMEOUT).await?;
-        let what = Action::Held { values: self.values(&shown) };
+        let response: Readings = self.to(node).get(&path, TIMEOUT).await?;
+        let what = Action::Held { values: self.values(&response) };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(())
     }
@@ -331,12 +331,12 @@ pub async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
     let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
     let mut seen: Option<BTreeMap<(String, String), u64>> = None;
     for node in nodes {
-        let Ok(held) = client.get_from::<Readings>(&node.api, &path, TIMEOUT).await else { return false };
-        let held = values(&held).into_iter().map(|(node, channel, value)| ((node, channel), value)).collect();
-        if seen.as_ref().is_some_and(|seen| *seen != held) {
+        let Ok(stored) = client.get_from::<Readings>(&node.api, &path, TIMEOUT).await else { return false };
+        let stored = values(&stored).into_iter().map(|(node, channel, value)| ((node, channel), value)).collect();
+        if seen.as_ref().is_some_and(|seen| *seen != stored) {
             return false;
         }
-        seen = Some(held);
+        seen = Some(stored);
     }
     true
 }
@@ -344,8 +344,8 @@ pub async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
 /// True if every gateway has this checkpoint or a newer one.
 pub async fn all_have_checkpoint(client: &Client, nodes: &[LocalNode], index: u64) -> bool {
     for node in nodes {
-        let shown = client.get_from::<Checkpoints>(&node.api, "/v1/checkpoints?limit=1", TIMEOUT).await;
-        if !shown.is_ok_and(|shown| shown.checkpoints.first().is_some_and(|row| row.index >= index)) {
+        let response = client.get_from::<Checkpoints>(&node.api, "/v1/checkpoints?limit=1", TIMEOUT).await;
+        if !response.is_ok_and(|response| response.checkpoints.first().is_some_and(|row| row.index >= index)) {
             return false;
         }
     }

@@ -325,11 +325,11 @@ fn ip(namespace: &str, verb: &str, host: &str) -> Result<(), CliError> {
     let mut command = Command::new("ip");
     command.args(["-n", namespace, "route", verb, "blackhole"]).arg(format!("{host}/32"));
     let output = command.stdin(Stdio::null()).output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.success() {
         Ok(())
     } else {
-        Err(CliError::failed(format!("ip -n {namespace} route {verb} blackhole {host}: {}", said.trim())))
+        Err(CliError::failed(format!("ip -n {namespace} route {verb} blackhole {host}: {}", stderr.trim())))
     }
 }
 

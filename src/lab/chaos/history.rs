@@ -143,8 +143,8 @@ impl History {
                 Ok(Line::Op(op)) => history.ops.push(op),
                 Ok(Line::Fault(fault)) => history.faults.push(fault),
                 Err(error) => {
-                    let place = format!("{}:{} is not a line of a history", path.display(), number + 1);
-                    return Err(CliError::because(place, &error));
+                    let location = format!("{}:{} is not a line of a history", path.display(), number + 1);
+                    return Err(CliError::because(location, &error));
                 }
             }
         }

@@ -158,10 +158,10 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
 
 /// The faults to cause, and those that cannot be caused here, with the reason.
 fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap<&'static str, String>), CliError> {
-    let asked = if args.faults.is_empty() { Fault::USUAL.to_vec() } else { args.faults.clone() };
+    let requested = if args.faults.is_empty() { Fault::USUAL.to_vec() } else { args.faults.clone() };
     let mut skipped = BTreeMap::new();
     let mut faults = Vec::new();
-    for fault in asked {
+    for fault in requested {
         match injector.obstacle(fault) {
             None => faults.push(fault),
             Some(why) => {
@@ -205,7 +205,7 @@ async fn strike(
 /// Waits until the cluster is healthy and all replicas are equal.
 async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> {
     let mut last = "no gateway answers".to_owned();
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
@@ -217,7 +217,7 @@ async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), C
             }
         }
     };
-    tokio::time::timeout(HEALTHY_TIMEOUT, look).await.map_err(|_| {
+    tokio::time::timeout(HEALTHY_TIMEOUT, poll).await.map_err(|_| {
         let name = &cluster.name;
         CliError::new(
             Kind::Unhealthy,
@@ -228,7 +228,7 @@ async fn become_healthy(client: &Client, cluster: &LocalCluster) -> Result<(), C
 
 /// Waits until all gateways hold the same values of the clients, and a checkpoint was taken after that.
 async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> {
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         let mut wanted = None;
         loop {
@@ -251,7 +251,7 @@ async fn agree(client: &Client, cluster: &LocalCluster) -> Result<(), CliError> 
             }
         }
     };
-    tokio::time::timeout(HEALTHY_TIMEOUT, look).await.map_err(|_| {
+    tokio::time::timeout(HEALTHY_TIMEOUT, poll).await.map_err(|_| {
         CliError::failed(format!("{} s after the last fault, the gateways still differ", HEALTHY_TIMEOUT.as_secs()))
     })
 }

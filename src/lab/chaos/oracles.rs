@@ -47,7 +47,7 @@ const SETTLED_US: u64 = 10_000_000;
 
 /// Number of different checkpoints that clients saw.
 pub fn checkpoints(history: &History) -> u64 {
-    places(history).map(|(_, place)| place.index).collect::<BTreeSet<_>>().len() as u64
+    places(history).map(|(_, position)| position.index).collect::<BTreeSet<_>>().len() as u64
 }
 
 type Oracle = fn(&History) -> Vec<String>;
@@ -87,7 +87,7 @@ fn places(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
             | Action::Past { .. }
             | Action::Delivered { .. } => &[],
         };
-        rows.iter().map(move |place| (op, place))
+        rows.iter().map(move |position| (op, position))
     })
 }
 
@@ -95,20 +95,20 @@ fn places(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
 fn one_chain(history: &History) -> Vec<String> {
     let mut chain: BTreeMap<u64, (&SeenCheckpoint, &Op)> = BTreeMap::new();
     let mut broken = Vec::new();
-    for (op, place) in places(history) {
-        let (first, seen) = chain.entry(place.index).or_insert((place, op));
-        if *first != place {
+    for (op, position) in places(history) {
+        let (first, seen) = chain.entry(position.index).or_insert((position, op));
+        if *first != position {
             broken.push(format!(
                 "checkpoint {} is {} at {} ({} us) and {} at {} ({} us)",
-                place.index, first.hash, seen.node, seen.invoked_us, place.hash, op.node, op.invoked_us
+                position.index, first.hash, seen.node, seen.invoked_us, position.hash, op.node, op.invoked_us
             ));
         }
     }
     let links =
-        chain.iter().filter_map(|(index, (place, _))| Some((*index, place, chain.get(&index.checked_sub(1)?)?)));
-    for (index, place, (before, _)) in links {
-        if place.parent.as_deref() != Some(before.hash.as_str()) {
-            broken.push(format!("checkpoint {index} names {:?} as its parent, not {}", place.parent, before.hash));
+        chain.iter().filter_map(|(index, (position, _))| Some((*index, position, chain.get(&index.checked_sub(1)?)?)));
+    for (index, position, (before, _)) in links {
+        if position.parent.as_deref() != Some(before.hash.as_str()) {
+            broken.push(format!("checkpoint {index} names {:?} as its parent, not {}", position.parent, before.hash));
         }
     }
     broken
@@ -118,16 +118,16 @@ fn one_chain(history: &History) -> Vec<String> {
 fn no_rollback(history: &History) -> Vec<String> {
     let mut broken = Vec::new();
     for node in history.ops.iter().map(|op| &op.node).collect::<BTreeSet<_>>() {
-        let shown = answered(history).filter(|(op, _)| op.node == *node).filter_map(|(op, at)| match &op.what {
-            Action::Ledger { rows } => Some((op.invoked_us, at, rows.first().map(|place| place.index))),
+        let reported = answered(history).filter(|(op, _)| op.node == *node).filter_map(|(op, at)| match &op.what {
+            Action::Ledger { rows } => Some((op.invoked_us, at, rows.first().map(|position| position.index))),
             _ => None,
         });
         // An empty disk begins with an empty ledger, which is judged from there on.
         let wipes = history.faults.iter().filter(|fault| fault.fault == "wipe" && fault.nodes.contains(node));
         let wiped = wipes.map(|fault| fault.at_us).max().unwrap_or(0);
-        let shown: Vec<_> = shown.filter(|(invoked, ..)| *invoked >= wiped).collect();
-        let shown_before = HighestReported::of(shown.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
-        for (invoked, _, index) in &shown {
+        let reported: Vec<_> = reported.filter(|(invoked, ..)| *invoked >= wiped).collect();
+        let shown_before = HighestReported::of(reported.iter().filter_map(|(_, at, index)| Some((*at, (*index)?))));
+        for (invoked, _, index) in &reported {
             if let Some(before) =
                 shown_before.before(*invoked).filter(|before| index.is_none_or(|index| index < *before))
             {
@@ -142,8 +142,8 @@ fn no_rollback(history: &History) -> Vec<String> {
 struct HighestReported(Vec<(u64, u64)>);
 
 impl HighestReported {
-    fn of(shown: impl Iterator<Item = (u64, u64)>) -> Self {
-        let mut all: Vec<(u64, u64)> = shown.collect();
+    fn of(reported: impl Iterator<Item = (u64, u64)>) -> Self {
+        let mut all: Vec<(u64, u64)> = reported.collect();
         all.sort_unstable();
         let mut highest = 0;
         for (_, index) in &mut all {
@@ -154,16 +154,16 @@ impl HighestReported {
     }
 
     fn before(&self, moment: u64) -> Option<u64> {
-        let place = self.0.partition_point(|(at, _)| *at < moment);
-        Some(self.0[place.checked_sub(1)?].1)
+        let position = self.0.partition_point(|(at, _)| *at < moment);
+        Some(self.0[position.checked_sub(1)?].1)
     }
 }
 
 /// The newest committed index in an answer.
 fn shows(op: &Op) -> Option<u64> {
     match &op.what {
-        Action::Latest { found } => found.as_ref().map(|place| place.index),
-        Action::Ledger { rows } => rows.first().map(|place| place.index),
+        Action::Latest { found } => found.as_ref().map(|position| position.index),
+        Action::Ledger { rows } => rows.first().map(|position| position.index),
         Action::Body { index, .. } => Some(*index),
         Action::Put { .. } | Action::Held { .. } | Action::Past { .. } | Action::Delivered { .. } => None,
     }
@@ -175,7 +175,7 @@ fn linearizable(history: &History) -> Vec<String> {
     let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, shows(op)?))));
     for (op, at) in answered(history) {
         let Action::Latest { found } = &op.what else { continue };
-        let index = found.as_ref().map(|place| place.index);
+        let index = found.as_ref().map(|position| position.index);
         if let Some(before) =
             shown_before.before(op.invoked_us).filter(|before| index.is_none_or(|index| index < *before))
         {
@@ -274,10 +274,10 @@ fn acknowledged(history: &History) -> Vec<String> {
         if !whole {
             continue;
         }
-        let held: BTreeMap<(&str, &str), u64> =
+        let stored: BTreeMap<(&str, &str), u64> =
             values.iter().map(|(node, channel, value)| ((node.as_str(), channel.as_str()), *value)).collect();
         for ((node, channel), value) in &promised {
-            let found = held.get(&(node.as_str(), channel.as_str()));
+            let found = stored.get(&(node.as_str(), channel.as_str()));
             if found.is_none_or(|found| found < value) {
                 broken.push(format!(
                     "{value} of {node}:{channel} was acknowledged; {} holds {found:?} at {at} us",

@@ -117,7 +117,7 @@ impl Conn {
         limit: Duration,
     ) -> Result<(), RequestError> {
         let request = self.request(method, path, Body::from(body));
-        let asked = async {
+        let response = async {
             let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
             let status = answer.status();
             let mut body = Body::new(answer.into_body()).into_data_stream();
@@ -126,7 +126,7 @@ impl Conn {
             }
             if status.is_success() { Ok(()) } else { Err(RequestError::of(status)) }
         };
-        let outcome = timeout(limit, asked).await.unwrap_or(Err(RequestError::Timeout));
+        let outcome = timeout(limit, response).await.unwrap_or(Err(RequestError::Timeout));
         if matches!(outcome, Err(RequestError::Timeout | RequestError::Connection)) {
             // The late answer must not be taken for the answer to the next request.
             self.sender = None;

@@ -99,21 +99,21 @@ pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<
         watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);
     }
     let begun_us = machine_micros() + NOTICE_US;
-    let (tell, mut told) = mpsc::unbounded_channel();
+    let (sender, mut received) = mpsc::unbounded_channel();
     let mut queues = Vec::new();
     let mut workers = JoinSet::new();
     for addr in &job.targets {
         let (queue, ops) = async_queue();
         queues.push(queue);
         for _ in 0..job.connections {
-            workers.spawn(work(Arc::new(job.clone()), addr.clone(), ops.clone(), tell.clone(), begun_us));
+            workers.spawn(work(Arc::new(job.clone()), addr.clone(), ops.clone(), sender.clone(), begun_us));
         }
     }
-    drop(tell);
+    drop(sender);
     let pacing = pace_out(job, queues, begun_us, stop.clone());
     let mut stats = Stats::new(job.plan.lateness_allowed_us());
     let mut acked = Vec::new();
-    while let Some(outcome) = told.recv().await {
+    while let Some(outcome) = received.recv().await {
         stats.add(&outcome);
         if outcome.op.kind == Kind::Put && outcome.result.is_ok() {
             acked.push(outcome.op);
@@ -154,7 +154,7 @@ fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, st
 }
 
 /// Sends operations over one connection, one at a time, until there are no more.
-async fn work(job: Arc<Job>, addr: String, ops: Ops, tell: mpsc::UnboundedSender<Outcome>, begun_us: u64) {
+async fn work(job: Arc<Job>, addr: String, ops: Ops, sender: mpsc::UnboundedSender<Outcome>, begun_us: u64) {
     let mut conn = Conn::new(addr, job.login.clone());
     let put = format!("/v1/readings?ack={}&timeout_ms={}", job.ack, job.timeout.as_millis());
     let get = format!("/v1/readings?pattern={CHANNELS}/**");
@@ -171,7 +171,7 @@ async fn work(job: Arc<Job>, addr: String, ops: Ops, tell: mpsc::UnboundedSender
             Kind::Watch => conn.first_event("/v1/watch?pattern=**&initial=true", job.timeout).await,
         };
         let done_us = machine_micros().saturating_sub(begun_us);
-        if tell.send(Outcome { op, sent_us, done_us, result }).is_err() {
+        if sender.send(Outcome { op, sent_us, done_us, result }).is_err() {
             return;
         }
     }
@@ -209,7 +209,7 @@ impl Watcher {
         let mut conn = Conn::new(addr.to_owned(), login);
         let opened = conn.events(&format!("/v1/watch?pattern={CHANNELS}/**")).await;
         let mut events = opened
-            .map_err(|trouble| CliError::unreachable(format!("{addr} cannot be watched: {}", trouble.as_str())))?;
+            .map_err(|problem| CliError::unreachable(format!("{addr} cannot be watched: {}", problem.as_str())))?;
         let seen = Arc::new(Mutex::new(WatchedSoFar::default()));
         let task = task::spawn({
             let seen = seen.clone();
@@ -250,7 +250,7 @@ fn last_of_each_channel(job: &Job, acked: &[Op]) -> HashSet<u64> {
 /// Waits until every watcher has seen the last readings, or until the timeout.
 async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> (Vec<Arrivals>, u64) {
     let caught_up = async {
-        let mut looks = tokio::time::interval(Duration::from_millis(5));
+        let mut poll_timer = tokio::time::interval(Duration::from_millis(5));
         for watcher in &watchers {
             let mut missing = last.clone();
             let mut checked_at = 0;
@@ -262,7 +262,7 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
                     });
                     checked_at = watched.seen.len();
                 }
-                looks.tick().await;
+                poll_timer.tick().await;
             }
         }
     };

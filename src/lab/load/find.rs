@@ -31,8 +31,8 @@ impl Search {
     }
 
     /// Takes the result of the last rate.
-    pub fn tried(&mut self, held: bool) {
-        if held {
+    pub fn tried(&mut self, is_met: bool) {
+        if is_met {
             self.holds = Some(self.rate);
         } else {
             self.fails = Some(self.rate);

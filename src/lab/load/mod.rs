@@ -395,10 +395,10 @@ async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>
 /// Shows rate and latency of the last half second behind the progress bar.
 async fn animate(bar: ProgressBar, live: Arc<Live>) {
     const POLL_INTERVAL: Duration = Duration::from_millis(500);
-    let mut looks = tokio::time::interval(POLL_INTERVAL);
+    let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
     let mut last_us = machine_micros();
     loop {
-        looks.tick().await;
+        poll_timer.tick().await;
         let recent = std::mem::take(&mut *live.recent.lock().expect("no holder panics"));
         let now_us = machine_micros();
         let seconds = (now_us - std::mem::replace(&mut last_us, now_us)).max(1) as f64 / 1e6;

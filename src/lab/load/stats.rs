@@ -117,7 +117,7 @@ impl Stats {
                 record(&mut self.uncorrected, done_us.saturating_sub(*sent_us));
                 record(self.kinds.entry(op.kind.as_str()).or_insert_with(histogram), corrected);
             }
-            Err(trouble) => *self.errors.entry(trouble.as_str()).or_default() += 1,
+            Err(problem) => *self.errors.entry(problem.as_str()).or_default() += 1,
         }
     }
 }
@@ -155,9 +155,9 @@ pub fn convergence(
     let keys: HashMap<u64, u64> = acked.iter().flat_map(|op| readings(op).map(|n| (n, key(op, n)))).collect();
     let by_key: Vec<HashMap<u64, Arrivals>> = seen.iter().map(|seen| in_order(seen, &keys)).collect();
     for (op, number) in acked.iter().flat_map(|op| readings(op).map(move |number| (op, number))) {
-        let at = |shown: &HashMap<u64, Arrivals>| {
-            let shown = shown.get(&keys[&number])?;
-            Some(shown.get(shown.partition_point(|(other, _)| *other < number))?.1.saturating_sub(op.due_us))
+        let at = |reported: &HashMap<u64, Arrivals>| {
+            let reported = reported.get(&keys[&number])?;
+            Some(reported.get(reported.partition_point(|(other, _)| *other < number))?.1.saturating_sub(op.due_us))
         };
         let times: Option<Vec<u64>> = by_key.iter().map(at).collect();
         match times.as_deref().map(|times| (times.iter().max(), times.iter().min())) {
@@ -185,9 +185,9 @@ fn in_order(seen: &Arrivals, keys: &HashMap<u64, u64>) -> HashMap<u64, Arrivals>
     let mut by_key: HashMap<u64, Arrivals> = HashMap::new();
     for (number, at) in seen {
         let Some(key) = keys.get(number) else { continue };
-        let shown = by_key.entry(*key).or_default();
-        if shown.last().is_none_or(|(newest, _)| newest < number) {
-            shown.push((*number, *at));
+        let reported = by_key.entry(*key).or_default();
+        if reported.last().is_none_or(|(newest, _)| newest < number) {
+            reported.push((*number, *at));
         }
     }
     by_key

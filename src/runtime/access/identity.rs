@@ -87,8 +87,8 @@ impl Identity {
 
     fn open_or_make(dir: &Path, name: &str) -> Result<Self, IdentityError> {
         let path = dir.join(name);
-        if let Some(held) = Self::read_from(path.clone())? {
-            return Ok(held);
+        if let Some(stored) = Self::read_from(path.clone())? {
+            return Ok(stored);
         }
         let made = Self::in_memory();
         let written = write(dir, &path, made.pem().as_bytes());

@@ -190,13 +190,13 @@ impl Index {
     }
 
     pub fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
-        let chain = self.chains.iter().position(|held| held == chain)?;
+        let chain = self.chains.iter().position(|existing| existing == chain)?;
         self.blocks.get(&(chain as u32, number)).copied()
     }
 
     /// The payload of a block was found right, and has this checksum.
     pub fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
-        let chain = self.chains.iter().position(|held| held == chain);
+        let chain = self.chains.iter().position(|existing| existing == chain);
         if let Some(entry) = chain.and_then(|chain| self.blocks.get_mut(&(chain as u32, number))) {
             entry.sum = Some(sum);
         }
@@ -204,8 +204,9 @@ impl Index {
 
     /// A block could not be read as this entry says. Returns false if that is no news, or the entry is outdated.
     pub fn mark_damaged(&mut self, read: &Entry) -> bool {
-        let is_current =
-            |held: &&mut Entry| held.line == read.line && (read.payload.is_none() || held.payload.is_some());
+        let is_current = |existing: &&mut Entry| {
+            existing.line == read.line && (read.payload.is_none() || existing.payload.is_some())
+        };
         let Some(entry) = self.blocks.get_mut(&read.key).filter(is_current) else { return false };
         entry.payload = None;
         if self.damage.contains_key(&entry.key) {
@@ -249,8 +250,10 @@ impl Index {
     /// The blocks of a chain whose payloads are held.
     pub fn marks(&self, of: &Voter) -> Vec<Mark> {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
-        let held = all.filter(|(_, entry)| entry.payload.is_some());
-        held.map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count }).collect()
+        let existing = all.filter(|(_, entry)| entry.payload.is_some());
+        existing
+            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
+            .collect()
     }
 
     /// Where a part of this time ends whose blocks have so many samples at most, or one block more.
@@ -272,9 +275,9 @@ impl Index {
         let deleted = self.blocks.values().filter(|entry| entry.is_gone(kind) && !self.damage.contains_key(&entry.key));
         let after =
             deleted.map(|entry| Wall::from_millis(entry.to.as_millis().saturating_add(1))).max().unwrap_or_default();
-        let held = self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some());
-        let later = held.clone().filter(|entry| entry.to >= after).map(|entry| entry.from.max(after)).min();
-        later.or((held.count() > 0).then_some(after))
+        let existing = self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some());
+        let later = existing.clone().filter(|entry| entry.to >= after).map(|entry| entry.from.max(after)).min();
+        later.or((existing.count() > 0).then_some(after))
     }
 
     /// Bytes of all payloads and headers.

@@ -138,7 +138,7 @@ impl History {
                     let _ = self.0.folder.replace(INVENTORY, &serde_json::to_vec(inventory)?, None);
                 }
                 Keep::Release { chain, places } => {
-                    places.iter().for_each(|place| has_released |= tails.copies.remove(chain, *place));
+                    places.iter().for_each(|position| has_released |= tails.copies.remove(chain, *position));
                 }
             }
         }

@@ -109,7 +109,7 @@ impl Contents {
             index.insert(&line, spot);
             let without = index.get(&chain, line.block.header.number).filter(|entry| entry.payload.is_none());
             missing.extend(without.zip(payload));
-            if newest.get(&chain).is_none_or(|held| held.header.number <= line.block.header.number) {
+            if newest.get(&chain).is_none_or(|stored| stored.header.number <= line.block.header.number) {
                 newest.insert(chain, line.block);
             }
         });

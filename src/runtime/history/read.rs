@@ -40,11 +40,11 @@ struct Found {
 }
 
 impl Found {
-    fn add(&mut self, chain: &NodeId, place: Place, source: Source, mut samples: Vec<Sample>) {
+    fn add(&mut self, chain: &NodeId, position: Place, source: Source, mut samples: Vec<Sample>) {
         samples.truncate(samples.partition_point(|sample| sample.time < self.to));
         if !samples.is_empty() {
             self.len += samples.len();
-            self.parts.push(((source.0 == *chain, place), source, samples));
+            self.parts.push(((source.0 == *chain, position), source, samples));
         }
         if self.len / 2 > self.count {
             self.cut();
@@ -69,8 +69,8 @@ impl Found {
         self.parts.sort_by_key(|(rank, ..)| *rank);
         let mut all = Series::new();
         for (_, source, mut samples) in self.parts {
-            let held = all.entry(source).or_default();
-            if held.is_empty() { *held = samples } else { held.append(&mut samples) }
+            let existing = all.entry(source).or_default();
+            if existing.is_empty() { *existing = samples } else { existing.append(&mut samples) }
         }
         all.values_mut().for_each(series::resolve);
         (all, self.to)
@@ -177,9 +177,9 @@ impl History {
             }
             // It may have been deleted just now.
             let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
-            let place = Place::Block(self.index().life_of(&entry), header.number);
+            let position = Place::Block(self.index().life_of(&entry), header.number);
             let within = from..found.to;
-            let add = |source, samples| found.add(&header.node, place, source, samples);
+            let add = |source, samples| found.add(&header.node, position, source, samples);
             if let Err(error) = series::each_samples(&payload, wanted, within, add) {
                 warn!(chain = %header.node, block = header.number, err = %error, "a block of the history cannot be read");
             }

@@ -241,8 +241,8 @@ impl History {
     /// Adds rows of samples that the others do not sum up.
     fn add(&self, into: &mut Table, other: Table, length: Kind) {
         for (source, mut rows) in other {
-            if let Some(held) = into.remove(&source) {
-                rows.splice(..0, held);
+            if let Some(existing) = into.remove(&source) {
+                rows.splice(..0, existing);
                 rows.sort_by_key(|row| row.from);
                 rows = self.joined(&source, &rows, length);
             }

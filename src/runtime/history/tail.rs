@@ -93,7 +93,7 @@ impl Tail<()> {
     /// A durable block covers all pieces up to this one.
     pub fn cover(&mut self, up_to: TailPosition) {
         let before = self.pieces.len();
-        self.pieces.retain(|((), place), _| *place > up_to);
+        self.pieces.retain(|((), position), _| *position > up_to);
         if self.pieces.len() < before {
             self.end = None;
         }
@@ -130,8 +130,8 @@ impl<O: Owner> Tail<O> {
     }
 
     /// Leaves a piece out from the next write on. Returns false if it is not held.
-    pub fn remove(&mut self, owner: &O, place: TailPosition) -> bool {
-        let was_held = self.pieces.remove(&(owner.clone(), place)).is_some();
+    pub fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
+        let was_held = self.pieces.remove(&(owner.clone(), position)).is_some();
         self.end = if was_held { None } else { self.end };
         was_held
     }
@@ -196,14 +196,14 @@ fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Piece>)> {
     let mut rest = &bytes[..];
     let mut next = || {
         let (owner, after) = O::take(rest)?;
-        let (life, after) = after.split_first_chunk()?;
+        let (incarnation, after) = after.split_first_chunk()?;
         let (number, after) = after.split_first_chunk()?;
         let (length, after) = after.split_first_chunk()?;
         let (samples, after) = after.split_at_checked(u32::from_le_bytes(*length) as usize)?;
         rest = after;
-        let life = Hlc::from_bits(u64::from_le_bytes(*life));
-        let place = TailPosition { life, number: u64::from_le_bytes(*number) };
-        Some((owner, Arc::new(Piece { place, samples: samples.to_vec() })))
+        let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
+        let position = TailPosition { life: incarnation, number: u64::from_le_bytes(*number) };
+        Some((owner, Arc::new(Piece { place: position, samples: samples.to_vec() })))
     };
     std::iter::from_fn(&mut next).collect()
 }

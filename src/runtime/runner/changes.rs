@@ -81,12 +81,12 @@ fn bytes_in(queues: &[Arc<Mutex<Queue>>]) -> usize {
 /// Shortens the longest queues until all fit [`BYTES_MAX`].
 fn trim(queues: &[Arc<Mutex<Queue>>]) {
     while bytes_in(queues) > BYTES_MAX {
-        let kept = queues.iter().map(|queue| lock(queue).waiting.len()).max().unwrap_or(0) / 2;
+        let retained = queues.iter().map(|queue| lock(queue).waiting.len()).max().unwrap_or(0) / 2;
         for mut queue in queues.iter().map(|queue| lock(queue)) {
-            let dropped = queue.waiting.len().saturating_sub(kept);
+            let dropped = queue.waiting.len().saturating_sub(retained);
             queue.missed += dropped as u64;
             queue.waiting.drain(..dropped);
-            queue.waiting.shrink_to(kept);
+            queue.waiting.shrink_to(retained);
         }
     }
 }

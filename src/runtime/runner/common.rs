@@ -48,14 +48,14 @@ impl Common {
         if !self.is_worthwhile() {
             return;
         }
-        let places = self.0.values.get_or_init(|| (0..VALUES_CACHED).map(|_| Mutex::default()).collect());
+        let slots = self.0.values.get_or_init(|| (0..VALUES_CACHED).map(|_| Mutex::default()).collect());
         for value in
             entries.iter_mut().map(|entry| &mut entry.value).filter(|value| value.as_str().len() <= VALUE_BYTES_MAX)
         {
-            let place = &places[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_CACHED];
-            match &mut *place.lock().expect("no holder panics") {
-                Some(held) if held == value => *value = held.clone(),
-                place => *place = Some(value.clone()),
+            let slot = &slots[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_CACHED];
+            match &mut *slot.lock().expect("no holder panics") {
+                Some(existing) if existing == value => *value = existing.clone(),
+                slot => *slot = Some(value.clone()),
             }
         }
     }

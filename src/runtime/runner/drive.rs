@@ -184,7 +184,7 @@ impl Driver {
             }
             Input::Stored(Err(error)) => return self.end = Some(Err(error.into())),
             Input::Ask { command, answer } => Event::Asked { request: performer.on_ask(answer), command },
-            Input::Inspect(look) => return look(&self.node, self.node.believed(self.clock.now())),
+            Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
             Input::Notice(notice) => return performer.log(&notice),
             Input::Stop => return self.end = Some(Ok(StopReason::Left)),
         };

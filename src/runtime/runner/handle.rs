@@ -93,13 +93,13 @@ impl NodeHandle {
     /// [`AskError::Stopped`] if it has stopped.
     pub async fn inspect<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Node, Now) -> T + Send + 'static,
+        inspect: impl FnOnce(&Node, Now) -> T + Send + 'static,
     ) -> Result<T, AskError> {
         let (answer, answered) = oneshot::channel();
-        let look = Input::Inspect(Box::new(move |node, now| {
-            let _ = answer.send(look(node, now));
+        let inspect = Input::Inspect(Box::new(move |node, now| {
+            let _ = answer.send(inspect(node, now));
         }));
-        self.inputs.send(look).await.map_err(|_| AskError::Stopped)?;
+        self.inputs.send(inspect).await.map_err(|_| AskError::Stopped)?;
         answered.await.map_err(|_| AskError::Stopped)
     }
 
@@ -134,8 +134,8 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
-    pub async fn serving(&self, channel: Channel, serving: Serving) -> Result<(), AskError> {
-        let event = Input::Event(Event::Serving { channel, serving });
+    pub async fn serving(&self, channel: Channel, output_progress: Serving) -> Result<(), AskError> {
+        let event = Input::Event(Event::Serving { channel, serving: output_progress });
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
     }
 

@@ -125,28 +125,28 @@ fn damaged(history: &History) -> impl Iterator<Item = Event> + use<> {
 
 /// Does all this, and returns what the node is to hear of it.
 fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
-    let mut kept = Vec::new();
+    let mut stored = Vec::new();
     let mut all = Vec::new();
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for job in jobs {
         match job {
             Job::Keep { seq, items } => {
-                kept.push(seq);
+                stored.push(seq);
                 all.extend(items);
             }
-            Job::Read { chain, number } => asked.push((chain, number)),
+            Job::Read { chain, number } => requests.push((chain, number)),
         }
     }
     let outcome = if all.is_empty() { Ok(()) } else { history.keep(&all) };
     if let Err(why) = &outcome {
         warn!(err = why, "the history is not kept; this is tried again");
     }
-    let kept = kept.into_iter().map(|seq| Event::Kept { seq, outcome: outcome.clone() });
-    let read = asked.into_iter().map(|(chain, number)| {
+    let stored = stored.into_iter().map(|seq| Event::Kept { seq, outcome: outcome.clone() });
+    let read = requests.into_iter().map(|(chain, number)| {
         let block = history.block(&chain, number).map(Into::into);
         Event::BlockRead { chain, number, block }
     });
-    let mut events: Vec<Event> = kept.chain(read).collect();
+    let mut events: Vec<Event> = stored.chain(read).collect();
     events.extend(damaged(history));
     events
 }

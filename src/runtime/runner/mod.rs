@@ -211,7 +211,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let stopped = CancellationToken::new();
     let span = info_span!("node", id = %params.node);
     let storage = opened.storage.clone();
-    let (keeper, kept) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
+    let (keeper, stored) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
     let mut node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
     if let Some(signer) = keyring.as_ref().and_then(|keyring| KeySigner::new(keyring.identity())) {
         node.set_signer(Arc::new(signer));
@@ -259,7 +259,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let task = async move {
         let outcome = drive(driver).await;
         // What was to be kept is on disk before the process ends.
-        let _ = kept.await;
+        let _ = stored.await;
         drop((accept, stopped));
         outcome
     };

@@ -171,8 +171,8 @@ impl Performer {
                 Effect::Tell { letter } => self.notify(letter),
                 Effect::Query { message } => self.at_once.extend(self.shared.queries.deliver(&self.node, *message)),
                 Effect::Reply { request, reply } => {
-                    let place = self.answers.binary_search_by_key(&request, |(request, _)| *request);
-                    if let Some((_, answer)) = place.ok().and_then(|at| self.answers.remove(at)) {
+                    let index = self.answers.binary_search_by_key(&request, |(request, _)| *request);
+                    if let Some((_, answer)) = index.ok().and_then(|at| self.answers.remove(at)) {
                         let _ = answer.send(reply);
                     }
                 }
@@ -296,8 +296,10 @@ impl Performer {
         let inputs = self.shared.inputs.clone();
         task::spawn_blocking(move || {
             let bytes = match content {
-                Content::Document => storage.document(&hash).map(|held| held.map(|d| d.bytes().as_bytes().to_vec())),
-                Content::Body => storage.body(&hash).map(|held| held.map(|body| body.packed().to_vec())),
+                Content::Document => {
+                    storage.document(&hash).map(|stored| stored.map(|d| d.bytes().as_bytes().to_vec()))
+                }
+                Content::Body => storage.body(&hash).map(|stored| stored.map(|body| body.packed().to_vec())),
             };
             let bytes = bytes.unwrap_or_else(|why| {
                 error!(err = %why, "cannot be served to a peer");

@@ -50,8 +50,8 @@ impl Queries {
             QueryMessage::Query(query) => query,
             QueryMessage::QueryAnswer(answer) => {
                 // An answer counts only from the gateway that was asked.
-                let (asked, _) = state.open.get(&answer.id)?;
-                if answer.by == *asked || matches!(answer.outcome, Outcome::Failed(_)) {
+                let (target, _) = state.open.get(&answer.id)?;
+                if answer.by == *target || matches!(answer.outcome, Outcome::Failed(_)) {
                     let _ = state.open.remove(&answer.id)?.1.send(answer.outcome);
                 }
                 return None;

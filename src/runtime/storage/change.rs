@@ -78,7 +78,7 @@ impl<'a> Change<'a> {
             }
             Record::ClockMark(_) | Record::UpgradeFinished => return,
             Record::Own(entry) => Self::put(In::Own, entry.channel.as_str().as_bytes(), seal(entry)),
-            Record::KeepBody(held) => Self::put(In::Held, held.hash.as_bytes().to_vec(), seal(held)),
+            Record::KeepBody(stored) => Self::put(In::Held, stored.hash.as_bytes().to_vec(), seal(stored)),
             Record::DropBody(hash) => {
                 all.push(Self::remove(In::Bodies, hash.as_bytes().to_vec()));
                 Self::remove(In::Held, hash.as_bytes().to_vec())

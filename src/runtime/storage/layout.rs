@@ -30,8 +30,11 @@ impl Storage {
     /// [`OpenError::Newer`] if it cannot.
     pub fn check_layout(dir: &Path) -> Result<(), OpenError> {
         // A store whose layout is not said is older than this file.
-        let said = fs::read_to_string(dir.join(LAYOUT_FILE)).ok();
-        match said.and_then(|said| said.trim().parse::<u32>().ok()).filter(|found| *found > tables::FORMAT_VERSION) {
+        let content = fs::read_to_string(dir.join(LAYOUT_FILE)).ok();
+        match content
+            .and_then(|content| content.trim().parse::<u32>().ok())
+            .filter(|found| *found > tables::FORMAT_VERSION)
+        {
             Some(found) => Err(OpenError::Newer { dir: dir.to_owned(), found, known: tables::FORMAT_VERSION }),
             None => Ok(()),
         }
@@ -121,6 +124,6 @@ fn newest_layout() -> Change<'static> {
 
 fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {
     let path = dir.join(LAYOUT_FILE);
-    let said = format!("{layout}\n");
-    if fs::read_to_string(&path).ok().as_ref() == Some(&said) { Ok(()) } else { fs::write(path, said) }
+    let content = format!("{layout}\n");
+    if fs::read_to_string(&path).ok().as_ref() == Some(&content) { Ok(()) } else { fs::write(path, content) }
 }

@@ -114,8 +114,8 @@ impl Storage {
     }
 
     /// Thins documents from now on that are older than this.
-    pub fn thin_after(&self, kept: Duration) {
-        self.writing.lock().expect("no holder panics").documents_kept = Some(kept);
+    pub fn thin_after(&self, retention: Duration) {
+        self.writing.lock().expect("no holder panics").documents_kept = Some(retention);
     }
 
     /// The data directory; `None` in memory.

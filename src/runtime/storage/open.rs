@@ -189,8 +189,8 @@ impl Storage {
 
         let ledger = read.open_table(tables::LEDGER).map_err(|error| trouble(dir, error))?;
         for item in ledger.iter().map_err(|error| trouble(dir, error))? {
-            let (place, hash) = item.map_err(|error| trouble(dir, error))?;
-            let (group, index) = place.value();
+            let (ledger_key, hash) = item.map_err(|error| trouble(dir, error))?;
+            let (group, index) = ledger_key.value();
             let hash: Hash = unseal("ledger", hash.value())?;
             recovered.ledger.push((group_id(group)?, Position { index: Index(index), hash }));
         }
@@ -217,10 +217,10 @@ impl Storage {
             return Err(OpenFailure::Corrupt("the hard state is gone".into()));
         }
 
-        let held = read.open_table(tables::HELD).map_err(|error| trouble(dir, error))?;
-        for item in held.iter().map_err(|error| trouble(dir, error))? {
-            let (_, held) = item.map_err(|error| trouble(dir, error))?;
-            recovered.bodies_held.push(unseal::<HeldBody>("held body", held.value())?);
+        let stored = read.open_table(tables::HELD).map_err(|error| trouble(dir, error))?;
+        for item in stored.iter().map_err(|error| trouble(dir, error))? {
+            let (_, stored) = item.map_err(|error| trouble(dir, error))?;
+            recovered.bodies_held.push(unseal::<HeldBody>("held body", stored.value())?);
         }
         // The top may stand on the document of a region that founded it, and needs no body of that.
         let regions = || recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
@@ -228,9 +228,9 @@ impl Storage {
             regions().any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
         };
         let of_regions = recovered.documents.iter().filter(|document| is_of_region(document.hash()));
-        let named: Vec<Hash> = of_regions.filter_map(|document| document.header().body).collect();
+        let referenced: Vec<Hash> = of_regions.filter_map(|document| document.header().body).collect();
         let mut bodies: Vec<Body> = Vec::new();
-        for hash in named {
+        for hash in referenced {
             // The body of an accepted document was promised by an ACK (C4): without it the promise is broken.
             match self.body(&hash) {
                 Ok(Some(body)) => bodies.push(body),
@@ -239,7 +239,7 @@ impl Storage {
             }
         }
         // The newest readings held stand in for what this node had learned of the others.
-        let newest = recovered.bodies_held.iter().max_by_key(|held| held.taken_at).map(|held| held.hash);
+        let newest = recovered.bodies_held.iter().max_by_key(|stored| stored.taken_at).map(|stored| stored.hash);
         if let Some(hash) = newest.filter(|hash| bodies.iter().all(|body| body.hash() != *hash)) {
             bodies.extend(self.body(&hash).ok().flatten());
         }

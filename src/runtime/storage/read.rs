@@ -107,11 +107,11 @@ impl Storage {
         let range = table.range((name.as_str(), from.get())..=(name.as_str(), to.get())).map_err(store)?;
         range
             .map(|item| {
-                let (place, hash) = item.map_err(store)?;
+                let (ledger_key, hash) = item.map_err(store)?;
                 let corrupt =
                     |error: tables::Corrupt| ReadError::Corrupt { what: error.what.clone(), why: error.why.clone() };
                 let hash = unseal("ledger", hash.value()).map_err(corrupt)?;
-                Ok(Position { index: Index(place.value().1), hash })
+                Ok(Position { index: Index(ledger_key.value().1), hash })
             })
             .collect()
     }

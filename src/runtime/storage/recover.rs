@@ -109,8 +109,8 @@ impl Storage {
         let readings = body.as_ref().map(|_| header.counts.readings);
         if let Some(body) = body {
             let taken_at = header.taken_at.time.wall();
-            let held = HeldBody { index: Index(0), taken_at, hash: body.hash(), global: None };
-            records.extend([Record::Body(body), Record::KeepBody(held)]);
+            let stored = HeldBody { index: Index(0), taken_at, hash: body.hash(), global: None };
+            records.extend([Record::Body(body), Record::KeepBody(stored)]);
         }
         fresh.commit(vec![(PersistSeq(1), records)])?;
         Ok(Recovered { cluster, readings, set_aside })

@@ -25,7 +25,7 @@ pub(super) type Thinned = BTreeMap<String, u64>;
 
 impl Storage {
     /// What removes the documents that are too old, as far as one look goes.
-    pub(super) fn thinning(&self, kept: Duration) -> Result<Vec<Change<'static>>, ReadError> {
+    pub(super) fn thinning(&self, retention: Duration) -> Result<Vec<Change<'static>>, ReadError> {
         let mut thinned = self.thinned()?;
         let firsts = self.firsts()?;
         let mut changes = Vec::new();
@@ -48,7 +48,7 @@ impl Storage {
                     if taken_ms(&document) > newest_taken {
                         continue;
                     }
-                    if taken_ms(&document) + kept.as_millis() as u64 >= newest_taken {
+                    if taken_ms(&document) + retention.as_millis() as u64 >= newest_taken {
                         end = index.get();
                         break;
                     }
@@ -114,7 +114,7 @@ impl Storage {
         let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;
         let mut firsts = BTreeMap::new();
-        let mut next = table.first().map_err(store)?.map(|(place, _)| place.value().0.to_owned());
+        let mut next = table.first().map_err(store)?.map(|(ledger_key, _)| ledger_key.value().0.to_owned());
         while let Some(name) = next {
             let group: Option<GroupId> = name.parse().ok();
             if let Some(group) = group
@@ -123,7 +123,7 @@ impl Storage {
                 firsts.insert(group, first.hash);
             }
             let mut after = table.range((name.as_str(), u64::MAX)..).map_err(store)?;
-            next = after.next().transpose().map_err(store)?.map(|(place, _)| place.value().0.to_owned());
+            next = after.next().transpose().map_err(store)?.map(|(ledger_key, _)| ledger_key.value().0.to_owned());
         }
         Ok(firsts)
     }

@@ -120,7 +120,7 @@ impl Storage {
             }
             Some(journal) => {
                 // The store's own file is written in any case.
-                let thinning = documents_kept.map_or(Ok(Vec::new()), |kept| self.thinning(kept));
+                let thinning = documents_kept.map_or(Ok(Vec::new()), |retention| self.thinning(retention));
                 changes.extend(thinning.unwrap_or_else(|error| {
                     warn!(err = %error, "old checkpoints are not thinned");
                     Vec::new()

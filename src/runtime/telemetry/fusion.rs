@@ -26,7 +26,7 @@ type Number = Family<Labels, Gauge<f64, AtomicU64>>;
 
 /// The text, without what ends an exposition. Names and values are as of the call: what has gone is not shown. A sensor
 /// that stands alone has no estimate here: that would be its reading again.
-pub fn text(estimates: &[Estimate], standing: &[StandingFault]) -> String {
+pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     let mut registry = Registry::with_prefix("sensorctl");
     let [value, sigma, lower, upper, inflation] = std::array::from_fn(|_| Number::default());
     let sensors: Family<Labels, Gauge> = Family::default();
@@ -63,7 +63,7 @@ pub fn text(estimates: &[Estimate], standing: &[StandingFault]) -> String {
         sensors.get_or_create(&of("rejected")).set((estimate.n - estimate.used) as i64);
         sensors.get_or_create(&of("stale")).set(estimate.stale as i64);
     }
-    for StandingFault { channel, verdict } in standing {
+    for StandingFault { channel, verdict } in active_faults {
         let labels = vec![("channel", channel.to_string()), ("fault", verdict.fault.as_str().to_owned())];
         faults.get_or_create(&labels).set(1);
     }

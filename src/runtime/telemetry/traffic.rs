@@ -46,8 +46,8 @@ impl Frames {
 
     #[inline]
     fn count(&self, direction: &str, kind: &str) -> Option<&Count> {
-        let place = Message::TYPES.iter().position(|known| *known == kind)?;
-        Some(&self.0[place][usize::from(direction == "out")])
+        let index = Message::TYPES.iter().position(|known| *known == kind)?;
+        Some(&self.0[index][usize::from(direction == "out")])
     }
 }
 

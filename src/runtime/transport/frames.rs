@@ -63,7 +63,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
 
     /// Drops what was handed out, and makes room for a frame that has `needed` bytes.
     fn make_room(&mut self, needed: usize) {
-        let held = self.buffer.len();
+        let buffered = self.buffer.len();
         let capacity = self.buffer.capacity();
         self.buffer.drain(..std::mem::take(&mut self.taken));
         if self.buffer.is_empty() {
@@ -74,7 +74,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
             return;
         }
         // If the last read has filled the buffer, more is waiting.
-        let room = if held == capacity { (capacity * 4).min(ROOM_MAX) } else { 0 };
+        let room = if buffered == capacity { (capacity * 4).min(ROOM_MAX) } else { 0 };
         self.buffer.reserve_exact(room.max(needed) - self.buffer.len());
     }
 }

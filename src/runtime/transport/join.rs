@@ -84,8 +84,8 @@ pub async fn join(
             let stream = reach::connect(addr).await?;
             let local = stream.local_addr()?;
             let expected = token.clone();
-            let judge = Box::new(move |key: &_| expected.is_of(key));
-            Ok::<_, io::Error>((tls::call(stream, identity, tls::NEWCOMERS, judge).await?, local))
+            let verifier = Box::new(move |key: &_| expected.is_of(key));
+            Ok::<_, io::Error>((tls::call(stream, identity, tls::NEWCOMERS, verifier).await?, local))
         };
         match timeout(DIAL_TIMEOUT, call).await {
             Ok(Ok((stream, local))) => {
@@ -126,13 +126,13 @@ pub async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Requ
     let is_valid = !matches!(answered, Err(NotAdmitted::Unknown));
     let answer = answered.map_or_else(Answer::NotAdmitted, Answer::Welcome);
     let text = serde_json::to_vec(&answer).expect("answers are JSON");
-    let say = async {
+    let exchange = async {
         let mut frames = Framed::new(stream, codec(ANSWER_BYTES_MAX));
         frames.send(text.as_slice()).await?;
         frames.into_inner().shutdown().await
     };
     // A newcomer that misses the answer asks again, and gets the same answer.
-    let _ = timeout(if is_valid { ANSWER_TIMEOUT } else { HELLO_TIMEOUT }, say).await;
+    let _ = timeout(if is_valid { ANSWER_TIMEOUT } else { HELLO_TIMEOUT }, exchange).await;
     is_valid
 }
 

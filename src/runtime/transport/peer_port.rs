@@ -101,13 +101,13 @@ impl<S: Sink> PeerPort<S> {
 
     async fn open_by_tls(&self, keys: &Keys, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
         let origin = Origin::from(from.ip());
-        let place = keys.place(origin);
+        let slot = keys.place(origin);
         let come = tokio::select! {
             come = timeout(HELLO_TIMEOUT, keys.greet(stream, origin)) => come,
-            () = place.lost() => return self.refuse(from, "others have come since, and its handshake is not done"),
+            () = slot.lost() => return self.refuse(from, "others have come since, and its handshake is not done"),
             () = self.sink.stopped() => return,
         };
-        drop(place);
+        drop(slot);
         match come {
             Ok(Ok(Come::Member(stream))) => {
                 let room = room.or_else(|| self.links.clone().try_acquire_owned().ok());

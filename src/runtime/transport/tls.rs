@@ -81,7 +81,7 @@ fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfi
     Arc::new(config)
 }
 
-/// Shows a gateway's key at the other end of `stream`, and has one shown for which `judge` is true.
+/// Shows a gateway's key at the other end of `stream`, and has one shown for which `verifier` is true.
 ///
 /// # Errors
 /// [`why`] puts them into words.
@@ -89,11 +89,11 @@ pub async fn call(
     stream: TcpStream,
     identity: &Identity,
     protocol: &[u8],
-    judge: Judge,
+    verifier: Judge,
 ) -> io::Result<client::TlsStream<TcpStream>> {
     // Nobody reads it: keys have no names.
     let name = ServerName::try_from("sensorctl").expect("it is a name");
-    TlsConnector::from(client(identity, protocol, judge)).connect(name, stream).await
+    TlsConnector::from(client(identity, protocol, verifier)).connect(name, stream).await
 }
 
 /// Those that belong to the cluster: whoever is on the roster, or anybody while there is none.

@@ -112,7 +112,7 @@ impl Message {
     pub fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
         let names = &context.names;
         let alarm = &notification.alarm;
-        let sight = &notification.alarm.sight;
+        let observation = &notification.alarm.sight;
         let id = (!notification.id.is_empty()).then_some(notification.id.as_str());
         let region = notification.region.as_ref().map_or(names.own_region(), |region| region.as_str());
         let text = sentence(&notification.id, region, alarm, names);
@@ -146,17 +146,17 @@ impl Message {
             region_label: names.region(region),
             label: names.group(region, &alarm.about),
             about: &alarm.about,
-            cause: sight.cause,
-            value: sight.value,
-            sigma: sight.sigma,
-            unit: sight.unit.as_deref().map(one_line),
-            limit: sight.limit,
+            cause: observation.cause,
+            value: observation.value,
+            sigma: observation.sigma,
+            unit: observation.unit.as_deref().map(one_line),
+            limit: observation.limit,
             since: rfc3339(alarm.since),
             rang: alarm.rang.map(rfc3339),
             over: alarm.over.map(rfc3339),
             page: context.page,
             time: rfc3339(alarm.over.or(time).unwrap_or(alarm.since)),
-            detail: sight.detail.as_deref().map(one_line),
+            detail: observation.detail.as_deref().map(one_line),
             acknowledge,
         };
         let fields = serde_json::to_value(fields).expect("a message is JSON");
@@ -250,15 +250,15 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
 }
 
 /// What is known: `5.31 °C above 5`.
-fn because(sight: &Sight) -> Option<String> {
+fn because(observation: &Sight) -> Option<String> {
     // Devices choose units, and a plain webhook may lead to a chat that reads `<…>` as a mention or a link.
     let plain = |text: &str| text.replace('<', "‹").replace('>', "›");
-    let unit = sight.unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
-    let value = sight.value.map(|value| format!("{}{unit}", number(value, sight.limit)));
-    let limit = sight.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
-    let cause = sight.cause.map(|cause| format!("{}{limit}", cause.as_str()));
-    let cause = cause.or_else(|| sight.limit.map(|limit| format!("(limit {limit})")));
-    let detail = sight.detail.as_deref().map(|detail| format!("({})", plain(detail)));
+    let unit = observation.unit.as_deref().map(|unit| format!(" {}", plain(unit))).unwrap_or_default();
+    let value = observation.value.map(|value| format!("{}{unit}", number(value, observation.limit)));
+    let limit = observation.limit.map(|limit| format!(" {limit}")).unwrap_or_default();
+    let cause = observation.cause.map(|cause| format!("{}{limit}", cause.as_str()));
+    let cause = cause.or_else(|| observation.limit.map(|limit| format!("(limit {limit})")));
+    let detail = observation.detail.as_deref().map(|detail| format!("({})", plain(detail)));
     value.into_iter().chain(cause).chain(detail).reduce(|first, next| format!("{first} {next}"))
 }
 

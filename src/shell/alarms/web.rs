@@ -71,13 +71,13 @@ impl WebClient {
     }
 
     async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, String> {
-        let mut held = self.0.lock().await;
+        let mut current = self.0.lock().await;
         let is_secure = url.scheme() == "https";
-        if let Some((_, client)) = held.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
+        if let Some((_, client)) = current.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
             return Ok(client.clone());
         }
         let client = http::client_through(&send.proxy, url.as_str(), &send.ca_file, send.attempt_timeout())?;
-        Ok(held.insert((is_secure, client)).1.clone())
+        Ok(current.insert((is_secure, client)).1.clone())
     }
 }
 
@@ -133,10 +133,11 @@ async fn refusal(mut answer: Response, mut secrets: Vec<String>) -> Refusal {
     let by_default = (status == StatusCode::TOO_MANY_REQUESTS).then_some(RETRY_AFTER_DEFAULT);
     secrets.retain(|secret| secret.len() >= SECRET_BYTES_MIN);
     secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
-    let said =
-        secrets.iter().fold(String::from_utf8_lossy(&body).into_owned(), |said, secret| said.replace(secret, "…"));
-    let said: String = one_line(said.trim()).chars().take(EXCERPT_MAX).collect();
-    let why = format!("the webhook answers {status}{}{said}", if said.is_empty() { "" } else { ": " });
+    let content = secrets
+        .iter()
+        .fold(String::from_utf8_lossy(&body).into_owned(), |content, secret| content.replace(secret, "…"));
+    let content: String = one_line(content.trim()).chars().take(EXCERPT_MAX).collect();
+    let why = format!("the webhook answers {status}{}{content}", if content.is_empty() { "" } else { ": " });
     Refusal { why, retry_after: in_header.or(in_body).or(by_default) }
 }
 

@@ -117,14 +117,14 @@ pub(super) fn check(
 ) -> (Vec<Checked>, Vec<SendConfig>) {
     let mut names = BTreeSet::new();
     let mut rules = Vec::new();
-    for (place, alarm) in raw.alarm.iter().enumerate() {
-        let place = place.to_string();
+    for (index, alarm) in raw.alarm.iter().enumerate() {
+        let index = index.to_string();
         if !alarm.name.is_empty() && !names.insert(&alarm.name) {
-            add(&["alarm", &place, "name"], "is that of another alarm; give each a name of its own".to_owned());
+            add(&["alarm", &index, "name"], "is that of another alarm; give each a name of its own".to_owned());
         }
         match alarm.rule().check() {
             Ok(rule) => rules.push(rule),
-            Err(error) => add(&["alarm", &place, error.key], error.why),
+            Err(error) => add(&["alarm", &index, error.key], error.why),
         }
     }
     if raw.alarm.len() > RULES_MAX {
@@ -136,20 +136,20 @@ pub(super) fn check(
 /// What is allowed and probably not meant: receivers that cannot work, and alarms that may reach nobody.
 pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
     receivers::doubts(sends, &mut add);
-    for (place, alarm) in raw.alarm.iter().enumerate() {
+    for (index, alarm) in raw.alarm.iter().enumerate() {
         for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            add(&["alarm", &place.to_string(), "send"], why);
+            add(&["alarm", &index.to_string(), "send"], why);
         }
         for why in alarm.escalate.iter().filter_map(|name| receivers::unknown(name, sends)) {
-            add(&["alarm", &place.to_string(), "escalate"], why);
+            add(&["alarm", &index.to_string(), "escalate"], why);
         }
         if let Some(time) = receivers::time_without(&alarm.send, sends) {
             let why =
                 format!("has no receiver in this file on {time}: an alarm then waits until the hours of one begin");
-            add(&["alarm", &place.to_string(), "send"], why);
+            add(&["alarm", &index.to_string(), "send"], why);
         }
         if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {
-            add(&["alarm", &place.to_string(), "group"], why);
+            add(&["alarm", &index.to_string(), "group"], why);
         }
     }
 }

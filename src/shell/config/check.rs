@@ -489,24 +489,24 @@ fn sources(
 ) -> Vec<SourceConfig> {
     let mut names = BTreeSet::new();
     let mut sources = raw.sources.clone();
-    for (place, source) in sources.iter_mut().enumerate() {
+    for (index, source) in sources.iter_mut().enumerate() {
         let name = source.name().to_owned();
-        let place = place.to_string();
+        let index = index.to_string();
         let twice = !names.insert(name.clone());
         let twice = twice.then(|| ("name", "is that of another source; give each a name of its own".to_owned()));
         for (key, why) in twice.into_iter().chain(source.findings()) {
-            f.add_at(&["sources", &place, key], &format!("sources.{key} of {name}"), &why);
+            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         }
         source.meet(broker, folder.unwrap_or(Path::new("")), &mut |key, why| {
-            f.add_at(&["sources", &place, key], &format!("sources.{key} of {name}"), &why);
+            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         });
         let Some(folder) = folder else { continue };
         if let Err((key, why)) = source.settle(folder) {
-            f.add_at(&["sources", &place, key], &format!("sources.{key} of {name}"), &why);
+            f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
             continue;
         }
         for (key, why) in source.doubts(folder) {
-            f.doubt(&["sources", &place, key], &format!("sources.{key} of {name}"), &why);
+            f.doubt(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         }
     }
     sources

@@ -118,24 +118,24 @@ impl ClusterConfig {
         let mut ids = BTreeSet::new();
         for (i, node) in config.nodes.iter().enumerate() {
             if !ids.insert(&node.id) {
-                let place = at.place(&["nodes", &i.to_string(), "id"]);
-                return Err(ConfigError::new(format!("{place}: two nodes are called {}", node.id)));
+                let location = at.place(&["nodes", &i.to_string(), "id"]);
+                return Err(ConfigError::new(format!("{location}: two nodes are called {}", node.id)));
             }
         }
         if config.nodes.is_empty() {
             return Err(ConfigError::new(format!("{file}: a cluster needs nodes: write [[nodes]] with an id each")));
         }
-        let doubts = config.check(&at)?;
-        Ok((config, doubts))
+        let warnings = config.check(&at)?;
+        Ok((config, warnings))
     }
 
     /// Checks every node's configuration as it would be written, and says what is doubtful.
     fn check(&self, at: &Locator<'_>) -> Result<Vec<String>, ConfigError> {
-        let mut doubts = at.hidden();
+        let mut warnings = at.hidden();
         // Files are looked for only where a file names them.
         let has_file = !self.folder.as_os_str().is_empty();
         let folders = Folders { data_dir: Path::new(""), sources: has_file.then_some(self.folder.as_path()) };
-        let mut said = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
         // Each node is checked alone first, so that what is wrong with it is not said of those that know it.
         for (i, node) in self.nodes.iter().enumerate() {
@@ -145,14 +145,14 @@ impl ClusterConfig {
             let text = alone.node_toml(0, Path::new("data"));
             let own = NodeConfig::parse_at(&text, "", &Overrides::default(), &at, folders)?.doubts;
             // What stands in the settings of all is said once.
-            doubts.extend(own.into_iter().filter(|doubt| said.insert(doubt.replacen(&note, "", 1))));
+            warnings.extend(own.into_iter().filter(|warning| reported.insert(warning.replacen(&note, "", 1))));
         }
         for (i, node) in self.nodes.iter().enumerate() {
             let at = at.under(roots(i), format!(": node {}", node.id));
             let text = self.node_toml(i, Path::new("data"));
             NodeConfig::parse_at(&text, "", &Overrides::default(), &at, Folders { sources: None, ..folders })?;
         }
-        Ok(doubts)
+        Ok(warnings)
     }
 
     /// `count` nodes in one region, on this machine's own sensors and a simulated temperature each.
@@ -285,15 +285,15 @@ impl ClusterConfig {
         }
         let region = &self.nodes[i].region;
         let others = (0..self.nodes.len()).filter(|other| *other != i);
-        let (own, abroad): (Vec<usize>, Vec<usize>) = others.partition(|other| self.nodes[*other].region == *region);
+        let (own, remote): (Vec<usize>, Vec<usize>) = others.partition(|other| self.nodes[*other].region == *region);
         let mut firsts: BTreeMap<&str, usize> = BTreeMap::new();
-        for other in abroad {
+        for other in remote {
             firsts.entry(&self.nodes[other].region).or_insert(other);
         }
         // Those that follow one's own in order: not the same ones for everybody.
         let (before, after): (Vec<_>, Vec<_>) = firsts.into_iter().partition(|(name, _)| *name < region.as_str());
-        let abroad = after.into_iter().chain(before).map(|(_, first)| first);
-        own.into_iter().take(BOOTSTRAP_OWN).chain(abroad.take(BOOTSTRAP_REMOTE)).collect()
+        let remote = after.into_iter().chain(before).map(|(_, first)| first);
+        own.into_iter().take(BOOTSTRAP_OWN).chain(remote.take(BOOTSTRAP_REMOTE)).collect()
     }
 
     /// Makes room for a node that joins later, and returns its place.

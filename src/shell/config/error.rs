@@ -120,7 +120,7 @@ fn check_alone(
     let (inner, empty): (Vec<(String, &Value)>, Value) = match value {
         Value::Table(table) => (table.iter().map(|(key, value)| (key.clone(), value)).collect(), Table::new().into()),
         Value::Array(list) if list.iter().any(Value::is_table) => (
-            list.iter().enumerate().map(|(place, value)| (place.to_string(), value)).collect(),
+            list.iter().enumerate().map(|(index, value)| (index.to_string(), value)).collect(),
             Value::Array(Vec::new()),
         ),
         _ => {

@@ -47,8 +47,8 @@ impl Destination {
 
 /// Checks what only some kinds of outputs have, and makes paths whole. What is wrong is given to `add` with the setting's name.
 pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
-    let place = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
-    let is_s3 = !matches!(place, None | Some(Ok(Destination::Folder(_))));
+    let destination = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
+    let is_s3 = !matches!(destination, None | Some(Ok(Destination::Folder(_))));
     let has_endpoint = !output.s3_endpoint.is_empty();
     let has_region = !output.s3_region.is_empty();
     for (key, is_set) in [("s3_endpoint", has_endpoint), ("s3_region", has_region), ("s3_role", output.s3_role)] {
@@ -56,7 +56,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
             add(key, "belongs to kind = \"parquet\" with a url that begins with s3://".to_owned());
         }
     }
-    let Some(place) = place else { return };
+    let Some(destination) = destination else { return };
     if !has_history {
         add("kind", "is \"parquet\", which needs the history; set history.keep = true".to_owned());
     }
@@ -76,7 +76,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
     if !output.token_file.is_empty() {
         add("token_file", "means nothing to files; S3 takes user and password_file".to_owned());
     }
-    match place {
+    match destination {
         Err(why) => add("url", why),
         Ok(Destination::Folder(path)) => {
             if !output.user.is_empty() {

@@ -43,8 +43,8 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     let rules = match Rules::new(params) {
         Ok(rules) => rules,
         Err(error) => {
-            let (key, place) = place_of(&error.rule, r);
-            add(&[key, &place.to_string()], format!("is refused: {error}"));
+            let (key, index) = place_of(&error.rule, r);
+            add(&[key, &index.to_string()], format!("is refused: {error}"));
             Rules::default()
         }
     };
@@ -70,36 +70,38 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
         .into_iter()
         .map(|warning| (at(&["group", &warning.group.to_string(), warning.setting]), warning.text));
     let mut found: Vec<_> = of_groups.collect();
-    for (place, group) in r.group.iter().enumerate() {
+    for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
-            if let Some(letter) = impossible(text, |letter| NodeId::new(letter).is_ok()) {
-                let why =
-                    format!("group {:?}: no gateway has {letter:?} in its name, so {text:?} matches none", group.name);
-                found.push((at(&["group", &place.to_string(), "nodes"]), why));
+            if let Some(notification) = impossible(text, |notification| NodeId::new(notification).is_ok()) {
+                let why = format!(
+                    "group {:?}: no gateway has {notification:?} in its name, so {text:?} matches none",
+                    group.name
+                );
+                found.push((at(&["group", &index.to_string(), "nodes"]), why));
             }
         }
     }
-    let is_channel = |letter: &str| Channel::new(letter).is_ok();
-    for (place, rule) in r.sensor.iter().enumerate() {
+    let is_channel = |notification: &str| Channel::new(notification).is_ok();
+    for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
-        if let Some(letter) = impossible(channel, is_channel) {
-            let why = format!("sensor: no channel has {letter:?}, so {:?} matches none", rule.sensors);
-            found.push((at(&["sensor", &place.to_string(), "sensors"]), why));
+        if let Some(notification) = impossible(channel, is_channel) {
+            let why = format!("sensor: no channel has {notification:?}, so {:?} matches none", rule.sensors);
+            found.push((at(&["sensor", &index.to_string(), "sensors"]), why));
         }
     }
     // Rules that were refused have no groups to look for.
-    for (place, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.is_derived(&rule.name)) {
+    for (index, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.is_derived(&rule.name)) {
         let groups = rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0));
         for group in groups.filter(|group| !group.contains(['*', '?', '[']) && rules.rule_of(group).is_none()) {
             let why =
                 format!("derived {:?}: no [[fusion.group]] is called {group:?}, so it has no such input", rule.name);
-            found.push((at(&["derived", &place.to_string(), "of"]), why));
+            found.push((at(&["derived", &index.to_string(), "of"]), why));
         }
     }
-    for (place, text) in r.exclude.iter().enumerate() {
-        if let Some(letter) = impossible(text, is_channel) {
-            let why = format!("exclude: no channel has {letter:?}, so {text:?} excludes none");
-            found.push((at(&["exclude", &place.to_string()]), why));
+    for (index, text) in r.exclude.iter().enumerate() {
+        if let Some(notification) = impossible(text, is_channel) {
+            let why = format!("exclude: no channel has {notification:?}, so {text:?} excludes none");
+            found.push((at(&["exclude", &index.to_string()]), why));
         }
     }
     found
@@ -107,7 +109,7 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
 
 /// A letter of a glob that `is_letter` does not allow in a name.
 fn impossible(glob: &str, is_letter: impl Fn(&str) -> bool) -> Option<char> {
-    glob.chars().find(|letter| !"*?[]!".contains(*letter) && !is_letter(&letter.to_string()))
+    glob.chars().find(|notification| !"*?[]!".contains(*notification) && !is_letter(&notification.to_string()))
 }
 
 /// The list in which a refused rule stands, and its place there.
@@ -115,11 +117,11 @@ fn place_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
     // Of two groups with one name the second is refused.
     let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
     let sensor = || fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));
-    if let Some(place) = fusion.derived.iter().rposition(|derived| rule == format!("derived {:?}", derived.name)) {
-        return ("derived", place);
+    if let Some(index) = fusion.derived.iter().rposition(|derived| rule == format!("derived {:?}", derived.name)) {
+        return ("derived", index);
     }
     match group {
-        Some(place) => ("group", place),
+        Some(index) => ("group", index),
         None if rule == "exclude" => ("exclude", 0),
         None => ("sensor", sensor().unwrap_or_default()),
     }

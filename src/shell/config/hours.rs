@@ -41,7 +41,12 @@ impl Hours {
                 )
             })?,
         };
-        Ok(Self { from, until, days: DAYS.map(|day| days.is_empty() || days.iter().any(|named| named == day)), zone })
+        Ok(Self {
+            from,
+            until,
+            days: DAYS.map(|day| days.is_empty() || days.iter().any(|configured| configured == day)),
+            zone,
+        })
     }
 
     /// One minute of the same days. `None` if `time` is no time of day.

@@ -40,37 +40,37 @@ impl ExplicitSettings {
 }
 
 /// Fills in what the user has not said and the data directory knows.
-pub(super) fn fill(raw: &mut RawNode, said: &ExplicitSettings, dir: &Path) -> Result<(), ConfigError> {
+pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path) -> Result<(), ConfigError> {
     let path = dir.join(TOLD_FILE);
     let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
     if fs::metadata(&path).is_err_and(|error| absent.contains(&error.kind())) {
         return Ok(());
     }
     let table = text::read(&path)?.parse::<Table>().map_err(|error| error.message().to_owned());
-    let told = table.and_then(|table| typed::<RawNode>(table).map_err(|(_, why)| why)).map_err(|why| {
+    let assigned = table.and_then(|table| typed::<RawNode>(table).map_err(|(_, why)| why)).map_err(|why| {
         let path = path.display();
         ConfigError::new(format!("{path} is damaged: {why}. Delete it, and write {} yourself", SETTINGS.join(", ")))
     })?;
     let node = &mut raw.node;
     let cluster = &mut raw.cluster;
-    let RawCluster { name, bootstrap, voters } = told.cluster;
-    let RawIdentity { id, region, uplink, .. } = told.node;
-    if !said.has("node.uplink") {
+    let RawCluster { name, bootstrap, voters } = assigned.cluster;
+    let RawIdentity { id, region, uplink, .. } = assigned.node;
+    if !configured.has("node.uplink") {
         node.uplink = uplink;
     }
-    for (path, place, told) in [
+    for (path, slot, assigned) in [
         ("node.id", &mut node.id, id),
         ("node.region", &mut node.region, region),
         ("cluster.name", &mut cluster.name, name),
     ] {
-        if !said.has(path) {
-            *place = told;
+        if !configured.has(path) {
+            *slot = assigned;
         }
     }
-    if !said.has("cluster.bootstrap") {
+    if !configured.has("cluster.bootstrap") {
         cluster.bootstrap = bootstrap;
     }
-    if !said.has("cluster.voters") {
+    if !configured.has("cluster.voters") {
         cluster.voters = voters;
     }
     Ok(())

@@ -31,10 +31,10 @@ pub(super) fn filter(text: &str) -> Result<String, String> {
         text.to_owned()
     } else {
         let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-        let says = |part: &&str| {
+        let is_valid = |part: &&str| {
             level(part).is_some() || part.contains(['=', ':']) || CRATES.iter().any(|name| name.starts_with(part))
         };
-        if !parts.is_empty() && !parts.iter().any(says) {
+        if !parts.is_empty() && !parts.iter().any(is_valid) {
             return Err(wrong());
         }
         parts.into_iter().map(in_short).collect::<Vec<_>>().join(",")

@@ -70,8 +70,8 @@ impl<'a> Locator<'a> {
         if let Some(document) = self.document.get_or_init(|| document(self.text)) {
             texts(document, &mut |text, at| {
                 let name = text::hidden(text);
-                let shown = masked(text);
-                found.extend(name.map(|name| format!("{}: {shown:?} has {name}; delete it", self.line(at))));
+                let masked_text = masked(text);
+                found.extend(name.map(|name| format!("{}: {masked_text:?} has {name}; delete it", self.line(at))));
             });
         }
         found
@@ -96,7 +96,7 @@ impl<'a> Locator<'a> {
             let next = match value {
                 DeValue::Table(table) => table.get_key_value(step).map(|(key, value)| (key.span(), value)),
                 DeValue::Array(list) => {
-                    step.parse().ok().and_then(|place: usize| list.get(place)).map(|value| (value.span(), value))
+                    step.parse().ok().and_then(|index: usize| list.get(index)).map(|value| (value.span(), value))
                 }
                 _ => None,
             };

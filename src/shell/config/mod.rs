@@ -132,12 +132,12 @@ impl NodeConfig {
         let folders = Folders { data_dir, sources: Some(folder) };
         let at = Locator::new(&text, &file);
         let mut raw = overrides.apply(&text, &file, error::parse(&text, &at)?)?;
-        let said = ExplicitSettings::new(&text, overrides);
+        let configured = ExplicitSettings::new(&text, overrides);
         let in_memory = raw.node.data_dir == IN_MEMORY;
         if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
-            joined::fill(&mut raw, &said, &dir)?;
+            joined::fill(&mut raw, &configured, &dir)?;
         }
-        let mut config = Self { said, ..check::node(raw, &at, folders)? };
+        let mut config = Self { said: configured, ..check::node(raw, &at, folders)? };
         config.access.file_with_secrets = access::has_secrets(&text).then(|| path.to_owned());
         config.origin = Some(Origin::new(path, overrides, text));
         Ok(config)
@@ -178,12 +178,12 @@ impl NodeConfig {
     /// The setting that contradicts what the gateway is told, with its value and what it would have to be.
     pub fn contradicts(&self, welcome: &Welcome) -> Option<(&'static str, &str, String)> {
         let params = &self.params;
-        let told = [
+        let assigned = [
             ("node.id", params.node.as_str(), welcome.node.to_string()),
             ("node.region", params.region.as_str(), welcome.region.to_string()),
             ("cluster.name", params.cluster.as_str(), welcome.cluster.clone()),
         ];
-        told.into_iter().find(|(path, said, told)| self.said.has(path) && said != told)
+        assigned.into_iter().find(|(path, configured, assigned)| self.said.has(path) && configured != assigned)
     }
 
     /// The effective configuration, as a file. It has no token.

@@ -99,13 +99,13 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
         add("sensors", "stands there without mqtt.server, the broker that it is for".to_owned());
     }
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
-    let said = BrokerSettings {
+    let settings = BrokerSettings {
         server: &mqtt.server,
         user: &mqtt.user,
         password_file: &mqtt.password_file,
         ca_file: &mqtt.ca_file,
     };
-    let broker = said.broker(folder, add)?;
+    let broker = settings.broker(folder, add)?;
     Some(MqttConfig { broker, prefix, discovery, sensors })
 }
 
@@ -115,7 +115,7 @@ impl BrokerSettings<'_> {
         let Self { server, user, password_file, ca_file } = *self;
         if server.is_empty() {
             for (key, _) in
-                [("user", user), ("password_file", password_file)].iter().filter(|(_, said)| !said.is_empty())
+                [("user", user), ("password_file", password_file)].iter().filter(|(_, settings)| !settings.is_empty())
             {
                 add(key, "stands there without server, the broker that it is for".to_owned());
             }
@@ -164,15 +164,15 @@ fn server(text: &str) -> Result<(String, u16, bool), String> {
         );
     }
     let wrong = || format!("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1\"");
-    let usual = PORTS[usize::from(tls)];
+    let default_port = PORTS[usize::from(tls)];
     let (host, port) = match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-        Some((host, "")) => (host, usual),
+        Some((host, "")) => (host, default_port),
         Some((host, port)) => (host, port.strip_prefix(':').and_then(|port| port.parse().ok()).ok_or_else(wrong)?),
         None => match rest.split_once(':') {
             // An IPv6 address without brackets.
-            Some((_, port)) if port.contains(':') => (rest, usual),
+            Some((_, port)) if port.contains(':') => (rest, default_port),
             Some((host, port)) => (host, port.parse().map_err(|_| wrong())?),
-            None => (rest, usual),
+            None => (rest, default_port),
         },
     };
     if host.is_empty() || port == 0 || host.contains(['/', ' ', '"']) {

@@ -143,9 +143,9 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
     let mut outputs = raw.outputs.clone();
-    for (place, output) in outputs.iter_mut().enumerate() {
-        let place = place.to_string();
-        let mut add = |key: &str, why: String| add(&["outputs", &place, key], why);
+    for (index, output) in outputs.iter_mut().enumerate() {
+        let index = index.to_string();
+        let mut add = |key: &str, why: String| add(&["outputs", &index, key], why);
         let is_plain = output.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'));
         if !is_plain || output.name.len() > NAME_BYTES_MAX {
             add("name", format!("must be at most {NAME_BYTES_MAX} of the characters a-z, A-Z, 0-9, - and _"));

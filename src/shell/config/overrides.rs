@@ -115,8 +115,8 @@ impl Overrides {
 
 fn put(table: &mut Table, path: &str, value: Value) {
     let (section, key) = path.split_once('.').expect("only known paths are added");
-    if let Value::Table(place) = table.entry(section).or_insert_with(|| Value::Table(Table::new())) {
-        place.insert(key.to_owned(), value);
+    if let Value::Table(section_table) = table.entry(section).or_insert_with(|| Value::Table(Table::new())) {
+        section_table.insert(key.to_owned(), value);
     }
 }
 

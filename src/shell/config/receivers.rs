@@ -208,9 +208,9 @@ pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
 pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<SendConfig> {
     let mut names = BTreeSet::new();
     let mut sends = sends.to_vec();
-    for (place, send) in sends.iter_mut().enumerate() {
-        let place = place.to_string();
-        let mut add = |key: &str, why: &str| add(&["send", &place, key], why.to_owned());
+    for (index, send) in sends.iter_mut().enumerate() {
+        let index = index.to_string();
+        let mut add = |key: &str, why: &str| add(&["send", &index, key], why.to_owned());
         match send.name.trim() {
             "" => add("name", "is missing; alarms name those whom they tell"),
             name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
@@ -354,10 +354,10 @@ pub(crate) fn read_secret(file: &str) -> Result<String, String> {
 
 /// Programs and files that checked receivers name and that are not there. The gateway starts all the same.
 pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
-    for (place, send) in sends.iter().enumerate() {
-        let place = place.to_string();
+    for (index, send) in sends.iter().enumerate() {
+        let index = index.to_string();
         if let Some(program) = send.command.first().filter(|program| !is_installed(program)) {
-            add(&["send", &place, "command"], format!("begins with {program:?}, and there is no such program"));
+            add(&["send", &index, "command"], format!("begins with {program:?}, and there is no such program"));
         }
         let single = [
             ("webhook_file", &send.webhook_file),
@@ -367,9 +367,9 @@ pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String))
         let files = single.into_iter().chain(send.header_files.values().map(|file| ("header_files", file)));
         for (key, file) in files.filter(|(_, file)| !file.is_empty()) {
             match read_secret(file) {
-                Err(why) => add(&["send", &place, key], format!("is of no use: {why}")),
+                Err(why) => add(&["send", &index, key], format!("is of no use: {why}")),
                 Ok(url) if key == "webhook_file" && !is_web_address(&url) => {
-                    add(&["send", &place, key], "holds no address; write https://HOST/PATH into it".to_owned());
+                    add(&["send", &index, key], "holds no address; write https://HOST/PATH into it".to_owned());
                 }
                 Ok(_) => {}
             }
@@ -397,9 +397,9 @@ pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
 
 /// A time of the week at which none of the receivers with these names gets alarms. No names stand for all.
 pub(super) fn time_without(names: &[String], sends: &[SendConfig]) -> Option<String> {
-    let named =
+    let matching =
         sends.iter().filter(|send| send.heartbeat.is_none() && (names.is_empty() || names.contains(&send.name)));
-    let hours: Vec<Hours> = named.map(SendConfig::active_hours).collect::<Option<_>>()?;
+    let hours: Vec<Hours> = matching.map(SendConfig::active_hours).collect::<Option<_>>()?;
     first_gap(&hours, jiff::Timestamp::now())
 }
 

@@ -82,12 +82,12 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
             "{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}"
         )));
     }
-    let doubt = |(path, why): (Vec<String>, String)| {
+    let warning = |(path, why): (Vec<String>, String)| {
         format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
     };
     // The inputs of a derived value may be groups in the gateways' files, which only a gateway can tell.
-    let doubts = fusion::doubts(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
-    Ok(RulesFile { tables, doubts: doubts.map(doubt).collect(), complete_at: saved::complete_at(text) })
+    let warnings = fusion::doubts(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
+    Ok(RulesFile { tables, doubts: warnings.map(warning).collect(), complete_at: saved::complete_at(text) })
 }
 
 /// For each kind of table, where each one applies.
@@ -104,13 +104,13 @@ fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)
             return false;
         };
         let tables = list.iter_mut().filter_map(toml::Value::as_table_mut).enumerate();
-        let regions = tables.map(|(place, table)| {
+        let regions = tables.map(|(index, table)| {
             let Some(regions) = table.remove(REGIONS) else { return BTreeSet::new() };
             let name = |name: &toml::Value| RegionId::new(name.as_str()?).ok();
             let names = regions.as_array().and_then(|names| names.iter().map(name).collect::<Option<BTreeSet<_>>>());
             names.filter(|names| !names.is_empty()).unwrap_or_else(|| {
                 let why = "must be a list of names of regions; without it a rule applies in all";
-                add(&[path, &[&place.to_string(), REGIONS]].concat(), why.to_owned());
+                add(&[path, &[&index.to_string(), REGIONS]].concat(), why.to_owned());
                 BTreeSet::new()
             })
         });
@@ -241,15 +241,15 @@ pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Differenc
 pub fn summary(before: &[Table], after: &[Table]) -> String {
     const LISTED_MAX: usize = 4;
     let all = differences(before, after);
-    let named = all.iter().take(LISTED_MAX).map(Difference::describe);
-    let named = named
+    let listed = all.iter().take(LISTED_MAX).map(Difference::describe);
+    let listed = listed
         .map(|(how, table)| format!("{how} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
-    let named = named.collect::<Vec<_>>().join(", ");
+    let listed = listed.collect::<Vec<_>>().join(", ");
     match all.len() {
         0 if before.iter().zip(after).all(|(a, b)| a.is_same(b)) => "took saved rules into a file".to_owned(),
         0 => "changed the order of the rules".to_owned(),
-        1..=LISTED_MAX => named,
-        count => format!("{named}, and {} more", count - LISTED_MAX),
+        1..=LISTED_MAX => listed,
+        count => format!("{listed}, and {} more", count - LISTED_MAX),
     }
 }
 

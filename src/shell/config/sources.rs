@@ -199,8 +199,13 @@ impl SourceConfig {
     }
 
     /// See [`Source::meet`].
-    pub(super) fn meet(&mut self, usual: Option<&Broker>, folder: &FsPath, add: &mut dyn FnMut(&'static str, String)) {
-        self.source_mut().meet(usual, folder, add);
+    pub(super) fn meet(
+        &mut self,
+        default_broker: Option<&Broker>,
+        folder: &FsPath,
+        add: &mut dyn FnMut(&'static str, String),
+    ) {
+        self.source_mut().meet(default_broker, folder, add);
         if let Err(why) = self.load_profiles(folder) {
             add("profiles", why);
         }

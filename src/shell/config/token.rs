@@ -102,7 +102,7 @@ pub(super) fn is_token(text: &str) -> bool {
 /// The text without the tokens in it, up to the next quote or blank. What follows a slash or a letter is part of a name.
 pub(super) fn masked(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
-    let mut shown = String::new();
+    let mut masked_text = String::new();
     let mut done = 0;
     for (start, _) in lower.match_indices(START) {
         let is_name = text[..start].ends_with(|c: char| c.is_alphanumeric() || "/._-".contains(c));
@@ -111,13 +111,13 @@ pub(super) fn masked(text: &str) -> String {
         }
         let secret = start + START.len();
         let end = text[secret..].find(|c: char| c.is_ascii_whitespace() || "\"'`".contains(c));
-        shown.push_str(&text[done..secret]);
+        masked_text.push_str(&text[done..secret]);
         done = end.map_or(text.len(), |end| secret + end);
         if done > secret {
-            shown.push('…');
+            masked_text.push('…');
         }
     }
-    shown + &text[done..]
+    masked_text + &text[done..]
 }
 
 #[cfg(test)]

@@ -64,8 +64,8 @@ impl UnitRules {
 /// Checks the rules; what is wrong is given to `add` with the way to its key.
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> UnitRules {
     let mut rules = Vec::new();
-    for (place, rule) in raw.units.iter().enumerate() {
-        let mut add = |key, why| add(&["units", &place.to_string(), key], why);
+    for (index, rule) in raw.units.iter().enumerate() {
+        let mut add = |key, why| add(&["units", &index.to_string(), key], why);
         if (rule.unit.trim().is_empty() && !rule.replace) || rule.unit.len() > UNIT_BYTES_MAX {
             add("unit", format!("must have 1 to {UNIT_BYTES_MAX} bytes; write \"°C\", for instance"));
         }

@@ -102,7 +102,7 @@ impl<'a> Page<'a> {
     }
 
     fn advice(&self, answer: &Response) -> String {
-        let moved = answer.headers().get(LOCATION).and_then(|place| answer.url().join(place.to_str().ok()?).ok());
+        let moved = answer.headers().get(LOCATION).and_then(|location| answer.url().join(location.to_str().ok()?).ok());
         match moved {
             Some(to) if answer.status().is_redirection() => {
                 format!(

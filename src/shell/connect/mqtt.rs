@@ -65,9 +65,9 @@ impl Link {
             options.set_last_will(LastWill::new(topic, payload, QoS::AtLeastOnce, true));
         }
         let (client, events, _) = connect(options).await?;
-        let (hear, heard) = mpsc::channel(inbox);
+        let (hear, received) = mpsc::channel(inbox);
         let task = task::spawn(pass_on(events, hear));
-        Ok(Self { client, heard, task })
+        Ok(Self { client, heard: received, task })
     }
 
     /// Listens to topics. What the broker has kept of them comes first.
@@ -154,8 +154,9 @@ async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<IncomingMessage>) -> 
         match events.poll().await {
             Ok(Event::Incoming(Packet::Publish(message))) => {
                 let Ok(topic) = String::from_utf8(message.topic.to_vec()) else { continue };
-                let heard = IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
-                if hear.send(heard).await.is_err() {
+                let received =
+                    IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
+                if hear.send(received).await.is_err() {
                     return "nobody listens any more".to_owned();
                 }
             }

@@ -196,7 +196,7 @@ impl Link {
     /// The same, and returns the reason for each message that will never be taken.
     pub(crate) async fn publish_each(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
         let mut refused = Vec::new();
-        for (part, place) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
+        for (part, index) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
             let mut round = Round::default();
             let first = self.number + 1;
             let published = timeout(ANSWER_TIMEOUT, self.publish_part(part, &mut round)).await;
@@ -204,7 +204,7 @@ impl Link {
                 || format!("no answer in {} s; if its stream has no_ack, set stream = false", ANSWER_TIMEOUT.as_secs());
             if let Err(why) = published.unwrap_or_else(|_| Err(silence())) {
                 let open = round.silent.keys().next().map_or(0, |number| number - first);
-                return Err(PublishError::Later(why, place + open as usize));
+                return Err(PublishError::Later(why, index + open as usize));
             }
             refused.append(&mut round.refused);
         }
@@ -226,8 +226,8 @@ impl Link {
             round.silent.insert(self.number, subject);
         }
         while round.silent.values().any(|subject| !self.plain.contains(*subject)) {
-            let Ok(heard) = timeout(QUICK_ACK, self.hear(round)).await else { break };
-            heard?;
+            let Ok(received) = timeout(QUICK_ACK, self.hear(round)).await else { break };
+            received?;
         }
         self.ask_streams(round).await?;
         round.silent.retain(|_, subject| !self.plain.contains(*subject));

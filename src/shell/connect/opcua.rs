@@ -78,8 +78,8 @@ impl Link {
     pub async fn open(url: &str, at: (&str, u16), login: Option<(String, String)>) -> Result<Self, String> {
         let late = |_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs());
         // The library does not say in words why it cannot connect.
-        let there = timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await.map_err(late)?;
-        drop(there.map_err(|error| error.to_string())?);
+        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await.map_err(late)?;
+        drop(connected.map_err(|error| error.to_string())?);
         // It complains that it has no certificate, and needs none.
         let entering = timeout(CONNECT_TIMEOUT, Self::enter(url, login)).with_subscriber(NoSubscriber::default());
         entering.await.map_err(late)?
@@ -123,17 +123,17 @@ impl Link {
         let news = self.news.clone();
         let note = DataChangeCallback::new(move |value, item| {
             // Zero means none to the library.
-            let place = item.client_handle() as usize - 1;
-            news.values.lock().unwrap_or_else(PoisonError::into_inner).insert(place, value);
+            let index = item.client_handle() as usize - 1;
+            news.values.lock().unwrap_or_else(PoisonError::into_inner).insert(index, value);
             news.has_some.notify_one();
         });
         let published = every.min(PUBLISHED_EVERY);
         let quiet = (KEEP_ALIVE.as_secs_f64() / published.as_secs_f64()).ceil() as u32;
         let watching = self.session.create_subscription(published, 3 * quiet, quiet, 0, 0, true, note);
         let subscription = watching.await.map_err(wrong)?;
-        let request = |(place, id): (usize, &NodeId)| {
+        let request = |(index, id): (usize, &NodeId)| {
             let wanted = MonitoringParameters {
-                client_handle: place as u32 + 1,
+                client_handle: index as u32 + 1,
                 sampling_interval: every.as_secs_f64() * 1000.0,
                 queue_size: 1,
                 discard_oldest: true,
@@ -145,9 +145,9 @@ impl Link {
         let made = self.session.create_monitored_items(subscription, TimestampsToReturn::Both, requests).await;
         let refused = made.map_err(wrong)?.into_iter().map(|item| item.result.status_code);
         let units = units(&self.session, &ids).await;
-        let place =
+        let index =
             |(status, unit): (StatusCode, _)| MonitoredItem { refused: status.is_bad().then(|| why(status)), unit };
-        Ok(refused.zip(units).map(place).collect())
+        Ok(refused.zip(units).map(index).collect())
     }
 
     /// What has changed since the last time, by its place.
@@ -158,7 +158,7 @@ impl Link {
         loop {
             let values = std::mem::take(&mut *self.news.values.lock().unwrap_or_else(PoisonError::into_inner));
             if !values.is_empty() {
-                return Ok(values.into_iter().map(|(place, value)| (place, told(value))).collect());
+                return Ok(values.into_iter().map(|(index, value)| (index, told(value))).collect());
             }
             tokio::select! {
                 () = self.news.has_some.notified() => {}
@@ -174,19 +174,19 @@ async fn units(session: &Session, ids: &[NodeId]) -> Vec<Option<String>> {
         |id: &NodeId| BrowsePath { starting_node: id.clone(), relative_path: UNIT.try_into().expect("it is a path") };
     let paths: Vec<BrowsePath> = ids.iter().map(path).collect();
     let found = session.translate_browse_paths_to_node_ids(&paths).await.unwrap_or_default();
-    let target = |place: usize| Some(found.get(place)?.targets.as_ref()?.first()?.target_id.node_id.clone());
-    let places: Vec<(usize, NodeId)> = (0..ids.len()).filter_map(|place| Some((place, target(place)?))).collect();
-    let wanted: Vec<ReadValueId> = places.iter().map(|(_, id)| ReadValueId::new_value(id.clone())).collect();
+    let target = |index: usize| Some(found.get(index)?.targets.as_ref()?.first()?.target_id.node_id.clone());
+    let indices: Vec<(usize, NodeId)> = (0..ids.len()).filter_map(|index| Some((index, target(index)?))).collect();
+    let wanted: Vec<ReadValueId> = indices.iter().map(|(_, id)| ReadValueId::new_value(id.clone())).collect();
     let mut units = vec![None; ids.len()];
     if wanted.is_empty() {
         return units;
     }
     let read = session.read(&wanted, TimestampsToReturn::Neither, 0.0).await.unwrap_or_default();
-    for ((place, _), value) in places.iter().zip(read) {
+    for ((index, _), value) in indices.iter().zip(read) {
         if let Some(Variant::ExtensionObject(object)) = value.value
             && let Some(unit) = object.inner_as::<EUInformation>()
         {
-            units[*place] = Some(unit.display_name.text.to_string()).filter(|unit| !unit.is_empty());
+            units[*index] = Some(unit.display_name.text.to_string()).filter(|unit| !unit.is_empty());
         }
     }
     units

@@ -134,13 +134,13 @@ fn column<T: DataType, R>(
     value: impl Fn(&R) -> Option<T::T>,
 ) -> Result<()> {
     let mut values = Vec::with_capacity(rows.len());
-    let mut is_there = Vec::with_capacity(rows.len());
+    let mut is_present = Vec::with_capacity(rows.len());
     for value in rows.iter().map(value) {
-        is_there.push(i16::from(value.is_some()));
+        is_present.push(i16::from(value.is_some()));
         values.extend(value);
     }
     let mut column = group.next_column()?.expect("the schema has a column for each call");
-    column.typed::<T>().write_batch(&values, Some(&is_there), None)?;
+    column.typed::<T>().write_batch(&values, Some(&is_present), None)?;
     column.close()
 }
 

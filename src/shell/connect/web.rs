@@ -90,12 +90,12 @@ async fn judge(mut answer: Response) -> Answer {
     if status.is_success() {
         return Answer::Taken;
     }
-    let mut said = Vec::new();
-    while let (true, Ok(Some(part))) = (said.len() < EXCERPT_MAX, answer.chunk().await) {
-        said.extend(part);
+    let mut content = Vec::new();
+    while let (true, Ok(Some(part))) = (content.len() < EXCERPT_MAX, answer.chunk().await) {
+        content.extend(part);
     }
-    let said: String = String::from_utf8_lossy(&said).trim().chars().take(EXCERPT_MAX).collect();
-    let why = format!("it answers {status}: {said}");
+    let content: String = String::from_utf8_lossy(&content).trim().chars().take(EXCERPT_MAX).collect();
+    let why = format!("it answers {status}: {content}");
     match status {
         // A wrong password may be corrected, so the data waits.
         StatusCode::UNAUTHORIZED

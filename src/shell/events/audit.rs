@@ -127,7 +127,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     let joined_with: BTreeMap<&Hash, (&Hash, &Line)> = tokens.collect();
     let mut changes = Vec::new();
     for (id, line) in roster.lines() {
-        let gateway = line.place().map(|place| &place.node);
+        let gateway = line.place().map(|assignment| &assignment.node);
         let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
         let (made, removed) = match (token_name(id, line), gateway, line.admin_setting()) {
             (Some(name), ..) => (

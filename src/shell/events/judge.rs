@@ -54,7 +54,7 @@ impl Judge {
 
     /// Takes all conditions that stand now, and returns what is to be said.
     pub fn judge(&mut self, now: Mono, standing: Vec<Standing>) -> Vec<Event> {
-        let mut said = Vec::new();
+        let mut new_events = Vec::new();
         let mut over: Vec<Key> = self.0.keys().cloned().collect();
         for Standing { begins, ends: (kind, text), delay, covered } in standing {
             let key = key(&begins.kind, &begins);
@@ -68,7 +68,7 @@ impl Judge {
                 state.due = now + delay.max(GRACE);
             } else if !state.said && now >= state.due {
                 state.said = true;
-                said.push(begins);
+                new_events.push(begins);
             }
         }
         for key in over {
@@ -78,10 +78,11 @@ impl Judge {
             }
             if !state.said || now >= state.due {
                 let state = self.0.remove(&key);
-                said.extend(state.filter(|state| state.said).map(|state| state.ends.unwrap_or_else(|| over_by(&key))));
+                new_events
+                    .extend(state.filter(|state| state.said).map(|state| state.ends.unwrap_or_else(|| over_by(&key))));
             }
         }
-        said
+        new_events
     }
 }
 

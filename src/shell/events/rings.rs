@@ -26,13 +26,13 @@ impl Rings {
     /// Takes the alarms of a region as its gateways have agreed on them, and returns what is to be said. `before` stands
     /// before each number.
     pub fn look(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
-        let mut said = Vec::new();
+        let mut new_events = Vec::new();
         let rung: BTreeMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
         for (number, alarm) in &rung {
             let known = self.0.entry(*number).or_insert_with(|| {
                 let begun = begun(&format!("{before}{number}"), region, alarm, names);
-                said.push(begun.clone());
+                new_events.push(begun.clone());
                 begun
             });
             let id = known.alarm.clone().unwrap_or_default();
@@ -40,27 +40,27 @@ impl Rings {
             let before = cause.and_then(|cause| self.1.insert(*number, cause));
             if before.is_some_and(|before| Some(before) != cause) {
                 *known = begun(&id, region, alarm, names);
-                said.push(known.clone());
+                new_events.push(known.clone());
             }
             if alarm.seen.is_some() && known.kind == RINGS {
-                said.push(next(known, SEEN));
+                new_events.push(next(known, SEEN));
             }
             if alarm.state == State::Over && known.kind != OVER {
                 next(known, OVER);
                 known.text = sentence(&id, region, alarm, names);
                 known.level = if alarm.ended.is_some() { "warn" } else { "good" }.into();
-                said.push(known.clone());
+                new_events.push(known.clone());
             }
         }
         self.0.retain(|number, known| {
-            let is_there = rung.contains_key(number);
-            if !is_there && known.kind != OVER {
-                said.push(next(known, OVER));
+            let is_present = rung.contains_key(number);
+            if !is_present && known.kind != OVER {
+                new_events.push(next(known, OVER));
             }
-            is_there
+            is_present
         });
         self.1.retain(|number, _| rung.contains_key(number));
-        said
+        new_events
     }
 }
 
@@ -71,7 +71,7 @@ fn number(id: &str) -> Option<u64> {
 
 fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
     let about = &alarm.about;
-    let sight = alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone();
+    let observation = alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone();
     let sensor = about.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
     Event {
         level: "bad".into(),
@@ -82,7 +82,7 @@ fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
         gateway: about.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
-        text: sentence(id, region, &Alarm { state: State::Ringing, sight, ..alarm.clone() }, names),
+        text: sentence(id, region, &Alarm { state: State::Ringing, sight: observation, ..alarm.clone() }, names),
         ..Event::default()
     }
 }

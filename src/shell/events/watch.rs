@@ -38,7 +38,7 @@ const SILENT_TOGETHER: usize = 4;
 /// Notes what happens until the node stops.
 pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
-    let mut judge = Judge::after(before.iter());
+    let mut detector = Judge::after(before.iter());
     let mut rings = Rings::after(before.iter());
     let names = Names::of(node.params());
     let audit = Arc::new(Audit::new(events.clone()));
@@ -56,9 +56,9 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         offload(async move { audit.note_rules(&rule_set) }).await;
         let fusing = fuser.clone();
         let Ok(rooms) = offload(async move { all(&fusing).await }).await else { return };
-        let mut standing = of_gateways(&view);
-        standing.extend(of_saving(&node, &view, now));
-        standing.extend(of_sensors(&view, &rules, &rooms));
+        let mut active = of_gateways(&view);
+        active.extend(of_saving(&node, &view, now));
+        active.extend(of_sensors(&view, &rules, &rooms));
         let mut changed = new_leaders(&view, &mut leaders);
         changed.extend(of_deletions(&node));
         if let Some(alarms) = alarms {
@@ -66,7 +66,7 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
             let before = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
             changed.extend(rings.look(region, &before, &alarms.unwrap_or_default(), &names.with_rules(rules)));
         }
-        for event in changed.into_iter().chain(judge.judge(now.mono, standing)) {
+        for event in changed.into_iter().chain(detector.judge(now.mono, active)) {
             // Now and then the file of events is written anew and synced.
             let events = events.clone();
             offload(async move { events.note(event, now.wall) }).await;
@@ -158,9 +158,9 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
 }
 
 fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standing> {
-    let there: BTreeSet<&NodeId> =
+    let alive: BTreeSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
-    let mut standing = Vec::new();
+    let mut active = Vec::new();
     let mut seen = BTreeSet::new();
     let mut silent = BTreeMap::<&NodeId, Vec<Standing>>::new();
     for room in rooms {
@@ -179,7 +179,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
         let contradict = room.estimate.status == Status::Inconsistent;
         // Groups that no rule has made may mix different things.
         if contradict && !is_automatic {
-            standing.push(Standing {
+            active.push(Standing {
                 begins: about("bad", "sensors_disagree", format!("{name}: the sensors contradict each other")),
                 ends: ("sensors_agree", format!("{name}: the sensors agree again")),
                 delay: SUSPECT_AFTER,
@@ -197,7 +197,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             let sensor = format!("{node} {channel}");
             let of =
                 |begins: Event| Event { gateway: Some(node.to_string()), channel: Some(channel.clone()), ..begins };
-            let is_lost = !there.contains(node);
+            let is_lost = !alive.contains(node);
             if reason == "stale" {
                 silent.entry(node).or_default().push(Standing {
                     begins: of(about("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
@@ -207,7 +207,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
                 });
             }
             let why = why(part, reason, subject.unit.as_deref());
-            standing.push(Standing {
+            active.push(Standing {
                 begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
                 ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
@@ -218,11 +218,11 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
     }
     for (node, all) in silent {
         match all.len() {
-            0..SILENT_TOGETHER => standing.extend(all),
-            _ => standing.push(together(node, all)),
+            0..SILENT_TOGETHER => active.extend(all),
+            _ => active.push(together(node, all)),
         }
     }
-    standing
+    active
 }
 
 /// Why a sensor is rejected: how far off it is, or what its gateway says.
@@ -231,10 +231,10 @@ fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
     if reason == OUTLIER
         && let Some(off) = off
     {
-        let places = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
+        let decimals = (1 - off.abs().log10().floor() as i32).clamp(0, 9) as usize;
         let side = if off > 0.0 { "above" } else { "below" };
         let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
-        format!("{:.places$}{unit} {side} the others", off.abs())
+        format!("{:.decimals$}{unit} {side} the others", off.abs())
     } else {
         reason.to_owned()
     }

@@ -167,10 +167,10 @@ const BARE_UNITS: &[&str] =
 const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "frequency", "phase"];
 const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
 
-/// Reads a header. `asked` names the columns of times if the user has.
-pub fn find(header: &[Cow<'_, str>], asked: &[String]) -> Option<Columns> {
+/// Reads a header. `requested` names the columns of times if the user has.
+pub fn find(header: &[Cow<'_, str>], requested: &[String]) -> Option<Columns> {
     let header: Vec<String> = header.iter().map(|field| field.to_string()).collect();
-    classify(&header, find_times(&header, asked, &[])?, &[], &[])
+    classify(&header, find_times(&header, requested, &[])?, &[], &[])
 }
 
 /// The column that the user means.
@@ -211,13 +211,13 @@ pub(crate) fn quality(cell: &str) -> Option<Quality> {
 }
 
 /// The column of times or those of date and time of day, by their names; none if this row is no header.
-pub(crate) fn find_times(header: &[String], asked: &[String], sample: &[String]) -> Option<Vec<usize>> {
+pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[String]) -> Option<Vec<usize>> {
     // A row with a date in it is no header but a remark above it, or a reading.
     if header.len() < 2 || header.iter().any(|field| times::is_date(field) || times::is_time_of_day(field)) {
         return None;
     }
-    if !asked.is_empty() {
-        return asked.iter().map(|name| position(header, name)).collect();
+    if !requested.is_empty() {
+        return requested.iter().map(|name| position(header, name)).collect();
     }
     let all = named_times(header, sample);
     let has_date = |i: &usize| sample.get(*i).is_some_and(|cell| times::is_date(cell));

@@ -205,11 +205,11 @@ pub fn read_line(line: &[u8], now: Wall) -> Result<(Channel, Reading), String> {
 /// Why it cannot be read, and how it begins.
 pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
     let text = json(line)?;
-    let said = |error| {
+    let message = |error| {
         let hint = if text.starts_with('{') { "" } else { "a line must be one JSON object: " };
         format!("{hint}{error} in {:?}", text.chars().take(EXCERPT_MAX).collect::<String>())
     };
-    serde_json::from_str(&text).map_err(said)
+    serde_json::from_str(&text).map_err(message)
 }
 
 const TIME: &[u8] = b"\"time\":";
@@ -298,12 +298,12 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
         && let Some(zero) = bytes.iter().position(|byte| *byte == 0)
     {
         let is_trailing = zero > 1 && bytes[zero..].iter().all(|byte| *byte == 0);
-        let said = if is_trailing {
+        let message = if is_trailing {
             "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
         } else {
             "it has zero bytes: save UTF-16 text as UTF-8; a file may also be torn by a power cut"
         };
-        return Err(said.to_owned());
+        return Err(message.to_owned());
     }
     let text = std::str::from_utf8(bytes).map_err(|error| format!("it is not UTF-8 text: {error}"))?;
     let text = text.trim_start_matches('\u{FEFF}').trim();

@@ -82,8 +82,8 @@ impl<'a> Lines<'a> {
                 Err(_) if self.refused.len() == LISTED_MAX => self.refused_count += 1,
                 Err(why) => {
                     self.refused_count += 1;
-                    let shown: String = line.chars().take(EXCERPT_MAX).collect();
-                    self.refused.push(format!("unable to parse '{shown}': {why}"));
+                    let excerpt: String = line.chars().take(EXCERPT_MAX).collect();
+                    self.refused.push(format!("unable to parse '{excerpt}': {why}"));
                 }
             }
         }
@@ -193,9 +193,9 @@ fn line_end(text: &str) -> usize {
 /// Cuts a text at the first such character that no backslash stands before. What follows is empty if there is none.
 fn cut(text: &str, at: char) -> (&str, &str) {
     let mut is_escaped = false;
-    for (place, c) in text.char_indices() {
+    for (offset, c) in text.char_indices() {
         if c == at && !is_escaped {
-            return (&text[..place], &text[place + c.len_utf8()..]);
+            return (&text[..offset], &text[offset + c.len_utf8()..]);
         }
         is_escaped = c == '\\';
     }

@@ -36,9 +36,10 @@ pub(super) fn is_beyond_list(within: &Value, path: &str) -> bool {
 /// Two entries of the same name are as good as none.
 fn entry<'a>(list: &'a [Value], key: &str) -> Option<&'a Value> {
     let Some((field, wanted)) = key.split_once('=') else { return list.get(key.parse::<usize>().ok()?) };
-    let mut named = list.iter().filter(|entry| entry.get(field).and_then(name_in).is_some_and(|name| name == wanted));
-    let first = named.next()?;
-    named.next().is_none().then_some(first)
+    let mut matching =
+        list.iter().filter(|entry| entry.get(field).and_then(name_in).is_some_and(|name| name == wanted));
+    let first = matching.next()?;
+    matching.next().is_none().then_some(first)
 }
 
 /// A number or a text as a name.

@@ -151,9 +151,9 @@ pub(crate) fn pick(
     let walk = Walk::new(origin, message, now);
     let mut decoded = Decoded { is_picked: true, ..walk.decoded.clone() };
     for pick in picks {
-        let name = open.iter().enumerate().fold(pick.channel.clone(), |name, (place, level)| {
+        let name = open.iter().enumerate().fold(pick.channel.clone(), |name, (index, level)| {
             let level = level.split('/').map(whole_part).collect::<Vec<_>>().join("/");
-            name.replace(&format!("{{{}}}", place + 1), &level)
+            name.replace(&format!("{{{}}}", index + 1), &level)
         });
         let channel = match Channel::new(&short(&name, NAME_BYTES_MAX)) {
             Ok(channel) => channel,

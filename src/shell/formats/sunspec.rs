@@ -174,8 +174,8 @@ pub(crate) fn points(model: u16, words: &[u16]) -> Vec<Point> {
 
 fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) -> Vec<Point> {
     let of_run = |&(names, first, kind, factor, unit): &Run| {
-        names.split(' ').enumerate().filter_map(move |(place, name)| {
-            let words = words.get(first + place * kind.registers()..)?.get(..kind.registers())?;
+        names.split(' ').enumerate().filter_map(move |(index, name)| {
+            let words = words.get(first + index * kind.registers()..)?.get(..kind.registers())?;
             if is_not_implemented(model, kind, words) {
                 return None;
             }

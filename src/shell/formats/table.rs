@@ -92,12 +92,12 @@ impl Cells<'_> {
     /// If the decimals may stand in a cell of their own.
     pub fn number(&self, column: usize) -> Result<String, String> {
         self.check_decimals(column)?;
-        let said = self.text(column);
+        let content = self.text(column);
         // Semicolons stand between columns where commas stand before decimals.
-        Ok(if self.layout.delimiter == b';' && !said.contains('.') {
-            said.replacen(',', ".", 1)
+        Ok(if self.layout.delimiter == b';' && !content.contains('.') {
+            content.replacen(',', ".", 1)
         } else {
-            said.into_owned()
+            content.into_owned()
         })
     }
 
@@ -108,9 +108,11 @@ impl Cells<'_> {
         }
         let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
         if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
-            let said = self.text(column);
+            let content = self.text(column);
             let next = text(next);
-            return Err(format!("value {said} may be {said}.{next}: write decimals with a point, or quote the value"));
+            return Err(format!(
+                "value {content} may be {content}.{next}: write decimals with a point, or quote the value"
+            ));
         }
         Ok(())
     }

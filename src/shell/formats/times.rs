@@ -382,8 +382,8 @@ impl Dates {
             _ if !self.is_needed => Ok(None),
             [] => {
                 let two: Vec<&str> = self.impossible[1..].iter().flatten().map(String::as_str).collect();
-                let say = "correct them, or say which order counts with --date-order dmy, mdy or ymd";
-                Err(format!("its dates are not all written in one order: {}; {say}", two.join(" and ")))
+                let advice = "correct them, or say which order counts with --date-order dmy, mdy or ymd";
+                Err(format!("its dates are not all written in one order: {}; {advice}", two.join(" and ")))
             }
             [only] => Ok(Some(ORDERS[only])),
             [first, ..] => {
@@ -396,8 +396,8 @@ impl Dates {
                             let date = read(text, Some(ORDERS[*i]))?.civil();
                             Some(format!("--date-order {} for {}", ORDER_NAMES[*i], date.strftime("%-d %B %Y")))
                         };
-                        let say = fits.iter().filter_map(choice).collect::<Vec<_>>().join(", or ");
-                        Err(format!("{text} may be more than one date, and no other row tells which: say {say}"))
+                        let advice = fits.iter().filter_map(choice).collect::<Vec<_>>().join(", or ");
+                        Err(format!("{text} may be more than one date, and no other row tells which: say {advice}"))
                     }
                 }
             }

@@ -24,14 +24,14 @@ pub enum Message {
 pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
     let mut open = Vec::new();
     let mut rest = topic.split('/');
-    let mut place = 0;
+    let mut index = 0;
     for level in filter.split('/') {
         if level == "#" {
-            open.extend(topic.get(place..).filter(|rest| !rest.is_empty()));
+            open.extend(topic.get(index..).filter(|rest| !rest.is_empty()));
             return Some(open);
         }
         let found = rest.next()?;
-        place += found.len() + 1;
+        index += found.len() + 1;
         match level {
             "+" => open.push(found),
             level if level == found => {}

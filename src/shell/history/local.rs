@@ -42,20 +42,20 @@ pub(crate) type Rows = Vec<(Wall, HistoryRow)>;
 
 /// Returns the rows of a page, and from when on there are more.
 pub(crate) fn read(
-    asked: &HistoryRequest,
+    request: &HistoryRequest,
     region: &dyn Fn(&NodeId) -> String,
     store: &History,
     tails: Vec<HistoryReturn>,
 ) -> (Rows, Option<Wall>) {
     let wanted = |node: &NodeId, channel: &Channel| {
-        !channel.is_system() && asked.pattern.matches(&region(node), node.as_str(), &channel.written())
+        !channel.is_system() && request.pattern.matches(&region(node), node.as_str(), &channel.written())
     };
     let reader = Reader { store, unsealed: &Unsealed::new(tails, &wanted), wanted: &wanted };
-    let (rows, more) = match &asked.every {
-        Some(spans) => Summaries::read(asked, spans, region, reader),
-        None => readings(asked, region, reader),
+    let (rows, more) = match &request.every {
+        Some(spans) => Summaries::read(request, spans, region, reader),
+        None => readings(request, region, reader),
     };
-    if rows.len() > asked.limit { cut_off(rows, asked.limit, more) } else { (rows, more) }
+    if rows.len() > request.limit { cut_off(rows, request.limit, more) } else { (rows, more) }
 }
 
 /// Reads the history in parts.
@@ -102,10 +102,10 @@ impl Reader<'_> {
         } else {
             to
         };
-        samples.retain(|source, held| {
-            held.retain(|sample| sample.time < to);
+        samples.retain(|source, of_source| {
+            of_source.retain(|sample| sample.time < to);
             let whole = minutes.get(source).into_iter().flatten().filter(|row| later(row.from, MINUTE) <= to);
-            whole.map(Row::samples).fold(0, u64::saturating_add) <= held.len() as u64
+            whole.map(Row::samples).fold(0, u64::saturating_add) <= of_source.len() as u64
         });
         hours.retain(|source, _| !minutes.contains_key(source) && !samples.contains_key(source));
         minutes.retain(|source, rows| {
@@ -152,21 +152,21 @@ fn later(time: Wall, millis: u64) -> Wall {
 }
 
 /// More readings than a page has, or all that there are.
-fn readings(asked: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
+fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
     let mut rows = Rows::new();
-    let mut at = asked.since;
-    while let Some(from) = reader.next(at, asked.until, Kind::Raw) {
-        let Some(lacking) = asked.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
+    let mut at = request.since;
+    while let Some(from) = reader.next(at, request.until, Kind::Raw) {
+        let Some(lacking) = request.limit.checked_sub(rows.len()) else { return (rows, Some(from)) };
         let part;
-        (part, at) = reader.finest(from, asked.until, lacking.min(PART_RECORDS));
+        (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
         let samples = part.samples;
         // Rows take five times the memory of samples, so none is made beyond the page.
         let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
         at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
         for (source, samples) in samples {
             let region = region(&source.0);
-            let shown = samples.iter().filter(|it| it.time < at && !it.is_struck());
-            rows.extend(shown.map(|sample| (sample.time, reading_row(&source, &region, sample))));
+            let visible = samples.iter().filter(|it| it.time < at && !it.is_struck());
+            rows.extend(visible.map(|sample| (sample.time, reading_row(&source, &region, sample))));
         }
         for (table, kind) in part.rows {
             for (source, stored) in table {
@@ -203,13 +203,13 @@ struct Open {
 
 impl<'a> Summaries<'a> {
     fn read(
-        asked: &HistoryRequest,
+        request: &HistoryRequest,
         spans: &'a Spans,
         region: &'a dyn Fn(&NodeId) -> String,
         reader: Reader<'a>,
     ) -> (Rows, Option<Wall>) {
-        let since = spans.around(asked.since).0;
-        let until = asked.until;
+        let since = spans.around(request.since).0;
+        let until = request.until;
         let mut page = Self { spans, since, until, region, reader, rows: Rows::new(), open: BTreeMap::new() };
         let mut lengths = [(Kind::Hour, HOUR), (Kind::Minute, MINUTE)].into_iter();
         let (kind, row) =
@@ -218,7 +218,7 @@ impl<'a> Summaries<'a> {
         let mut channels = CHANNELS_ASSUMED;
         while let Some(from) = reader.next(at, until, kind) {
             page.close(from);
-            let Some(lacking) = asked.limit.checked_sub(page.rows.len()) else {
+            let Some(lacking) = request.limit.checked_sub(page.rows.len()) else {
                 return (page.rows, Some(spans.around(from).0));
             };
             let needed = ((lacking / channels) as u64 + 1).saturating_mul(spans.millis() / row);

@@ -31,12 +31,12 @@ pub(super) fn reading_row(source: &Source, region: &str, sample: &Sample) -> His
 
 /// A stored minute or hour, in place of readings that are no longer kept.
 pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind) -> HistoryRow {
-    let mut shown = summary_row(source, region, row, Profile::default(), None, None);
+    let mut history_row = summary_row(source, region, row, Profile::default(), None, None);
     let length = if length == Kind::Hour { "hour" } else { "minute" };
-    let count = shown.count.unwrap_or(0);
+    let count = history_row.count.unwrap_or(0);
     let note = format!("no reading: the mean of {count} in this {length}, which are no longer kept");
-    shown.note = Some(shown.note.map_or_else(|| note.clone(), |more| format!("{note}; {more}")));
-    shown
+    history_row.note = Some(history_row.note.map_or_else(|| note.clone(), |more| format!("{note}; {more}")));
+    history_row
 }
 
 /// What the readings of a span come to.
@@ -51,18 +51,18 @@ pub(super) fn summary_row(
     let detail = row.detail.unwrap_or_default();
     let tally = detail.tally.unwrap_or_default();
     let mut notes = Notes::default();
-    let mut shown = HistoryRow { count: Some(0), excluded: Some(row.missing), ..blank(source, region, row.from) };
-    shown.coverage =
+    let mut history_row = HistoryRow { count: Some(0), excluded: Some(row.missing), ..blank(source, region, row.from) };
+    history_row.coverage =
         length_ms.map(|length| (detail.held_ms as f64 / length.max(1) as f64 * 1e4).round().min(1e4) / 1e4);
     if let Some(values) = &row.values {
         // The mark comes first, as in the note of a reading.
         if let Some((count, mark)) = tally.marked() {
-            shown.marked = Some(count);
+            history_row.marked = Some(count);
             notes.texts.push(format!("{mark}: {count} of {} marked, and included", values.count));
             notes.is_uncertain = count > values.count / 2;
         }
         let (summary, value) = summarize(row, values, profile, &mut notes);
-        shown = HistoryRow {
+        history_row = HistoryRow {
             summary: Some(summary.to_owned()),
             value,
             count: Some(values.count),
@@ -72,7 +72,7 @@ pub(super) fn summary_row(
             unit: values.unit.as_deref().map(str::to_owned),
             sigma: values.sigma,
             valid_until: valid_until.map(rfc3339),
-            ..shown
+            ..history_row
         };
     }
     if row.missing > 0 {
@@ -87,13 +87,13 @@ pub(super) fn summary_row(
     if detail.is_approximate {
         notes.warn("summed up by an older version, which counted all readings alike");
     }
-    let quality = match shown.value {
+    let quality = match history_row.value {
         None => Quality::Bad,
         Some(_) if notes.is_uncertain => Quality::Uncertain,
         Some(_) => Quality::Good,
     };
     let note = (!notes.texts.is_empty()).then(|| notes.texts.join("; "));
-    HistoryRow { quality: quality.as_str().to_owned(), note, ..shown }
+    HistoryRow { quality: quality.as_str().to_owned(), note, ..history_row }
 }
 
 #[derive(Default)]

@@ -45,15 +45,15 @@ impl Buffer {
     /// # Errors
     /// 503 if the budget is used up.
     pub fn reserve(&mut self, capacity: usize) -> Result<(), Failure> {
-        let held = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        if capacity > SHORT_BYTES_MAX.max(held) {
-            let more = u32::try_from(capacity - held)
+        let reserved = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        if capacity > SHORT_BYTES_MAX.max(reserved) {
+            let more = u32::try_from(capacity - reserved)
                 .ok()
                 .and_then(|more| self.budget.0.clone().try_acquire_many_owned(more).ok());
             let why = || format!("other requests take the {} MiB that this gateway has for bodies", BYTES_MAX >> 20);
             let mut more =
                 more.ok_or_else(|| Failure::busy(why()).hint("send it again in a second, or in smaller parts"))?;
-            self.permit.take().into_iter().for_each(|held| more.merge(held));
+            self.permit.take().into_iter().for_each(|reserved| more.merge(reserved));
             self.permit = Some(more);
         }
         self.bytes.reserve_exact(capacity.saturating_sub(self.bytes.len()));

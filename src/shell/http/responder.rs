@@ -48,9 +48,9 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
             // A copy of a request is not carried out again.
             (Ask::Start { .. }, Some(_)) => continue,
             (Ask::Start { .. }, None) if open.len() < OPEN_MAX => {
-                let (parts, asked) = mpsc::channel(1);
+                let (parts, requests) = mpsc::channel(1);
                 open.insert(key, parts);
-                tasks.spawn(respond(node.clone(), service.clone(), query, asked));
+                tasks.spawn(respond(node.clone(), service.clone(), query, requests));
                 continue;
             }
             (Ask::Start { .. }, None) => format!("it answers {OPEN_MAX} requests of other gateways already"),
@@ -60,7 +60,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
     }
 }
 
-async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut asked: mpsc::Receiver<Query>) {
+async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut requests: mpsc::Receiver<Query>) {
     let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
     let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
     let request = query.route.first().into_iter().fold(request, |request, asker| request.extension(asker.clone()));
@@ -88,7 +88,7 @@ async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, m
             return;
         }
         // The next query may come on another way.
-        match timeout(ASKER_TIMEOUT, asked.recv()).await {
+        match timeout(ASKER_TIMEOUT, requests.recv()).await {
             Ok(Some(next)) if next.ask == Ask::Part(number + 1) => query = next,
             _ => return,
         }

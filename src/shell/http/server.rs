@@ -100,7 +100,7 @@ async fn serve_connection(
     peer: SocketAddr,
     tls: &Tls,
     api_service: Arc<ApiService>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     shutdown: &Shutdown,
 ) {
     let own = stream.local_addr().ok();
@@ -110,17 +110,17 @@ async fn serve_connection(
         Err(_) => return,
     };
     // Cancelled by the first request.
-    let asked = CancellationToken::new();
-    let is_asked = asked.clone();
+    let stop_requested = CancellationToken::new();
+    let is_asked = stop_requested.clone();
     let connection = Connection { peer: Some(peer.ip()), own, secured, forwarded: None };
     let first = Once::new();
     let service = service_fn(move |request: Request<Incoming>| {
         first.call_once(|| is_asked.cancel());
         let answer = api_service.clone().answer(connection, request.map(Body::new));
-        let places = places.clone();
+        let slots = slots.clone();
         async move {
             let mut answer = answer.await?;
-            if places.available_permits() < FREE_SLOTS_MIN {
+            if slots.available_permits() < FREE_SLOTS_MIN {
                 answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(answer)
@@ -128,7 +128,7 @@ async fn serve_connection(
     });
     // A client that connects just before the shutdown is still answered.
     let closes = async {
-        let has_asked = tokio::time::timeout(HEAD_TIMEOUT, asked.cancelled()).await.is_ok();
+        let has_asked = tokio::time::timeout(HEAD_TIMEOUT, stop_requested.cancelled()).await.is_ok();
         if has_asked {
             shutdown.closed().await;
         }

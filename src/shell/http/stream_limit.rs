@@ -38,11 +38,11 @@ pub(super) async fn hold(
     request: Request,
     answer: impl FnOnce(Request) -> BoxFuture<'static, Response>,
 ) -> Response {
-    let place = places.free.clone().try_acquire_owned();
-    if places.full.swap(place.is_err(), Ordering::Relaxed) != place.is_err() && place.is_err() {
+    let slot = places.free.clone().try_acquire_owned();
+    if places.full.swap(slot.is_err(), Ordering::Relaxed) != slot.is_err() && slot.is_err() {
         warn!(places = LASTING_MAX, "no more watches and streams of readings are accepted");
     }
-    let Ok(place) = place else {
+    let Ok(slot) = slot else {
         let waits = request.headers().contains_key(header::EXPECT);
         discard(waits, request.into_body());
         let why = format!("{LASTING_MAX} watches and streams of readings are open, which is the most; close some");
@@ -53,7 +53,7 @@ pub(super) async fn hold(
     };
     answer(request).await.map(|body| {
         let parts = body.into_data_stream().map(move |part| {
-            let _place = &place;
+            let _place = &slot;
             part
         });
         Body::from_stream(parts)

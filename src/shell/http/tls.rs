@@ -75,11 +75,11 @@ impl Tls {
 
     /// What is shown to a client that has called this address of the machine.
     fn config_at(&self, addr: IpAddr) -> Arc<ServerConfig> {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
-        if shown.0.len() < ADDRS_MAX && shown.0.insert(addr) {
-            shown.1 = config(&self.keyring, &self.node, &self.names, &shown.0, self.certificate.clone());
+        let mut certificate = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        if certificate.0.len() < ADDRS_MAX && certificate.0.insert(addr) {
+            certificate.1 = config(&self.keyring, &self.node, &self.names, &certificate.0, self.certificate.clone());
         }
-        shown.1.clone()
+        certificate.1.clone()
     }
 }
 

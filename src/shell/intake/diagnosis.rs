@@ -221,9 +221,9 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
         if shared.drop_gone().await.is_err() {
             return;
         }
-        let Some(heard) = shared.heard() else { return };
+        let Some(active) = shared.heard() else { return };
         let comparing = shared.clone();
-        if offload(async move { comparing.compare(&heard).await }).await.is_err() {
+        if offload(async move { comparing.compare(&active).await }).await.is_err() {
             return;
         }
         let now = shared.node.clock().now().mono;
@@ -342,21 +342,21 @@ impl Shared {
         let now = self.node.clock().now().mono;
         let node = &self.node.params().node;
         let mut sensors = self.sensors();
-        let heard = sensors.by_channel.iter().filter(|(_, sensor)| sensor.is_heard(now)).map(|(channel, sensor)| {
+        let active = sensors.by_channel.iter().filter(|(_, sensor)| sensor.is_heard(now)).map(|(channel, sensor)| {
             let unit = sensor.diagnosis.unit().map(str::to_owned);
             (partial::Sensor { node: node.clone(), channel: channel.clone() }, unit)
         });
-        let heard: Vec<_> = heard.collect();
-        sensors.are_compared = !heard.is_empty();
-        sensors.are_compared.then_some(heard)
+        let active: Vec<_> = active.collect();
+        sensors.are_compared = !active.is_empty();
+        sensors.are_compared.then_some(active)
     }
 
-    async fn compare(&self, heard: &[(partial::Sensor, Option<String>)]) -> Result<(), AskError> {
+    async fn compare(&self, active: &[(partial::Sensor, Option<String>)]) -> Result<(), AskError> {
         let drift_after_ms = self.config.drift_after.as_millis() as u64;
-        let compared = self.fuser.with_groups(|groups, now| self.levels().compare(groups, heard, drift_after_ms, now));
+        let compared = self.fuser.with_groups(|groups, now| self.levels().compare(groups, active, drift_after_ms, now));
         let compared = compared.await?;
         let sensors = &mut *self.sensors();
-        for ((own, _), comparison) in heard.iter().zip(compared) {
+        for ((own, _), comparison) in active.iter().zip(compared) {
             sensors.has_news |=
                 sensors.by_channel.get_mut(&own.channel).is_some_and(|sensor| sensor.compare(comparison));
         }
@@ -400,10 +400,10 @@ impl Shared {
         if setup.is_battery {
             note_battery(sensors, channel, reading, value < self.config.battery_min);
         }
-        let heard = setup.observation(channel, reading, value, now);
+        let active = setup.observation(channel, reading, value, now);
         let sensor = sensors.entry(channel.clone()).or_insert_with(|| {
-            let resume = |learned| Diagnosis::resume(&heard, learned);
-            let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&heard), resume);
+            let resume = |learned| Diagnosis::resume(&active, learned);
+            let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&active), resume);
             let fault = diagnosis.lasting_fault();
             Box::new(Sensor {
                 diagnosis,
@@ -445,11 +445,11 @@ impl Shared {
 
 /// Tells the sensors beside a battery's voltage whether that is low.
 fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel, reading: &Reading, is_low: bool) {
-    let place = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
+    let folder = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
     // The channels of a place stand together, among those of the places within it.
-    let within = sensors.range_mut::<str, _>((Bound::Included(place), Bound::Unbounded));
-    let within = within.take_while(|(other, _)| other.as_str().starts_with(place));
-    for (_, sensor) in within.filter(|(other, _)| *other != voltage && !other.as_str()[place.len()..].contains('/')) {
+    let within = sensors.range_mut::<str, _>((Bound::Included(folder), Bound::Unbounded));
+    let within = within.take_while(|(other, _)| other.as_str().starts_with(folder));
+    for (_, sensor) in within.filter(|(other, _)| *other != voltage && !other.as_str()[folder.len()..].contains('/')) {
         sensor.diagnosis.note_battery(reading.time, is_low);
     }
 }

@@ -134,16 +134,16 @@ fn value(entity: &Entity) -> Map<String, Value> {
 /// without a class: so only sure ones are named.
 fn class_of(unit: &str, name: &str, kind: Kind) -> Option<&'static str> {
     let name = name.to_lowercase();
-    let says = |words: &[&str]| words.iter().any(|word| name.contains(word));
+    let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
     match (kind, unit) {
         (Kind::Counter, "Wh" | "kWh" | "MWh") => Some("energy"),
         (Kind::Counter, _) => None,
         (_, "°C" | "°F" | "K") => Some("temperature"),
-        (_, "%") if says(&["humid", "/rh"]) => Some("humidity"),
-        (_, "%") if says(&["battery"]) => Some("battery"),
-        (_, "%") if says(&["moist", "soil"]) => Some("moisture"),
+        (_, "%") if mentions(&["humid", "/rh"]) => Some("humidity"),
+        (_, "%") if mentions(&["battery"]) => Some("battery"),
+        (_, "%") if mentions(&["moist", "soil"]) => Some("moisture"),
         (_, "Pa" | "hPa" | "kPa" | "mbar" | "bar" | "psi") => Some("pressure"),
-        (_, "ppm") if says(&["co2"]) => Some("carbon_dioxide"),
+        (_, "ppm") if mentions(&["co2"]) => Some("carbon_dioxide"),
         (_, "lx") => Some("illuminance"),
         (_, "W" | "kW") => Some("power"),
         (_, "V" | "mV") => Some("voltage"),

@@ -86,8 +86,8 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
     write.set_path(&format!("{}/write", url.path().trim_end_matches('/').trim_end_matches("/write")));
     // Times are always sent in milliseconds.
     write.query_pairs_mut().clear().extend_pairs(url.query_pairs().filter(|(key, _)| key != "precision"));
-    let named = url.query_pairs().find(|(key, _)| key == "db" || key == "bucket").map(|(_, name)| name.into_owned());
-    if named.is_none() {
+    let database = url.query_pairs().find(|(key, _)| key == "db" || key == "bucket").map(|(_, name)| name.into_owned());
+    if database.is_none() {
         write.query_pairs_mut().append_pair("db", DATABASE);
     }
     write.query_pairs_mut().append_pair("precision", "ms");
@@ -96,9 +96,9 @@ fn addresses(url: &Url) -> (Url, Option<Url>) {
     }
     let mut make = write.clone();
     make.set_path(&format!("{}/query", write.path().trim_end_matches("/write")));
-    let name = named.unwrap_or_else(|| DATABASE.to_owned());
-    let said = format!("CREATE DATABASE \"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
-    make.query_pairs_mut().clear().append_pair("q", &said);
+    let name = database.unwrap_or_else(|| DATABASE.to_owned());
+    let statement = format!("CREATE DATABASE \"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
+    make.query_pairs_mut().clear().append_pair("q", &statement);
     (write, Some(make))
 }
 
@@ -167,8 +167,8 @@ fn lines(points: &[Point]) -> String {
         for (name, value) in &*point.labels {
             let _ = write!(text, ",{name}={}", escaped(value));
         }
-        for (place, (name, number)) in fields.enumerate() {
-            let _ = write!(text, "{}{name}={number:?}", if place == 0 { ' ' } else { ',' });
+        for (index, (name, number)) in fields.enumerate() {
+            let _ = write!(text, "{}{name}={number:?}", if index == 0 { ' ' } else { ',' });
         }
         let _ = writeln!(text, " {}", point.at.as_millis());
     }

@@ -74,13 +74,13 @@ pub(crate) struct OutputHandle {
     sender: Option<Sender>,
 }
 
-/// Starts what is configured. Those that cannot send say so to `troubles`.
+/// Starts what is configured. Those that cannot send say so to `problems`.
 pub fn start(
     mqtt: Option<MqttConfig>,
     outputs: Vec<OutputConfig>,
     node: &NodeHandle,
     fuser: &Fuser,
-    troubles: &Troubles,
+    problems: &Troubles,
 ) -> Outputs {
     let monitor = |name: &str, kind: &str, address| {
         let status = OutputStatus {
@@ -91,7 +91,7 @@ pub fn start(
             region: node.params().region.to_string(),
             ..OutputStatus::default()
         };
-        Monitor::new(status, troubles.clone(), node.clock())
+        Monitor::new(status, problems.clone(), node.clock())
     };
     let mut running = Outputs { handles: Vec::new(), tasks: Vec::new(), stop: CancellationToken::new() };
     if let Some(config) = mqtt {

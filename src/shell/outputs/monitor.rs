@@ -36,9 +36,9 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(status: OutputStatus, troubles: Troubles, clock: Clock) -> Self {
+    pub fn new(status: OutputStatus, problems: Troubles, clock: Clock) -> Self {
         let title = format!("output {} ({})", status.name, status.address).into();
-        Self { title, status: Arc::new(Mutex::new(status)), troubles, clock }
+        Self { title, status: Arc::new(Mutex::new(status)), troubles: problems, clock }
     }
 
     pub fn status(&self) -> OutputStatus {

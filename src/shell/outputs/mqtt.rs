@@ -136,15 +136,15 @@ impl<'a> Session<'a> {
 
     /// Sends what is new until the connection breaks, and says why it did.
     async fn run(mut self) -> String {
-        let mut looks = interval(POLL_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut poll_timer = interval(POLL_INTERVAL);
+        poll_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let done = tokio::select! {
                 heard = self.link.hear() => match heard {
                     Some(heard) => self.on_received(&heard).await,
                     None => Err(Ended.into()),
                 },
-                _ = looks.tick() => self.look().await,
+                _ = poll_timer.tick() => self.look().await,
             };
             match done {
                 Ok(()) => {}
@@ -154,13 +154,13 @@ impl<'a> Session<'a> {
         }
     }
 
-    async fn on_received(&mut self, heard: &IncomingMessage) -> Result<(), SessionError> {
+    async fn on_received(&mut self, received: &IncomingMessage) -> Result<(), SessionError> {
         let now = self.node.clock().now().mono;
-        if !heard.is_retained {
-            self.rights.on_received(&heard.topic);
+        if !received.is_retained {
+            self.rights.on_received(&received.topic);
         }
-        let text = String::from_utf8_lossy(&heard.payload);
-        let below = heard.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
+        let text = String::from_utf8_lossy(&received.payload);
+        let below = received.topic.strip_prefix(&self.config.prefix).and_then(|rest| rest.strip_prefix('/'));
         match below.map(|topic| topic.split_once('/').unwrap_or((topic, ""))) {
             Some(("sender", "")) => {
                 let was_mine = self.table.is_mine();
@@ -175,24 +175,24 @@ impl<'a> Session<'a> {
                 let is_online = text == "online";
                 if !is_online && gateway == self.node.params().node.as_str() {
                     // The will of a connection that the broker had not missed yet.
-                    return Ok(self.link.keep(&heard.topic, "online").await?);
+                    return Ok(self.link.keep(&received.topic, "online").await?);
                 }
                 self.table.on_status(gateway, is_online);
                 return self.claim().await;
             }
             Some(_) => {}
             // Home Assistant has started, and asks for everything.
-            None if heard.topic.ends_with("/status") => {
-                if text == "online" && !heard.is_retained {
+            None if received.topic.ends_with("/status") => {
+                if text == "online" && !received.is_retained {
                     self.told = LastPublished::default();
                     self.announced.clear();
                 }
             }
             None if text.is_empty() => {
-                self.announced.remove(&heard.topic);
+                self.announced.remove(&received.topic);
             }
             None => {
-                self.announced.entry(heard.topic.clone()).or_insert_with(|| (text.into_owned(), None));
+                self.announced.entry(received.topic.clone()).or_insert_with(|| (text.into_owned(), None));
             }
         }
         Ok(())
@@ -312,8 +312,8 @@ impl<'a> Session<'a> {
             let regions = Regions::known_to(node);
             let rules = node.fusion_rules();
             let region = |of| regions.get(of).unwrap_or(&own);
-            let held = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
-            let wanted = held.filter(|(key, _)| {
+            let stored = node.replica().iter().filter(|(key, _)| !key.channel.is_system());
+            let wanted = stored.filter(|(key, _)| {
                 pattern.matches(region(key.origin).as_str(), key.origin.as_str(), &key.channel.written())
             });
             let topic = |(key, entry): (KeyRef<'_>, &Entry)| {
@@ -402,25 +402,25 @@ fn device<'a>(config: &'a MqttConfig, node: &'a NodeHandle, discovery: &'a str) 
 }
 
 /// Every estimate that has a value of its own.
-fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
-    let shown: Vec<EstimateView> =
-        worthy(shown, true).into_iter().filter(|shown| shown.estimate.kind != Kind::Counter).collect();
-    let regions: BTreeSet<_> = shown.iter().filter_map(|shown| shown.estimate.subject.region.as_ref()).collect();
+fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
+    let fused: Vec<EstimateView> =
+        worthy(fused, true).into_iter().filter(|fused| fused.estimate.kind != Kind::Counter).collect();
+    let regions: BTreeSet<_> = fused.iter().filter_map(|fused| fused.estimate.subject.region.as_ref()).collect();
     let has_several = regions.len() > 1;
     let mut all: BTreeMap<String, (u64, Topic)> = BTreeMap::new();
-    for one in &shown {
+    for one in &fused {
         let estimate = &one.estimate;
         let subject = &estimate.subject;
         let quantity = written(&subject.quantity);
         let region = subject.region.as_ref().map(|region| region.as_str()).filter(|region| *region != subject.group);
         let prefix = if has_several { region } else { None };
-        let place: Vec<&str> = prefix.into_iter().chain([subject.group.as_str()]).collect();
-        let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&place.join("/")));
+        let location: Vec<&str> = prefix.into_iter().chain([subject.group.as_str()]).collect();
+        let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&location.join("/")));
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
         let name = if is_automatic && !has_several {
             quantity.to_string()
         } else {
-            format!("{} {quantity}", one.label(rules).unwrap_or_else(|| place.join(" ")))
+            format!("{} {quantity}", one.label(rules).unwrap_or_else(|| location.join(" ")))
         };
         let size = estimate.n + estimate.stale;
         let entity = |name: String, is_doubt| Entity {
@@ -432,8 +432,8 @@ fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
             is_alarm: false,
             is_unavailable: !is_doubt && estimate.status == Status::Insufficient && estimate.used == 0,
         };
-        let doubt = (size > 1).then(|| entity(format!("{name} doubted"), true));
-        let entities = [entity(name, false)].into_iter().chain(doubt).collect();
+        let suspect_entity = (size > 1).then(|| entity(format!("{name} doubted"), true));
+        let entities = [entity(name, false)].into_iter().chain(suspect_entity).collect();
         let told = (size, (entities, publication(one, topic.clone())));
         // Sensors without a unit, or with one of their own, are a group beside the others: the larger one is shown.
         if all.get(&topic).is_none_or(|(other, _)| *other < size) {
@@ -443,14 +443,14 @@ fn fused(shown: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
     all.into_values().map(|(_, told)| told).collect()
 }
 
-fn publication(shown: &EstimateView, topic: String) -> Publication {
-    let estimate = &shown.estimate;
+fn publication(fused: &EstimateView, topic: String) -> Publication {
+    let estimate = &fused.estimate;
     let is_sure = estimate.status == Status::Ok;
     let round = |value| rounded(value, estimate.sigma);
-    let doubted = |sensor: &sensorctl_core::fusion::partial::Rejected| {
+    let suspect_row = |sensor: &sensorctl_core::fusion::partial::Rejected| {
         format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
     };
-    let not_believed: Vec<String> = estimate.rejected.iter().map(doubted).collect();
+    let not_believed: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
     let state = format!("{} {}", estimate.status.as_str(), not_believed.join(" "));
     let payload = json!({
         "value": estimate.value.filter(|_| is_sure).map(round),

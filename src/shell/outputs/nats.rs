@@ -58,8 +58,8 @@ impl Nats {
     }
 
     async fn publish(&self, points: &[Point]) -> Outcome {
-        let mut held = self.link.lock().await;
-        let mut link = match self.link(held.take()).await {
+        let mut current = self.link.lock().await;
+        let mut link = match self.link(current.take()).await {
             Ok(link) => link,
             Err(why) => return Outcome::RetryLater(why.into()),
         };
@@ -77,7 +77,7 @@ impl Nats {
             Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Outcome::RetryLater(why.into()),
         };
         // Whoever only asks whether the server is there keeps no connection.
-        *held = (!points.is_empty()).then_some(link);
+        *current = (!points.is_empty()).then_some(link);
         refused.first().map_or(Outcome::Accepted, |why| Outcome::PartlyAccepted(refused.len(), why.clone()))
     }
 }
@@ -111,15 +111,19 @@ fn server(url: &str, ca_file: &str) -> Option<Server> {
 fn message(point: &Point) -> Option<Message> {
     point.quality.number()?;
     let labels = point.labels.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
-    let mut said: Map<String, Value> = labels.collect();
-    said.insert("time".to_owned(), json!(rfc3339(point.at)));
-    said.insert("value".to_owned(), json!(point.value.number()));
+    let mut fields: Map<String, Value> = labels.collect();
+    fields.insert("time".to_owned(), json!(rfc3339(point.at)));
+    fields.insert("value".to_owned(), json!(point.value.number()));
     // Two readings of one moment are two messages.
-    let id = Hash::of(format!("{:?} {said:?}", point.what).as_bytes()).to_string();
-    said.insert("sigma".to_owned(), json!(point.sigma.number()));
-    said.insert("quality".to_owned(), json!(point.word.as_str()));
-    said.extend(point.calibrated.number().map(|value| ("calibrated".to_owned(), json!(value))));
-    Some(Message { subject: subject(point), id: id[..ID_DIGITS].to_owned(), payload: Value::Object(said).to_string() })
+    let id = Hash::of(format!("{:?} {fields:?}", point.what).as_bytes()).to_string();
+    fields.insert("sigma".to_owned(), json!(point.sigma.number()));
+    fields.insert("quality".to_owned(), json!(point.word.as_str()));
+    fields.extend(point.calibrated.number().map(|value| ("calibrated".to_owned(), json!(value))));
+    Some(Message {
+        subject: subject(point),
+        id: id[..ID_DIGITS].to_owned(),
+        payload: Value::Object(fields).to_string(),
+    })
 }
 
 /// `sensorctl.<cluster>.estimate.<region>.<group>.<quantity>` or `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only

@@ -156,7 +156,7 @@ pub fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimat
     let now = numbers(now);
     let mut before = numbers(before);
     let point = |subject: &Subject, now: Numbers, before: Numbers| {
-        let [value, sigma, quality] = std::array::from_fn(|place| Field::of(now[place], before[place]));
+        let [value, sigma, quality] = std::array::from_fn(|index| Field::of(now[index], before[index]));
         let word = if quality == Field::Is(1.0) { Quality::Good } else { Quality::Bad };
         Point {
             what: PointKind::Estimate,

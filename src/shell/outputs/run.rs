@@ -104,8 +104,8 @@ impl Sender {
     async fn plan(&self) -> Result<Plan, AskError> {
         let sender = self.clone();
         let plan = self.node.inspect(move |node, now| sender.delivery().plan(node, now)).await?;
-        for (channel, serving) in plan.publish.clone() {
-            self.node.serving(channel, serving).await?;
+        for (channel, output_progress) in plan.publish.clone() {
+            self.node.serving(channel, output_progress).await?;
         }
         Ok(plan)
     }

@@ -69,13 +69,13 @@ impl Table {
     /// What this gateway is to say now, if it is the sender or ought to be. It hears `hears` gateways.
     pub fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
         let own = Claim { gateway: self.me.clone(), hears };
-        let Some((claim, said)) = &self.claim else {
+        let Some((claim, published)) = &self.claim else {
             return (now.since(self.connected) >= SETTLED).then_some(own);
         };
         if claim.gateway == self.me {
-            return (*claim != own || now.since(*said) >= REPEATED).then_some(own);
+            return (*claim != own || now.since(*published) >= REPEATED).then_some(own);
         }
-        let is_gone = self.online.get(&claim.gateway) == Some(&false) || now.since(*said) >= SILENT;
+        let is_gone = self.online.get(&claim.gateway) == Some(&false) || now.since(*published) >= SILENT;
         self.better_since = (hears > claim.hears).then(|| self.better_since.unwrap_or(now));
         let is_better = self.better_since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
         ((is_gone && now.since(self.connected) >= SETTLED) || is_better).then_some(own)

@@ -225,11 +225,11 @@ impl Wiring {
     }
 
     fn start_receivers(&self) -> Vec<JoinHandle<()>> {
-        let troubles = self.troubles.clone();
+        let problems = self.troubles.clone();
         let clock = self.node.clock();
         self.receivers.current().follow(&self.node, move |name, outcome| match outcome {
-            Ok(()) => troubles.end(name),
-            Err(why) => troubles.begin(name, &why, clock.now().mono),
+            Ok(()) => problems.end(name),
+            Err(why) => problems.begin(name, &why, clock.now().mono),
         })
     }
 }

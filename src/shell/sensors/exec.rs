@@ -81,12 +81,12 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
 }
 
 /// Reads a pipe to its end, and keeps a little more than the longest output.
-async fn keep(pipe: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+async fn keep(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
     let Some(mut pipe) = pipe else { return };
     let mut piece = [0; 4096];
     while let Ok(read @ 1..) = pipe.read(&mut piece).await {
-        if kept.len() <= OUTPUT_BYTES_MAX {
-            kept.extend_from_slice(&piece[..read]);
+        if retained.len() <= OUTPUT_BYTES_MAX {
+            retained.extend_from_slice(&piece[..read]);
         }
     }
 }
@@ -126,7 +126,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
 
 /// The number of what is no JSON.
 fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), String> {
-    let said = match config.field {
+    let content = match config.field {
         Some(field) => text
             .split_whitespace()
             .nth(field.get() - 1)
@@ -134,17 +134,17 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
         None => text,
     };
     let refuse = |why: String| match config.field {
-        Some(_) => format!("it printed {:?}: {why}", shown(said)),
-        None => format!("it printed {:?}: {why}; `field` chooses one of several words", shown(said)),
+        Some(_) => format!("it printed {:?}: {why}", shown(content)),
+        None => format!("it printed {:?}: {why}; `field` chooses one of several words", shown(content)),
     };
-    if said.contains(',') && value::read(said).is_ok() {
+    if content.contains(',') && value::read(content).is_ok() {
         return Err(format!(
             "it printed {:?}, which may be two numbers or one: print decimals with a point, as most programs do with \
              LC_ALL=C in their environment",
-            shown(said)
+            shown(content)
         ));
     }
-    let (value, unit) = match value::read(said).map_err(refuse)? {
+    let (value, unit) = match value::read(content).map_err(refuse)? {
         ParsedValue::Value(value, unit) => (value, unit),
         ParsedValue::Nothing(word) if word.is_empty() => return Err("it printed nothing".to_owned()),
         ParsedValue::Nothing(word) if word.trim_start_matches('-').eq_ignore_ascii_case("nan") => {
@@ -155,7 +155,7 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
     let reading = match (unit, &config.unit) {
         (Some(printed), Some(wanted)) => {
             let conversion = Conversion::between(Some(&printed), wanted)
-                .map_err(|error| format!("it printed {:?}: {error}", shown(said)))?;
+                .map_err(|error| format!("it printed {:?}: {error}", shown(content)))?;
             Reading { unit: Some(wanted.clone()), ..Reading::new(conversion.value(value), now) }
         }
         (printed, wanted) => Reading { unit: printed.or_else(|| wanted.clone()), ..Reading::new(value, now) },

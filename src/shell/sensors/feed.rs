@@ -125,10 +125,10 @@ impl Feed {
 
     /// Asks whether all that was sent before is on disk.
     pub async fn ask_disk(&self) -> oneshot::Receiver<bool> {
-        let (answer, kept) = oneshot::channel();
+        let (answer, stored) = oneshot::channel();
         let question = Some(SourceQuery::Kept(answer));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
-        kept
+        stored
     }
 
     /// Waits until the node has taken all that was sent before. False if it has not, since it stops.

@@ -59,19 +59,19 @@ pub fn start(configs: &[SourceConfig], node: &NodeId, clock: Clock, out: &mpsc::
 
 /// Does the same, and goes on reading files at their places.
 pub fn start_from(
-    places: &Positions,
+    positions: &Positions,
     configs: &[SourceConfig],
     node: &NodeId,
     clock: Clock,
     out: &mpsc::Sender<Sensed>,
 ) -> Sources {
-    start_guarded(&listener::everybody(), places, configs, node, clock, out)
+    start_guarded(&listener::everybody(), positions, configs, node, clock, out)
 }
 
 /// Does the same. Sources that devices connect to let in whom `admission` does.
 pub(crate) fn start_guarded(
     admission: &PendingAdmission,
-    places: &Positions,
+    positions: &Positions,
     configs: &[SourceConfig],
     node: &NodeId,
     clock: Clock,
@@ -86,14 +86,14 @@ pub(crate) fn start_guarded(
         );
         let span = tracing::info_span!("source", name = config.name());
         sources.tasks.push(task::spawn(
-            run(config.clone(), node.clone(), feed.clone(), places.clone(), admission.clone()).instrument(span),
+            run(config.clone(), node.clone(), feed.clone(), positions.clone(), admission.clone()).instrument(span),
         ));
         sources.feeds.push(feed);
     }
     sources
 }
 
-async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positions, admission: PendingAdmission) {
+async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, positions: Positions, admission: PendingAdmission) {
     let name = config.name().to_owned();
     match config {
         SourceConfig::System(config) => system::run(config, &feed).await,
@@ -101,16 +101,18 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, places: Positi
         SourceConfig::Hwmon(config) => hwmon::run(config, &feed).await,
         SourceConfig::Exec(config) => exec::run(config, &feed).await,
         SourceConfig::Stdin(config) => stdin::run(config, &feed).await,
-        SourceConfig::File(config) => file::run(config, &feed, places).await,
+        SourceConfig::File(config) => file::run(config, &feed, positions).await,
         SourceConfig::Replay(config) => replay::run(config, feed).await,
-        SourceConfig::Mqtt(config) => with_state(&places, &name, &feed, mqtt::run(config, &node, &feed, &places)).await,
+        SourceConfig::Mqtt(config) => {
+            with_state(&positions, &name, &feed, mqtt::run(config, &node, &feed, &positions)).await
+        }
         SourceConfig::MqttListener(config) => {
-            with_state(&places, &name, &feed, mqtt_listener::run(config, feed.clone(), admission)).await
+            with_state(&positions, &name, &feed, mqtt_listener::run(config, feed.clone(), admission)).await
         }
         SourceConfig::Weather(config) => {
-            with_state(&places, &name, &feed, weather::run(config, feed.clone(), admission)).await
+            with_state(&positions, &name, &feed, weather::run(config, feed.clone(), admission)).await
         }
-        SourceConfig::Http(config) => with_state(&places, &name, &feed, http::run(config, &feed)).await,
+        SourceConfig::Http(config) => with_state(&positions, &name, &feed, http::run(config, &feed)).await,
         SourceConfig::W1(config) => w1::run(config, &feed).await,
         SourceConfig::Iio(config) => iio::run(config, &feed).await,
         SourceConfig::Modbus(config) => modbus::run(config, &feed).await,

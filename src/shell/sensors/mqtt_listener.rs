@@ -194,7 +194,7 @@ impl Client {
         // One and a half times the keep-alive: section 3.1.2.10 of the standard.
         let silence_max =
             if keep_alive_s == 0 { SILENCE_MAX } else { Duration::from_secs(keep_alive_s.into()) * 3 / 2 };
-        let mut heard = Instant::now();
+        let mut last_seen = Instant::now();
         loop {
             let next = timeout(RECHECK, self.link.next()).await;
             if !self.admission.is_still_allowed(self.peer, &self.headers) {
@@ -206,13 +206,13 @@ impl Client {
                 Ok(Some(Err(error))) => return End::Refused(error.to_string()),
                 // What an earlier connection has sent is read to its end first.
                 Err(_) if replaced.is_cancelled() => return End::Left,
-                Err(_) if heard.elapsed() > silence_max => return End::Lost,
+                Err(_) if last_seen.elapsed() > silence_max => return End::Lost,
                 Err(_) => continue,
             };
             if let Err(end) = self.on_packet(packet, shared, name).await {
                 return end;
             }
-            heard = Instant::now();
+            last_seen = Instant::now();
         }
     }
 
@@ -223,11 +223,11 @@ impl Client {
                 self.received.remove(&release.pkid);
                 Packet::PubComp(PubComp::new(release.pkid))
             }
-            Packet::Subscribe(asked) => {
-                let granted = vec![SubscribeReasonCode::Success(QoS::AtMostOnce); asked.filters.len()];
-                Packet::SubAck(SubAck::new(asked.pkid, granted))
+            Packet::Subscribe(subscribe) => {
+                let granted = vec![SubscribeReasonCode::Success(QoS::AtMostOnce); subscribe.filters.len()];
+                Packet::SubAck(SubAck::new(subscribe.pkid, granted))
             }
-            Packet::Unsubscribe(asked) => Packet::UnsubAck(UnsubAck::new(asked.pkid)),
+            Packet::Unsubscribe(subscribe) => Packet::UnsubAck(UnsubAck::new(subscribe.pkid)),
             Packet::PingReq => Packet::PingResp,
             Packet::Disconnect => return Err(End::Left),
             _ => return Err(End::Refused("it sends a packet that is out of place".to_owned())),

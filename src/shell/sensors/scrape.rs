@@ -72,7 +72,7 @@ impl Selection {
         let mut first_bad = None;
         for line in text.trim_start_matches('\u{FEFF}').lines() {
             let metric = exposition::metric_of(line);
-            let is_named = !metric.is_empty() && self.metrics.iter().any(|named| named.matches(metric));
+            let is_named = !metric.is_empty() && self.metrics.iter().any(|configured| configured.matches(metric));
             match exposition::read(line) {
                 Ok(Some(sample)) if is_named => _ = samples.insert(format!("{metric} {:?}", sample.labels), sample),
                 Ok(_) => {}

@@ -57,10 +57,10 @@ impl Running {
         let file = dir.path().join("sources.toml");
         std::fs::write(&file, toml).unwrap();
         let (out, mut sensed) = mpsc::channel(16);
-        let (tell, last) = watch::channel(BTreeMap::new());
+        let (sender, last) = watch::channel(BTreeMap::new());
         task::spawn(async move {
             while let Some(Sensed { readings, question, .. }) = sensed.recv().await {
-                tell.send_modify(|last| {
+                sender.send_modify(|last| {
                     last.extend(readings.iter().map(|(name, reading)| (name.to_string(), shown(reading))))
                 });
                 if let Some(SourceQuery::Past(taken)) = question {
@@ -78,11 +78,11 @@ impl Running {
     /// Waits until each channel shows this, written as `channel shown`.
     pub async fn expect(&mut self, expected: &[&str]) {
         let shows = |last: &BTreeMap<String, String>, line: &str| {
-            last.iter().any(|(name, shown)| line == format!("{name} {shown}"))
+            last.iter().any(|(name, last_value)| line == format!("{name} {last_value}"))
         };
         let all = self.last.wait_for(|last| expected.iter().all(|line| shows(last, line)));
-        let is_there = timeout(TIMEOUT, all).await.is_ok();
-        assert!(is_there, "{expected:?} are not in {:?}; {:?}", *self.last.borrow(), self.sources.status());
+        let has_arrived = timeout(TIMEOUT, all).await.is_ok();
+        assert!(has_arrived, "{expected:?} are not in {:?}; {:?}", *self.last.borrow(), self.sources.status());
     }
 
     /// Waits for a status.
@@ -91,16 +91,16 @@ impl Running {
     }
 }
 
-async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
-    let looks = async {
+async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
+    let polling = async {
         loop {
-            match look().await {
+            match poll().await {
                 Some(found) => return found,
                 None => sleep(POLL_INTERVAL).await,
             }
         }
     };
-    timeout(TIMEOUT, looks).await.expect("it happens in time")
+    timeout(TIMEOUT, polling).await.expect("it happens in time")
 }
 
 pub async fn port() -> (TcpListener, String) {
@@ -111,8 +111,8 @@ pub async fn port() -> (TcpListener, String) {
 
 /// An address for a source to listen on. Nobody else gets its port while the listener on the neighbouring address lives.
 pub async fn free_address() -> (TcpListener, String) {
-    let (held, addr) = port().await;
-    (held, addr.replace("127.0.0.1", "127.0.0.2"))
+    let (reservation, addr) = port().await;
+    (reservation, addr.replace("127.0.0.1", "127.0.0.2"))
 }
 
 /// Connects as soon as somebody listens.
@@ -194,14 +194,14 @@ impl MqttPeer {
     /// As a broker, answers subscriptions up to the one to `last`, and grants all but that to `refused`.
     pub async fn grant(&mut self, last: &str, refused: &str) {
         loop {
-            let Packet::Subscribe(asked) = self.next().await.unwrap() else { continue };
-            let filter = &asked.filters[0];
+            let Packet::Subscribe(subscribe) = self.next().await.unwrap() else { continue };
+            let filter = &subscribe.filters[0];
             let code = if filter.path == refused {
                 SubscribeReasonCode::Failure
             } else {
                 SubscribeReasonCode::Success(filter.qos)
             };
-            self.send(Packet::SubAck(SubAck::new(asked.pkid, vec![code]))).await;
+            self.send(Packet::SubAck(SubAck::new(subscribe.pkid, vec![code]))).await;
             if filter.path == last {
                 return;
             }

@@ -30,9 +30,9 @@ impl<T: Send + 'static> Reader<T> {
         let deadline = Instant::now() + within;
         let read = self.read;
         let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
-        let asked: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
+        let polled: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
         let mut all = Vec::new();
-        for (device, mut answer) in std::mem::take(&mut self.late).into_iter().chain(asked) {
+        for (device, mut answer) in std::mem::take(&mut self.late).into_iter().chain(polled) {
             if known.contains(&device) && !answer.is_finished() {
                 self.late.insert(device, answer);
                 continue;

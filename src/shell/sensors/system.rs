@@ -55,6 +55,6 @@ fn read(system: &System, components: &[Component], time: Wall) -> Readings {
             readings.push((format!("temp/{}", part(component.label())), own(celsius, "°C")));
         }
     }
-    let named = readings.into_iter().filter_map(|(name, reading)| Some((Channel::new(&name).ok()?, reading)));
-    named.collect()
+    let by_name = readings.into_iter().filter_map(|(name, reading)| Some((Channel::new(&name).ok()?, reading)));
+    by_name.collect()
 }

@@ -30,8 +30,8 @@ pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
 
 /// Whether a reading's gateway is there; a node that answers is.
 fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
-    let life = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
-    life.map(|life| life.as_str().to_owned())
+    let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
+    liveness.map(|liveness| liveness.as_str().to_owned())
 }
 
 /// A row of `get`, or `None` if the entry is no reading.

@@ -94,7 +94,8 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let is_cut_off = is_cut_off(params, view);
     let voting = |member: &MemberView| if member.voter { "voter " } else { "" };
     for member in view.members.iter().filter(|member| !is_cut_off || member.region == params.region) {
-        let heard = member.last_heard.map_or_else(String::new, |heard| format!(", last heard {} ago", duration(heard)));
+        let last_seen =
+            member.last_heard.map_or_else(String::new, |last_seen| format!(", last heard {} ago", duration(last_seen)));
         match member.liveness {
             Liveness::Dead if member.entries == 0 => {
                 let name = &member.node;
@@ -103,8 +104,8 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
                     voting(member)
                 ));
             }
-            Liveness::Dead => reasons.push(format!("{}{} is dead{heard}", voting(member), member.node)),
-            Liveness::Suspect => reasons.push(format!("{}{} is suspect{heard}", voting(member), member.node)),
+            Liveness::Dead => reasons.push(format!("{}{} is dead{last_seen}", voting(member), member.node)),
+            Liveness::Suspect => reasons.push(format!("{}{} is suspect{last_seen}", voting(member), member.node)),
             Liveness::Left if member.voter => reasons.push(format!("voter {} has left", member.node)),
             Liveness::Left | Liveness::Alive => {}
         }
@@ -314,10 +315,10 @@ fn is_gone(view: &View, voter: &Voter) -> bool {
 /// Whether the region bears the loss of another voter, and what is odd about rules.
 pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     let voters = &view.group.voters;
-    let there: Vec<&str> =
+    let alive: Vec<&str> =
         voters.iter().filter(|voter| !is_gone(view, voter)).map(|voter| voter.node.as_str()).collect();
-    let is_last = voters.len() > 1 && there.len() == voters.len() / 2 + 1;
-    let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", there.join(", "));
+    let is_last = voters.len() > 1 && alive.len() == voters.len() / 2 + 1;
+    let note = || format!("no more voter may fail: without one of {} nothing is checkpointed", alive.join(", "));
     is_last
         .then(note)
         .into_iter()
@@ -338,8 +339,8 @@ pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'st
 /// What is wrong with the other gateways, as they have said themselves.
 fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
     let own = &node.params().node;
-    let there = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
-    there.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
+    let alive = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);
+    alive.flat_map(|member| member.ails.iter().map(|reason| format!("{}: {reason}", member.node))).collect()
 }
 
 #[cfg(test)]

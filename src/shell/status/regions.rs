@@ -20,7 +20,7 @@ pub fn voters_alive(view: &View, region: &RegionView) -> u64 {
 
 /// Whether none of several gateways answers. One that is alone in its region is a lost gateway and no more.
 fn is_unreachable(view: &View, region: &RegionView) -> bool {
-    let mut there =
+    let mut in_region =
         view.members.iter().filter(|member| member.region == region.id && member.liveness != Liveness::Left);
-    there.clone().count() > 1 && there.all(|member| member.liveness == Liveness::Dead)
+    in_region.clone().count() > 1 && in_region.all(|member| member.liveness == Liveness::Dead)
 }

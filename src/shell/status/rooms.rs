@@ -36,75 +36,75 @@ pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
 
 /// The estimates that say something which no other does. Those of a single sensor are among them if `single` is true, or if
 /// they say more than its reading.
-pub fn worthy(shown: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
+pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     // A derived value does not stand for its inputs, and their values do not belong beside its own.
-    let (derived, shown): (Vec<_>, Vec<_>) = shown.into_iter().partition(|shown| shown.estimate.derived.is_some());
-    let derived = derived.into_iter().map(|shown| EstimateView { contributions: Vec::new(), ..shown });
-    let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = shown.into_iter().partition(is_automatic);
-    let told: BTreeSet<&Sensor> = by_rule.iter().flat_map(|shown| &shown.contributions).map(|c| &c.sensor).collect();
+    let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
+    let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
+    let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
+    let covered: BTreeSet<&Sensor> = by_rule.iter().flat_map(|fused| &fused.contributions).map(|c| &c.sensor).collect();
     let ruled: BTreeSet<Option<&RegionId>> = by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
-    let is_told = |shown: &EstimateView| {
-        let parts = &shown.contributions;
-        !parts.is_empty() && parts.iter().all(|part| told.contains(&part.sensor))
+    let is_told = |fused: &EstimateView| {
+        let parts = &fused.contributions;
+        !parts.is_empty() && parts.iter().all(|part| covered.contains(&part.sensor))
     };
-    let is_worth = |shown: &EstimateView| match size(shown) {
-        0 | 1 if !single => !ruled.contains(&shown.estimate.subject.region.as_ref()) && says_something(shown),
-        _ => !is_told(shown),
+    let is_worth = |fused: &EstimateView| match size(fused) {
+        0 | 1 if !single => !ruled.contains(&fused.estimate.subject.region.as_ref()) && says_something(fused),
+        _ => !is_told(fused),
     };
     let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_worth).collect();
     by_place(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
 
-fn is_automatic(shown: &EstimateView) -> bool {
-    let subject = &shown.estimate.subject;
+fn is_automatic(fused: &EstimateView) -> bool {
+    let subject = &fused.estimate.subject;
     subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group)
 }
 
 /// Sensors that an estimate is of, silent ones included.
-fn size(shown: &EstimateView) -> u64 {
-    shown.estimate.n + shown.estimate.stale
+fn size(fused: &EstimateView) -> u64 {
+    fused.estimate.n + fused.estimate.stale
 }
 
 /// Whether a sensor that stands alone has more to tell than its reading.
-fn says_something(shown: &EstimateView) -> bool {
-    let is_sure = shown.contributions.iter().any(|part| part.sigma.is_some());
-    is_sure || !matches!(shown.estimate.kind, Kind::Amount | Kind::Direction)
+fn says_something(fused: &EstimateView) -> bool {
+    let is_sure = fused.contributions.iter().any(|part| part.sigma.is_some());
+    is_sure || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
 }
 
 /// A rule may join several regions. Then each region is a room of its own where it has several such sensors, and else all of
 /// them are one.
-fn by_place(shown: Vec<EstimateView>) -> Vec<EstimateView> {
+fn by_place(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     type Name = (String, String, Option<String>);
-    let name = |shown: &EstimateView| -> Name {
-        let subject = &shown.estimate.subject;
+    let name = |fused: &EstimateView| -> Name {
+        let subject = &fused.estimate.subject;
         (subject.group.clone(), subject.quantity.clone(), subject.unit.clone())
     };
     let mut largest: BTreeMap<Name, u64> = BTreeMap::new();
-    for shown in shown.iter().filter(|shown| shown.estimate.subject.region.is_some()) {
-        let most = largest.entry(name(shown)).or_default();
-        *most = size(shown).max(*most);
+    for fused in fused.iter().filter(|fused| fused.estimate.subject.region.is_some()) {
+        let most = largest.entry(name(fused)).or_default();
+        *most = size(fused).max(*most);
     }
     let joined: BTreeSet<Name> =
-        shown.iter().filter(|shown| shown.estimate.subject.region.is_none()).map(name).collect();
-    let is_room = |shown: &EstimateView| {
-        let name = name(shown);
+        fused.iter().filter(|fused| fused.estimate.subject.region.is_none()).map(name).collect();
+    let is_room = |fused: &EstimateView| {
+        let name = name(fused);
         let is_apart = largest.get(&name).is_some_and(|largest| *largest > 1);
-        match shown.estimate.subject.region {
+        match fused.estimate.subject.region {
             None => !is_apart,
             Some(_) => is_apart || !joined.contains(&name),
         }
     };
-    shown.into_iter().filter(is_room).collect()
+    fused.into_iter().filter(is_room).collect()
 }
 
 /// A number without the digits that mean nothing beside its uncertainty.
 pub fn rounded(value: f64, sigma: Option<f64>) -> f64 {
     let size = sigma.filter(|sigma| *sigma > 0.0).unwrap_or_else(|| value.abs() * 1e-6);
-    let places = DIGITS.saturating_sub(size.log10().floor() as i32);
-    if !(0..=15).contains(&places) || !value.is_finite() {
+    let decimals = DIGITS.saturating_sub(size.log10().floor() as i32);
+    if !(0..=15).contains(&decimals) || !value.is_finite() {
         return value;
     }
-    let scale = 10f64.powi(places);
+    let scale = 10f64.powi(decimals);
     let rounded = (value * scale).round() / scale;
     if rounded.is_finite() { rounded } else { value }
 }

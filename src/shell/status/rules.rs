@@ -101,28 +101,29 @@ impl Reports {
     }
 
     fn add_warnings(&self, found: &mut Findings) {
-        let flaws: Vec<(&RegionId, Option<&RuleWarnings>)> = self
+        let warnings: Vec<(&RegionId, Option<&RuleWarnings>)> = self
             .leaders
             .iter()
             .map(|(region, report)| (region, report.as_ref().and_then(|it| it.flaws.as_ref())))
             .collect();
-        let known = || flaws.iter().filter_map(|(region, flaws)| Some((*region, (*flaws)?)));
+        let known = || warnings.iter().filter_map(|(region, warnings)| Some((*region, (*warnings)?)));
         const CHECK: &str = "check its names, and whether such a sensor has ever sent a reading";
-        let is_nowhere =
-            |rule: &&String| flaws.iter().all(|(_, it)| it.is_some_and(|flaws| flaws.unmatched.contains(*rule)));
-        let nowhere = known().take(1).flat_map(|(_, flaws)| &flaws.unmatched).filter(is_nowhere);
+        let is_nowhere = |rule: &&String| {
+            warnings.iter().all(|(_, it)| it.is_some_and(|warnings| warnings.unmatched.contains(*rule)))
+        };
+        let nowhere = known().take(1).flat_map(|(_, warnings)| &warnings.unmatched).filter(is_nowhere);
         found.notes.extend(nowhere.map(|rule| format!("the alarm {rule:?} matches nothing: {CHECK}")));
-        for (region, flaws) in known() {
-            let unmatched = flaws.unmatched_here.iter();
+        for (region, warnings) in known() {
+            let unmatched = warnings.unmatched_here.iter();
             found
                 .notes
                 .extend(unmatched.map(|rule| format!("the alarm {rule:?} matches nothing in {region}: {CHECK}")));
-            found.reasons.extend(flaws.undelivered.iter().map(|(receiver, rule)| {
+            found.reasons.extend(warnings.undelivered.iter().map(|(receiver, rule)| {
                 format!("the alarm {rule:?} rings in {region} and has not reached {receiver:?}: see `sensorctl alarms -o wide`")
             }));
         }
         let mut by_receiver: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
-        for (rule, receiver) in known().flat_map(|(_, flaws)| &flaws.unreachable) {
+        for (rule, receiver) in known().flat_map(|(_, warnings)| &warnings.unreachable) {
             by_receiver.entry(receiver).or_default().insert(format!("{rule:?}"));
         }
         for (receiver, rules) in by_receiver {

@@ -24,29 +24,29 @@ impl Troubles {
     }
 
     /// Something is wrong, in a sentence.
-    pub fn set(&self, trouble: &str, sentence: String, now: Mono) {
-        self.lock().entry(trouble.to_owned()).or_insert((now + REPORTED_AFTER..Mono::NEVER, String::new())).1 =
+    pub fn set(&self, problem: &str, sentence: String, now: Mono) {
+        self.lock().entry(problem.to_owned()).or_insert((now + REPORTED_AFTER..Mono::NEVER, String::new())).1 =
             sentence;
     }
 
     /// Something has gone wrong, and is shown from now until then.
-    pub(crate) fn show_until(&self, trouble: &str, sentence: String, until: Mono) {
-        self.lock().insert(trouble.to_owned(), (Mono::ZERO..until, sentence));
+    pub(crate) fn show_until(&self, problem: &str, sentence: String, until: Mono) {
+        self.lock().insert(problem.to_owned(), (Mono::ZERO..until, sentence));
     }
 
     /// Something went wrong before this start. It is shown after a delay, since commands wait for a healthy start.
-    pub(crate) fn restore(&self, trouble: &str, sentence: String, now: Mono, remaining: Duration) {
-        self.lock().entry(trouble.to_owned()).or_insert((now + REPORTED_AFTER..now + remaining, sentence));
+    pub(crate) fn restore(&self, problem: &str, sentence: String, now: Mono, remaining: Duration) {
+        self.lock().entry(problem.to_owned()).or_insert((now + REPORTED_AFTER..now + remaining, sentence));
     }
 
     /// Clears a problem.
-    pub fn end(&self, trouble: &str) {
-        self.lock().remove(trouble);
+    pub fn end(&self, problem: &str) {
+        self.lock().remove(problem);
     }
 
     /// Clears the problems that would last until their task ends them, since those tasks were stopped.
     pub(crate) fn clear_ongoing(&self, is_stopped: impl Fn(&str) -> bool) {
-        self.lock().retain(|name, (shown, _)| shown.end != Mono::NEVER || !is_stopped(name));
+        self.lock().retain(|name, (period, _)| period.end != Mono::NEVER || !is_stopped(name));
     }
 
     /// A sentence for each output that has not sent for long.
@@ -56,14 +56,14 @@ impl Troubles {
 
     /// The same for the problems whose names begin with `prefix`.
     pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
-        let troubles = self.lock();
-        let lasting = troubles.iter().filter(|(name, (shown, _))| name.starts_with(prefix) && shown.contains(&now));
+        let problems = self.lock();
+        let lasting = problems.iter().filter(|(name, (period, _))| name.starts_with(prefix) && period.contains(&now));
         lasting.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
     /// Whether a problem is shown whose name `counts`.
     pub(crate) fn has_any(&self, now: Mono, counts: impl Fn(&str) -> bool) -> bool {
-        self.lock().iter().any(|(name, (shown, _))| shown.contains(&now) && counts(name))
+        self.lock().iter().any(|(name, (period, _))| period.contains(&now) && counts(name))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Trouble>> {

@@ -60,16 +60,16 @@ impl CertificateFile {
     /// The certificate as it is now. While the file makes no sense, what it said before.
     pub fn get(&self) -> Option<Arc<CertifiedKey>> {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
-        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        if held.0 != written || held.1.is_none() {
+        let mut current = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if current.0 != written || current.1.is_none() {
             match read(&self.path) {
-                Ok(read) => held.1 = Some(Arc::new(read)),
-                Err(why) if held.0 != written => warn!("access.certificate {why}"),
+                Ok(read) => current.1 = Some(Arc::new(read)),
+                Err(why) if current.0 != written => warn!("access.certificate {why}"),
                 Err(_) => {}
             }
-            held.0 = written;
+            current.0 = written;
         }
-        held.1.clone()
+        current.1.clone()
     }
 }
 
@@ -97,9 +97,9 @@ pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[Ip
             leaf.subject_alt_names.push(addr);
         }
     }
-    let shown = root.self_signed(&pair).expect("the key signs");
+    let certificate = root.self_signed(&pair).expect("the key signs");
     let leaf = leaf.signed_by(&pair, &Issuer::from_params(&root, &pair)).expect("the key signs");
-    Arc::new(CertifiedKey::new(vec![leaf.der().clone(), shown.der().clone()], identity.signing().clone()))
+    Arc::new(CertifiedKey::new(vec![leaf.der().clone(), certificate.der().clone()], identity.signing().clone()))
 }
 
 /// Dates that no clock of a gateway or client leaves, and a number that no other certificate has: browsers refuse two with

@@ -74,53 +74,56 @@ impl Cluster {
     }
 
     /// A gateway is to tell somebody.
-    pub(super) fn send_notification(&mut self, m: usize, letter: Box<Notification>) {
+    pub(super) fn send_notification(&mut self, m: usize, notification: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter });
+        self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter: notification });
     }
 
     /// The message is sent. Its gateway hears of that a little later.
-    pub(super) fn on_notify(&mut self, m: usize, life: u32, letter: Box<Notification>) {
-        if self.members[m].life != life || self.members[m].node.is_none() {
+    pub(super) fn on_notify(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
+        if self.members[m].life != incarnation || self.members[m].node.is_none() {
             return;
         }
         if self.plan.scenario.week {
-            return self.notify_receiver(m, letter);
+            return self.notify_receiver(m, notification);
         }
         // In every other run the first sender lives and never reaches its receiver.
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
-            return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
+            return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
         }
         let subject =
-            self.members.iter().find(|member| letter.alarm.about.gateway.as_deref() == Some(member.id.as_str()));
+            self.members.iter().find(|member| notification.alarm.about.gateway.as_deref() == Some(member.id.as_str()));
         let now = self.queue.now();
         let dead_for =
             subject.filter(|member| member.node.is_none()).map(|member| Duration::from_micros(now - member.died));
         let dead_since = dead_for.map(|time| self.members[m].clock.now(now).wall - time);
-        let answer = self.oracles.alarms.truth.on_received(&letter, dead_since);
+        let answer = self.oracles.alarms.truth.on_received(&notification, dead_since);
         self.check("W2 evidence", answer);
-        self.oracles.alarms.on_received(&letter, letter.region.as_ref().unwrap_or(&self.members[m].params.region));
+        self.oracles
+            .alarms
+            .on_received(&notification, notification.region.as_ref().unwrap_or(&self.members[m].params.region));
         if self.rng.chance(CHANGE_CHANCE) {
             self.change_rules();
         }
-        if letter.unconfirmed {
+        if notification.unconfirmed {
             // Once all is well, somebody leads soon.
             let is_led = self.phase == Phase::Healed && self.queue.now() > self.goal.begun + LED_WITHIN_US;
-            let answer = if is_led { Err(format!("{letter:?} is unconfirmed")) } else { Ok(()) };
+            let answer = if is_led { Err(format!("{notification:?} is unconfirmed")) } else { Ok(()) };
             self.check("W7 unconfirmed", answer);
             let wait = exponential(&mut self.rng, SENDING_US);
-            return self.queue.after(wait, SimEvent::Told { member: m, life, letter });
+            return self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
         }
         let harmless = [Fault::Crash, Fault::CrashMidStep, Fault::PowerLoss];
         let is_cut = Fault::ALL.iter().any(|fault| !harmless.contains(fault) && self.injected[*fault] > 0);
         let members = &self.members;
-        let is_gone = |(first, life): (usize, u32)| members[first].life != life || members[first].node.is_none();
-        let region = letter.region.as_ref().unwrap_or(&members[m].params.region);
+        let is_gone =
+            |(first, incarnation): (usize, u32)| members[first].life != incarnation || members[first].node.is_none();
+        let region = notification.region.as_ref().unwrap_or(&members[m].params.region);
         let is_excused = |first: (usize, u32)| is_gone(first) || (is_cut && first.0 != m);
-        let answer = self.oracles.alarms.sent(&letter, region, (m, life), is_excused);
+        let answer = self.oracles.alarms.sent(&notification, region, (m, incarnation), is_excused);
         self.check("W4 alarms", answer);
         let wait = exponential(&mut self.rng, SENDING_US);
-        self.queue.after(wait, SimEvent::Told { member: m, life, letter });
+        self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
     }
 
     /// The operator asks some gateway for rules that no other change has, after the newest that it knows.
@@ -146,9 +149,9 @@ impl Cluster {
         self.check("N3 rules", answer);
     }
 
-    pub(super) fn on_notified(&mut self, m: usize, life: u32, letter: Box<Notification>) {
-        if self.members[m].life == life {
-            self.step(m, Event::Told { letter, outcome: Ok(()) });
+    pub(super) fn on_notified(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
+        if self.members[m].life == incarnation {
+            self.step(m, Event::Told { letter: notification, outcome: Ok(()) });
         }
     }
 

@@ -118,11 +118,12 @@ impl Cluster {
 
     /// Counts the arrivals of updates that have been followed for long enough.
     pub(super) fn settle_arrivals(&mut self) {
-        let place = |member: &'_ Gateway| (member.params.region.clone(), member.node.is_some().then_some(member.born));
-        let places: Vec<_> = self.members.iter().map(place).collect();
-        let places: Vec<Origin<'_>> =
-            places.iter().map(|(region, born)| Origin { region: region.as_str(), born: *born }).collect();
-        self.oracles.arrivals.settle(self.queue.now(), &places);
+        let location =
+            |member: &'_ Gateway| (member.params.region.clone(), member.node.is_some().then_some(member.born));
+        let locations: Vec<_> = self.members.iter().map(location).collect();
+        let locations: Vec<Origin<'_>> =
+            locations.iter().map(|(region, born)| Origin { region: region.as_str(), born: *born }).collect();
+        self.oracles.arrivals.settle(self.queue.now(), &locations);
     }
 
     pub(super) fn on_notice(&mut self, m: usize, notice: &Notice) {

@@ -27,9 +27,9 @@ impl Cluster {
         }
         let line = |m: &super::state::Gateway| {
             // The tokens of a fleet's sites name their regions.
-            let place =
+            let assignment =
                 Assignment { node: m.id.clone(), region: self.plan.scenario.week.then(|| m.params.region.clone()) };
-            (m.key, Line::new(Grant::Gateway(place), &m.id, Wall::default()))
+            (m.key, Line::new(Grant::Gateway(assignment), &m.id, Wall::default()))
         };
         let roster: Vec<Change> = self.members.iter().map(line).collect();
         self.members.iter_mut().for_each(|member| member.disk.enroll(roster.clone()));
@@ -68,10 +68,10 @@ impl Cluster {
     /// An operator makes a token at a gateway that runs.
     fn ask_for_token(&mut self, m: usize) {
         let within = |other: &usize| {
-            let there = &self.members[*other];
-            let roster = &there.disk.store().roster;
+            let target = &self.members[*other];
+            let roster = &target.disk.store().roster;
             let may_issue = !self.plan.scenario.week || self.group_of(*other) == self.group_of(0);
-            may_issue && *other != m && there.node.is_some() && roster.gateway(&there.key).is_some()
+            may_issue && *other != m && target.node.is_some() && roster.gateway(&target.key).is_some()
         };
         let issuers: Vec<usize> = (0..self.members.len()).filter(within).collect();
         let Some(issuer) = self.rng.pick(&issuers).copied() else {
@@ -264,8 +264,8 @@ impl Cluster {
             return self.check("access", used);
         }
         if node.roster().gateway(&thief()).is_some() {
-            let told = Err(format!("{} lets in a stranger of whom an outpost has told", self.members[m].id));
-            return self.check("access", told);
+            let violation = Err(format!("{} lets in a stranger of whom an outpost has told", self.members[m].id));
+            return self.check("access", violation);
         }
         let is_outpost = node.roster().is_outpost(&self.members[m].key);
         if is_outpost && node.group().is_some_and(|group| group.voters().contains(&self.members[m].voter)) {

@@ -59,7 +59,7 @@ impl Cluster {
                 let gets_all = self.plan.scenario.scope == Scope::Global && !self.members[m].params.uplink.metered;
                 gets_all || Some(self.group_of(m)) == home
             };
-            let lacks = |node: &Node| node.replica().get(key).is_none_or(|held| held.stamp < stamp);
+            let lacks = |node: &Node| node.replica().get(key).is_none_or(|stored| stored.stamp < stamp);
             let lacking = nodes.iter().find(|(m, node)| wanted(*m) && lacks(node));
             if let Some((m, _)) = lacking {
                 return Some(format!("{} lacks {key} at {stamp}, acknowledged as {level}", self.members[*m].id));
@@ -79,8 +79,9 @@ impl Cluster {
             let follows = |(m, node): &&(usize, &Node)| group != GroupId::Top || self.follows_top(*m, node);
             let trails = nodes.iter().filter(follows).find(|(m, node)| {
                 let of = if group == GroupId::Top { node.top() } else { node.group() };
-                let held = of.and_then(|of| of.hard().committed);
-                self.belongs(*m, &group) && held.is_none_or(|held| held.index.get() + COMMITS_AFTER < newest.get())
+                let stored = of.and_then(|of| of.hard().committed);
+                self.belongs(*m, &group)
+                    && stored.is_none_or(|stored| stored.index.get() + COMMITS_AFTER < newest.get())
             });
             if let Some((m, _)) = trails {
                 return Some(format!("{} does not follow the ledger of {group}", self.members[*m].id));
@@ -165,12 +166,12 @@ impl Cluster {
 
     /// True if a replica lacks an entry that another gateway holds, and the entry has had the time to arrive.
     fn differs(&self, replica: &Replica, key: &Key, entry: &Entry) -> bool {
-        let held = replica.held(key);
-        held != Some(entry) && {
+        let stored = replica.held(key);
+        stored != Some(entry) && {
             let now = self.queue.now();
-            let held = held.map(|held| held.stamp);
+            let stored = stored.map(|stored| stored.stamp);
             // If the stamps differ, the older entry is the one that may still be replaced.
-            !self.goal.written.may_lag(now, key, held.min(Some(entry.stamp)))
+            !self.goal.written.may_lag(now, key, stored.min(Some(entry.stamp)))
         }
     }
 
@@ -191,11 +192,11 @@ impl Cluster {
         let size = memory::ClusterSize { nodes: self.members.len(), channels, regions: scenario.regions, region };
         self.members.iter().find_map(|member| {
             let node = member.node.as_ref()?;
-            let mut held = node.footprint();
+            let mut stored = node.footprint();
             // A batch of signatures stays while an entry that it signs is held, so each other entry explains one.
             let batches = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(SIGNED)).count();
-            held.entries -= batches.min(held.entries / 2);
-            let why = memory::within(size, &held).err()?;
+            stored.entries -= batches.min(stored.entries / 2);
+            let why = memory::within(size, &stored).err()?;
             Some(("memory", format!("{} {why}", member.id)))
         })
     }
@@ -207,9 +208,9 @@ impl Cluster {
             let region = &self.members[*m].params.region;
             let others = self.members.iter().filter(|other| other.id != self.members[*m].id);
             for other in others.filter(|other| other.node.is_some() && other.params.region == *region) {
-                let life = node.life_of(&other.id);
-                if life != Some(Liveness::Alive) {
-                    return Some(format!("{} takes {} for {life:?}", self.members[*m].id, other.id));
+                let liveness = node.life_of(&other.id);
+                if liveness != Some(Liveness::Alive) {
+                    return Some(format!("{} takes {} for {liveness:?}", self.members[*m].id, other.id));
                 }
             }
         }
@@ -226,11 +227,11 @@ impl Cluster {
                     _ => None,
                 }
             });
-            let kept = forgotten.find_map(|(origin, up_to)| {
+            let stored = forgotten.find_map(|(origin, up_to)| {
                 let mut entries = node.replica().of_origin(&origin);
                 entries.find(|(_, entry)| entry.stamp <= up_to).map(|(key, _)| key.to_key())
             });
-            kept.map(|key| format!("{} keeps {key}, which is forgotten", self.members[*m].id))
+            stored.map(|key| format!("{} keeps {key}, which is forgotten", self.members[*m].id))
         })
     }
 

@@ -123,10 +123,10 @@ impl Cluster {
                 true
             }
             Fault::SlowDisk => {
-                let usual = self.members[m].disk_us.min(5_000);
+                let normal_us = self.members[m].disk_us.min(5_000);
                 self.members[m].disk_us = 10_000 * (2 + rng.below(60) as u64);
                 let span = seconds(rng, 0.5, 6.0);
-                self.lasting(Undo::Disk(m, usual), span);
+                self.lasting(Undo::Disk(m, normal_us), span);
                 true
             }
             Fault::StuckDisk => {
@@ -223,9 +223,9 @@ impl Cluster {
             }
             Fault::RegionLoss => {
                 let region = self.group_of(m);
-                let there: Vec<usize> = (0..n).filter(|i| self.group_of(*i) == region).collect();
+                let in_region: Vec<usize> = (0..n).filter(|i| self.group_of(*i) == region).collect();
                 let mut any = false;
-                for i in there {
+                for i in in_region {
                     any |= self.crash_for_a_while(i, true);
                 }
                 any
@@ -290,7 +290,7 @@ impl Cluster {
                 }
             }
             Some(Undo::Fast(m)) => self.net.slow_down(m, 1),
-            Some(Undo::Disk(m, usual)) => self.members[m].disk_us = usual,
+            Some(Undo::Disk(m, normal_us)) => self.members[m].disk_us = normal_us,
             Some(Undo::Clock(m, by)) => self.members[m].clock.jump(by),
         }
     }

@@ -11,20 +11,24 @@ use sensorctl_core::system::Addr;
 
 impl Cluster {
     pub(super) fn dial(&mut self, m: usize, addr: Addr) {
-        let life = self.members[m].life;
+        let incarnation = self.members[m].life;
         let now = self.queue.now();
         let Some(to) = self.by_addr.get(&addr).copied() else {
-            return self.queue.after(300, SimEvent::DialFailed { member: m, life, addr, refused: true });
+            return self.queue.after(300, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: true });
         };
         if self.net.is_blocked(m, to) || self.net.is_blocked(to, m) || self.members[to].dials_fail_until > now {
             let timeout = 1_000_000 + self.rng.below(2_000_000) as u64;
-            return self.queue.after(timeout, SimEvent::DialFailed { member: m, life, addr, refused: false });
+            return self
+                .queue
+                .after(timeout, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: false });
         }
         let round_trip = self.net.latency(m, to) + self.net.latency(to, m);
         if self.is_refusing(to) {
-            return self.queue.after(round_trip, SimEvent::DialFailed { member: m, life, addr, refused: true });
+            return self
+                .queue
+                .after(round_trip, SimEvent::DialFailed { member: m, life: incarnation, addr, refused: true });
         }
-        self.queue.after(round_trip, SimEvent::Connect { from: m, life, to });
+        self.queue.after(round_trip, SimEvent::Connect { from: m, life: incarnation, to });
     }
 
     /// True if no process listens on the port of this gateway.
@@ -32,8 +36,8 @@ impl Cluster {
         self.members[m].node.is_none() && self.members[m].lingers_until <= self.queue.now()
     }
 
-    pub(super) fn on_connect(&mut self, from: usize, life: u32, to: usize) {
-        if self.members[from].life != life || self.members[from].node.is_none() {
+    pub(super) fn on_connect(&mut self, from: usize, incarnation: u32, to: usize) {
+        if self.members[from].life != incarnation || self.members[from].node.is_none() {
             return;
         }
         let addr = self.members[to].addr.clone();
@@ -54,8 +58,8 @@ impl Cluster {
 
     pub(super) fn on_accept(&mut self, conn: usize) {
         let member = self.net.end(conn, 1).member;
-        let life = self.net.end(conn, 1).life;
-        if self.members[member].node.is_none() || self.members[member].life != life {
+        let incarnation = self.net.end(conn, 1).life;
+        if self.members[member].node.is_none() || self.members[member].life != incarnation {
             return self.queue.after(100, SimEvent::Down { conn, side: 0 });
         }
         let link = self.net.accept(conn);
@@ -83,8 +87,8 @@ impl Cluster {
 
     pub(super) fn send(&mut self, m: usize, link: LinkId, message: Message, notify: bool) {
         if self.strangers.contains(&(m, link)) {
-            let told = Err(format!("{} says {} to a stranger", self.members[m].id, message.type_name()));
-            return self.check("access", told);
+            let violation = Err(format!("{} says {} to a stranger", self.members[m].id, message.type_name()));
+            return self.check("access", violation);
         }
         self.check_recipient(m, link, &message);
         let member = &self.members[m];

@@ -175,9 +175,9 @@ impl Cluster {
                         self.read_checkpoints(m, usize::MAX);
                     }
                 }
-                let held = |key: &Key, stamp: Hlc| self.checkpointed.stamps.get(key).is_some_and(|at| *at >= stamp);
+                let current = |key: &Key, stamp: Hlc| self.checkpointed.stamps.get(key).is_some_and(|at| *at >= stamp);
                 let store = self.members[m].disk.store();
-                let answer = self.oracles.acks.answered(id, &stamps, store, &self.oracles.merges, held);
+                let answer = self.oracles.acks.answered(id, &stamps, store, &self.oracles.merges, current);
                 self.check("acknowledged", answer);
             }
             Reply::Latest { latest } => {
@@ -214,8 +214,8 @@ impl Cluster {
             let Some(hash) = document.header().body else { continue };
             let body = self.members.iter().find_map(|member| member.disk.store().bodies.get(&hash));
             for entry in body.and_then(|body| body.entries().ok()).unwrap_or_default() {
-                let held = stamps.entry(Key::new(entry.origin, entry.channel)).or_insert(entry.stamp);
-                *held = entry.stamp.max(*held);
+                let current = stamps.entry(Key::new(entry.origin, entry.channel)).or_insert(entry.stamp);
+                *current = entry.stamp.max(*current);
             }
         }
         self.checkpointed = Checkpointed { documents: few, stamps };

@@ -111,7 +111,7 @@ impl Cluster {
         self.by_addr.insert(addr.clone(), number);
         self.by_name.insert(id.clone(), number);
         // New gateways join regions of the scenario only.
-        let home = initial.keys().position(|named| *named == region).expect("a region of the scenario");
+        let home = initial.keys().position(|listed| *listed == region).expect("a region of the scenario");
         self.net.add(home, self.plan.scenario.distance);
         let store = self.new_store();
         let drift = self.plan.rates[Fault::Drift];
@@ -153,8 +153,8 @@ impl Cluster {
         let timing = &self.plan.scenario.timing;
         let mut params = Params::new(CLUSTER, id.clone(), region.clone(), addr.clone());
         let scenario = &self.plan.scenario;
-        let named = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
-        params.initial_voters = named.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
+        let listed = initial.iter().take(if scenario.founded { FIRST_REGIONS } else { usize::MAX });
+        params.initial_voters = listed.map(|(region, nodes)| (region.clone(), nodes.clone())).collect();
         params.uplink.metered = initial.keys().rev().take(scenario.metered).any(|metered| metered == region);
         params.uplink.idle_factor = scenario.top.idle_factor;
         params.scope = self.plan.scenario.scope;
@@ -187,8 +187,8 @@ impl Cluster {
             return initial[home].iter().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect();
         }
         if !votes && self.plan.scenario.observers > MANY_OBSERVERS {
-            let there: Vec<&Gateway> = self.members.iter().filter(|member| member.params.region == *home).collect();
-            return (0..2).map(|_| there[self.rng.below(there.len())].addr.clone()).collect();
+            let in_region: Vec<&Gateway> = self.members.iter().filter(|member| member.params.region == *home).collect();
+            return (0..2).map(|_| in_region[self.rng.below(in_region.len())].addr.clone()).collect();
         }
         initial.values().flatten().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect()
     }
@@ -200,8 +200,8 @@ impl Cluster {
         for m in 0..self.members.len() {
             let member = &self.members[m];
             let known = &member.params.bootstrap;
-            let is_there = |at: &Addr| self.by_addr.contains_key(at);
-            if member.disk.store().cluster.is_none() && !known.is_empty() && !known.iter().any(is_there) {
+            let exists = |at: &Addr| self.by_addr.contains_key(at);
+            if member.disk.store().cluster.is_none() && !known.is_empty() && !known.iter().any(exists) {
                 self.crash(m, true);
                 self.members[m].params.bootstrap = vec![good.clone()];
             }

@@ -71,8 +71,8 @@ pub fn run(plan: &Plan, trace: Trace) -> RunReport {
     run_watched(plan, trace, &mut |_| ())
 }
 
-/// Like [`run`], and calls `tell` from time to time with the progress.
-pub fn run_watched(plan: &Plan, trace: Trace, tell: &mut dyn FnMut(Progress)) -> RunReport {
+/// Like [`run`], and calls `on_progress` from time to time with the progress.
+pub fn run_watched(plan: &Plan, trace: Trace, on_progress: &mut dyn FnMut(Progress)) -> RunReport {
     let mut cluster = Cluster::new(plan, trace);
     cluster.populate();
     cluster.start_faults();
@@ -82,7 +82,7 @@ pub fn run_watched(plan: &Plan, trace: Trace, tell: &mut dyn FnMut(Progress)) ->
         cluster.start_load();
         cluster.start_phases();
     }
-    cluster.run(tell);
+    cluster.run(on_progress);
     cluster.report()
 }
 
@@ -106,22 +106,22 @@ const SPINS_MAX: u32 = 1_000;
 impl Cluster {
     /// Runs to the end. A panic, such as a failed assertion of the core, counts as a broken rule: the report then names
     /// it with the seed.
-    fn run(&mut self, tell: &mut dyn FnMut(Progress)) {
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.run_on(tell))) {
-            let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-            let detail = said.unwrap_or("a panic without a message").to_owned();
+    fn run(&mut self, on_progress: &mut dyn FnMut(Progress)) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.run_on(on_progress))) {
+            let message = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
+            let detail = message.unwrap_or("a panic without a message").to_owned();
             self.violation = Some(Violation { oracle: "assertion", detail });
         }
     }
 
-    fn run_on(&mut self, tell: &mut dyn FnMut(Progress)) {
-        let mut told = 0;
+    fn run_on(&mut self, on_progress: &mut dyn FnMut(Progress)) {
+        let mut reported_at = 0;
         while self.violation.is_none() && self.phase != Phase::Done {
             let Some(event) = self.queue.pop() else { break };
             self.happen(event);
-            if self.steps >= told + PROGRESS_EVERY {
-                told = self.steps;
-                tell(Progress { virtual_us: self.queue.now(), steps: self.steps, phase: self.phase.as_str() });
+            if self.steps >= reported_at + PROGRESS_EVERY {
+                reported_at = self.steps;
+                on_progress(Progress { virtual_us: self.queue.now(), steps: self.steps, phase: self.phase.as_str() });
             }
         }
     }
@@ -356,9 +356,9 @@ impl Cluster {
             }
             Effect::Compute { work } => {
                 let takes = self.computing_us(&work);
-                let life = self.members[m].life;
+                let incarnation = self.members[m].life;
                 let done = Box::new(work.run());
-                self.queue.after(takes, SimEvent::Computed { member: m, life, done });
+                self.queue.after(takes, SimEvent::Computed { member: m, life: incarnation, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
             Effect::Tell { letter } => self.send_notification(m, letter),
@@ -384,10 +384,10 @@ impl Cluster {
         }
     }
 
-    fn on_wake(&mut self, m: usize, life: u32, at: u64) {
+    fn on_wake(&mut self, m: usize, incarnation: u32, at: u64) {
         let now = self.queue.now();
         let member = &mut self.members[m];
-        if member.life != life || member.wake_at != at {
+        if member.life != incarnation || member.wake_at != at {
             return;
         }
         member.wake_at = u64::MAX;
@@ -418,9 +418,9 @@ impl Cluster {
         }
     }
 
-    fn on_disk(&mut self, m: usize, life: u32) {
+    fn on_disk(&mut self, m: usize, incarnation: u32) {
         let at = self.queue.now();
-        if self.members[m].life != life {
+        if self.members[m].life != incarnation {
             return;
         }
         let Gateway { disk, voter, .. } = &mut self.members[m];
@@ -432,13 +432,13 @@ impl Cluster {
             }
         });
         if let Some(due) = disk.next_due() {
-            self.queue.at(due, SimEvent::Disk { member: m, life });
+            self.queue.at(due, SimEvent::Disk { member: m, life: incarnation });
         }
         self.end_on(answer);
         let Some(seq) = synced else { return };
         if self.members[m].paused_until > at {
             let until = self.members[m].paused_until;
-            return self.queue.at(until, SimEvent::Persisted { member: m, life, seq });
+            return self.queue.at(until, SimEvent::Persisted { member: m, life: incarnation, seq });
         }
         self.step(m, Event::Persisted { seq });
     }

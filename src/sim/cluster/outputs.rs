@@ -66,14 +66,14 @@ impl Cluster {
         }
     }
 
-    pub(super) fn on_output(&mut self, m: usize, life: u32) {
+    pub(super) fn on_output(&mut self, m: usize, incarnation: u32) {
         let Some(node) = &self.members[m].node else { return };
-        if self.members[m].life != life {
+        if self.members[m].life != incarnation {
             return;
         }
         // A gateway takes readings as soon as it has its first stamp.
         let pause = if node.start().is_some() { PLAN_INTERVAL.as_micros() as u64 } else { 1_000 };
-        self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, life });
+        self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, life: incarnation });
         self.deliver(m);
     }
 
@@ -124,8 +124,8 @@ impl Cluster {
             let why = format!("{} sends again what the database got at {} s", member.id, first / 1_000_000);
             self.check("delivered once", Err(why));
         }
-        for (channel, serving) in plan.publish {
-            self.step(m, Event::Serving { channel, serving });
+        for (channel, output_progress) in plan.publish {
+            self.step(m, Event::Serving { channel, serving: output_progress });
         }
     }
 }

@@ -139,12 +139,12 @@ impl Cluster {
         if let Some(why) = self.members.iter().find_map(duplicate) {
             return Some(("stored once", why));
         }
-        let held: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
+        let stored: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
         let is_flat = !self.is_hierarchical();
-        let lacking = self.oracles.history.lacking(&held, HOLDERS.min(self.region_size_min()));
-        let lacking = lacking.or_else(|| self.unhosted(&held));
-        let at_home = |(member, held): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, held);
-        let lacking = lacking.or_else(|| self.members.iter().zip(&held).find_map(at_home));
+        let lacking = self.oracles.history.lacking(&stored, HOLDERS.min(self.region_size_min()));
+        let lacking = lacking.or_else(|| self.unhosted(&stored));
+        let at_home = |(member, stored): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, stored);
+        let lacking = lacking.or_else(|| self.members.iter().zip(&stored).find_map(at_home));
         let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
         lacking
             .or_else(|| if is_flat { self.unequal_chain() } else { None })
@@ -158,13 +158,13 @@ impl Cluster {
     }
 
     /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).
-    fn unhosted(&self, held: &[Times]) -> Option<String> {
-        let all = || self.members.iter().zip(held);
+    fn unhosted(&self, stored: &[Times]) -> Option<String> {
+        let all = || self.members.iter().zip(stored);
         let hub: Times =
-            all().filter(|(member, _)| !member.params.uplink.metered).flat_map(|(_, held)| held.clone()).collect();
+            all().filter(|(member, _)| !member.params.uplink.metered).flat_map(|(_, stored)| stored.clone()).collect();
         let mut sites = all().filter(|(member, _)| member.params.uplink.metered && self.region_size_min() == 1);
-        sites.find_map(|(member, held)| {
-            Some(format!("the hub lacks {:?} of {}", held.difference(&hub).next()?, member.id))
+        sites.find_map(|(member, stored)| {
+            Some(format!("the hub lacks {:?} of {}", stored.difference(&hub).next()?, member.id))
         })
     }
 
@@ -175,13 +175,13 @@ impl Cluster {
                 chains.entry(chain).or_default().push((head.number, m));
             }
         }
-        chains.into_iter().find_map(|(chain, held)| {
-            let newest = held.iter().map(|(number, _)| *number).max()?;
-            let whole: Vec<usize> = held.iter().filter(|(number, _)| *number == newest).map(|(_, m)| *m).collect();
+        chains.into_iter().find_map(|(chain, stored)| {
+            let newest = stored.iter().map(|(number, _)| *number).max()?;
+            let whole: Vec<usize> = stored.iter().filter(|(number, _)| *number == newest).map(|(_, m)| *m).collect();
             let is_home = whole.iter().any(|m| self.members[*m].id == chain.node);
             let is_fine = is_home && whole.len() >= HOLDERS.min(self.members.len());
             (!is_fine).then(|| {
-                let all = held.iter().map(|(number, m)| format!("{} up to {number}", self.members[*m].id));
+                let all = stored.iter().map(|(number, m)| format!("{} up to {number}", self.members[*m].id));
                 format!("the chain of {chain:?} is held by {}", all.collect::<Vec<_>>().join(", "))
             })
         })

@@ -31,8 +31,8 @@ impl Cluster {
     }
 
     /// It leaves, to come back soon.
-    pub(super) fn on_leave(&mut self, m: usize, life: u32) {
-        if self.members[m].life == life {
+    pub(super) fn on_leave(&mut self, m: usize, incarnation: u32) {
+        if self.members[m].life == incarnation {
             self.stop_delivery(m);
             self.step(m, Event::Leave);
         }

@@ -129,7 +129,7 @@ impl Machine {
 
 impl ModelNode {
     /// A gateway that starts with what its disk holds.
-    pub fn recover(registry: &Registry, place: u8, durable: HardState) -> Self {
+    pub fn recover(registry: &Registry, index: u8, durable: HardState) -> Self {
         // With a limit of seven, the group always has room for two more voters, which it adds together.
         let params = ConsensusParams { election_timeout: TIMEOUT, voters_max: 7, ..ConsensusParams::default() };
         let accepted = registry.document(&durable.accepted.hash).clone();
@@ -139,16 +139,16 @@ impl ModelNode {
         let now = at(Mono::ZERO);
         let mut writes = Writes::default();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
-        let me = registry.voters[place as usize].clone();
+        let me = registry.voters[index as usize].clone();
         let group = Group::recover(&mut cx, registry.group.clone(), me, params, durable.clone(), accepted, committed);
         let machine = match registry.group {
             GroupId::Region(_) => Machine::Region(Box::new(group)),
             GroupId::Top => {
-                let hierarchy = Box::new(Hierarchy::around(registry.region_of(place), group));
+                let hierarchy = Box::new(Hierarchy::around(registry.region_of(index), group));
                 Machine::Top { hierarchy, lead: Lead { leads: false, term: Term(1) } }
             }
         };
-        Self { place, machine, durable, unsynced: Vec::new(), writes, at: Mono::ZERO }
+        Self { place: index, machine, durable, unsynced: Vec::new(), writes, at: Mono::ZERO }
     }
 
     /// True if the gateway leads its region, and so may campaign (H1).
@@ -261,7 +261,7 @@ impl ModelNode {
     /// Receives a question from another region through a relay. The first two gateways of a region relay it themselves,
     /// all others get it through the first one. The relay of the program decides what to pass on.
     fn hear_relayed(&self, registry: &mut Registry, asker: u8, message: AgreementMessage) -> StepResult {
-        let all = registry.neighbours(self.place).map(|place| registry.voters[place as usize].node.clone()).collect();
+        let all = registry.neighbours(self.place).map(|index| registry.voters[index as usize].node.clone()).collect();
         let asker = registry.voters[asker as usize].clone();
         let question = Relay { asker: asker.node.clone(), seq: SEQ, to: all, message: message.into() };
         let via = relay_of(registry, self.place);
@@ -353,7 +353,7 @@ impl ModelNode {
     /// before that, even if they are gone now.
     pub fn remove(&self, registry: &mut Registry, voter: u8) -> StepResult {
         let unwanted = BTreeSet::from([registry.voters[voter as usize].node.clone()]);
-        let others = registry.voters.iter().enumerate().filter(|(place, _)| *place != self.place as usize);
+        let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.place as usize);
         let answers: Vec<HeartbeatAck> = others.map(|(_, voter)| self.answer(registry, voter, None)).collect();
         let snapshot = self.snapshot();
         self.act(registry, None, |machine, cx, known| {
@@ -382,7 +382,7 @@ impl ModelNode {
         let members = [member(&newcomer), member(&other)];
         let answers: Vec<HeartbeatAck> = answers
             .iter()
-            .map(|(place, holds)| self.answer(registry, &registry.voters[*place as usize], *holds))
+            .map(|(index, holds)| self.answer(registry, &registry.voters[*index as usize], *holds))
             .collect();
         let snapshot = self.snapshot();
         let mut proposed = false;
@@ -474,21 +474,21 @@ fn addressed(fact: Fact) -> Vec<hierarchy::Fact> {
 }
 
 /// Numbers of the messages that follow from what a gateway wants. The model ignores some of them.
-fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> {
+fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> {
     match fact {
         hierarchy::Fact::Send { to, message: Message::Agreement(message) } => {
             let to = registry.place(&to).zip(modelled(message));
             to.map(|(to, message)| registry.parcel(to, Payload::Message(message))).into_iter().collect()
         }
         hierarchy::Fact::Send { message: Message::Relay(RelayMessage::Relay(relay)), .. } => {
-            ask(registry, place, &relay)
+            ask(registry, index, &relay)
         }
         hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::RelayAnswer(answer)) } => {
             let Some(asker) = registry.place(&answer.asker) else { return Vec::new() };
             let answers =
-                if to == answer.asker { answer.answers } else { brought_back(registry, place, &to, asker, answer) };
+                if to == answer.asker { answer.answers } else { brought_back(registry, index, &to, asker, answer) };
             let messages = answers.iter().filter_map(|carried| modelled(carried.in_agreement()?.clone()));
-            let via = relay_of(registry, place);
+            let via = relay_of(registry, index);
             messages.map(|message| registry.parcel(asker, Payload::Answer { via, message })).collect()
         }
         hierarchy::Fact::Send {
@@ -506,7 +506,7 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
         } => Vec::new(),
         hierarchy::Fact::Group(Fact::Fetch { hash, from, .. }) => {
             let from = registry.place(&from);
-            from.map(|from| registry.parcel(place, Payload::Content { from, hash })).into_iter().collect()
+            from.map(|from| registry.parcel(index, Payload::Content { from, hash })).into_iter().collect()
         }
         hierarchy::Fact::Group(_) => Vec::new(),
     }
@@ -514,15 +514,15 @@ fn route(registry: &mut Registry, place: u8, fact: hierarchy::Fact) -> Vec<u32> 
 
 /// A question to another region: one message for each voter that is asked. The relay is chosen when the voter receives
 /// it.
-fn ask(registry: &mut Registry, place: u8, relay: &Relay) -> Vec<u32> {
+fn ask(registry: &mut Registry, index: u8, relay: &Relay) -> Vec<u32> {
     // The gateway only relays this question. Each voter that is asked has its own message already.
-    if relay.asker != registry.voters[place as usize].node {
+    if relay.asker != registry.voters[index as usize].node {
         return Vec::new();
     }
     let message = relay.message.in_agreement().cloned().and_then(modelled);
     let Some(message) = message else { return Vec::new() };
     let to: Vec<u8> = relay.to.iter().filter_map(|to| registry.place(to)).collect();
-    let asker = registry.place(&relay.asker).unwrap_or(place);
+    let asker = registry.place(&relay.asker).unwrap_or(index);
     to.into_iter().map(|to| registry.parcel(to, Payload::Relayed { asker, message: message.clone() })).collect()
 }
 
@@ -539,14 +539,14 @@ fn modelled(message: AgreementMessage) -> Option<AgreementMessage> {
 
 /// The relay through which a gateway receives messages of other regions. The first two gateways of a region may lead
 /// it, and relay for themselves.
-fn relay_of(registry: &Registry, place: u8) -> u8 {
-    let first = registry.neighbours(place).start;
-    if place <= first + 1 { place } else { first }
+fn relay_of(registry: &Registry, index: u8) -> u8 {
+    let first = registry.neighbours(index).start;
+    if index <= first + 1 { index } else { first }
 }
 
 /// A relay that has just started. Its own votes do not matter for relaying.
-fn relay_at(registry: &Registry, place: u8) -> Hierarchy {
-    match ModelNode::recover(registry, place, HardState::new(registry.first())).machine {
+fn relay_at(registry: &Registry, index: u8) -> Hierarchy {
+    match ModelNode::recover(registry, index, HardState::new(registry.first())).machine {
         Machine::Top { hierarchy, .. } => *hierarchy,
         Machine::Region(_) => unreachable!("only the top relays"),
     }
@@ -576,7 +576,7 @@ fn brought_back(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answe
         committed: None,
     };
     let message = AgreementMessage::Heartbeat(beat).into();
-    let to = registry.neighbours(via).map(|place| registry.voters[place as usize].node.clone()).collect();
+    let to = registry.neighbours(via).map(|index| registry.voters[index as usize].node.clone()).collect();
     let question = Relay { asker: asker.node.clone(), seq: SEQ, to, message };
     relay.on_relay(Mono::ZERO, asker, &question, &|_| true);
     relay.on_relay_answer(Mono::ZERO, voter, answer);
@@ -595,8 +595,8 @@ fn brought_back(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answe
         .collect()
 }
 
-fn answer_of(registry: &Registry, place: u8, asker: NodeId, answers: Vec<Carried>) -> RelayAnswer {
-    RelayAnswer { asker, seq: SEQ, region: registry.region_of(place), region_term: Term(1), answers }
+fn answer_of(registry: &Registry, index: u8, asker: NodeId, answers: Vec<Carried>) -> RelayAnswer {
+    RelayAnswer { asker, seq: SEQ, region: registry.region_of(index), region_term: Term(1), answers }
 }
 
 fn at(mono: Mono) -> Now {

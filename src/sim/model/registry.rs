@@ -83,7 +83,7 @@ impl Registry {
 
     /// Number of a gateway, if it takes part.
     pub fn place(&self, node: &NodeId) -> Option<u8> {
-        self.voters.iter().position(|voter| voter.node == *node).map(|place| place as u8)
+        self.voters.iter().position(|voter| voter.node == *node).map(|index| index as u8)
     }
 
     /// True if the model searches the top of several regions.
@@ -92,23 +92,23 @@ impl Registry {
     }
 
     /// The region of a gateway.
-    pub fn region_of(&self, place: u8) -> RegionId {
-        region(self.region_number(place))
+    pub fn region_of(&self, index: u8) -> RegionId {
+        region(self.region_number(index))
     }
 
-    fn region_number(&self, place: u8) -> usize {
-        if self.is_top() { place as usize / self.voters_each } else { 0 }
+    fn region_number(&self, index: u8) -> usize {
+        if self.is_top() { index as usize / self.voters_each } else { 0 }
     }
 
     /// Numbers of the gateways in the same region.
-    pub fn neighbours(&self, place: u8) -> std::ops::Range<u8> {
-        let first = (self.region_number(place) * self.voters_each) as u8;
+    pub fn neighbours(&self, index: u8) -> std::ops::Range<u8> {
+        let first = (self.region_number(index) * self.voters_each) as u8;
         first..first + self.voters_each as u8
     }
 
     /// True if a gateway leads its region at the start.
-    pub fn leads_at_first(&self, place: u8) -> bool {
-        !self.is_top() || self.neighbours(place).start == place
+    pub fn leads_at_first(&self, index: u8) -> bool {
+        !self.is_top() || self.neighbours(index).start == index
     }
 
     /// The first document.
@@ -128,7 +128,7 @@ impl Registry {
         }
         let header = document.header();
         let all = header.voters.iter().filter_map(|voter| self.place(&voter.node));
-        let voters = all.fold(0, |all, place| all | 1 << place);
+        let voters = all.fold(0, |all, index| all | 1 << index);
         let parent = header.parent.and_then(|parent| self.documents.get(&parent)).copied();
         let tokens = [
             Token::Number(header.index.get()),
@@ -175,7 +175,7 @@ impl Registry {
     /// Describes the past: what was committed, and which gateway led in which term.
     pub fn past(&self, committed: &[(Index, Hash)], leaders: &[(Term, u8)]) -> Vec<Token> {
         let committed = committed.iter().map(|(_, hash)| Token::Document(self.documents[hash]));
-        let leaders = leaders.iter().flat_map(|(term, place)| [Token::Number(term.get()), Token::Node(*place)]);
+        let leaders = leaders.iter().flat_map(|(term, index)| [Token::Number(term.get()), Token::Node(*index)]);
         committed.chain(leaders).collect()
     }
 
@@ -260,9 +260,9 @@ fn renamings_of_regions(regions: usize, voters: usize) -> Vec<Vec<u8>> {
     let inner = renamings(voters - 1);
     // Each item is an order of the regions, and the numbers given so far.
     let mut all: Vec<(Vec<u8>, Vec<u8>)> = renamings(regions).into_iter().map(|order| (order, Vec::new())).collect();
-    for place in 0..regions {
+    for index in 0..regions {
         let longer = |(order, names): &(Vec<u8>, Vec<u8>)| {
-            let first = order[place] * voters as u8;
+            let first = order[index] * voters as u8;
             let one = |inner: &Vec<u8>| {
                 let others = inner[..voters - 1].iter().map(|name| first + 1 + name);
                 (order.clone(), names.iter().copied().chain([first]).chain(others).collect())

@@ -79,11 +79,11 @@ struct Link {
     before: Option<Rc<Self>>,
 }
 
-/// Searches all states within the limits. Calls `tell` from time to time with the progress.
-pub fn walk(bounds: &Bounds, tell: &mut dyn FnMut(&ModelReport)) -> ModelReport {
+/// Searches all states within the limits. Calls `on_progress` from time to time with the progress.
+pub fn walk(bounds: &Bounds, on_progress: &mut dyn FnMut(&ModelReport)) -> ModelReport {
     let mut walk = Walk::new(bounds);
     let first = walk.first();
-    walk.run(first, tell);
+    walk.run(first, on_progress);
     walk.report.members = walk.members.len() as u64;
     walk.report.messages = walk.registry.parcels.len() as u64;
     walk.report
@@ -124,10 +124,10 @@ impl<'a> Walk<'a> {
     fn first(&mut self) -> State {
         let genesis = self.registry.genesis();
         let durable = HardState::new(genesis.hash());
-        let places = 0..self.registry.voters.len() as u8;
-        let members = places.map(|place| {
-            let mut member = ModelNode::recover(&self.registry, place, durable.clone());
-            if self.registry.is_top() && self.registry.leads_at_first(place) {
+        let indices = 0..self.registry.voters.len() as u8;
+        let members = indices.map(|index| {
+            let mut member = ModelNode::recover(&self.registry, index, durable.clone());
+            if self.registry.is_top() && self.registry.leads_at_first(index) {
                 member = member.lead_region(&mut self.registry, true).member;
             }
             self.number_member(member)
@@ -137,8 +137,8 @@ impl<'a> Walk<'a> {
         State { members, sent: Vec::new(), history, spent: Spent::default() }
     }
 
-    fn run(&mut self, first: State, tell: &mut dyn FnMut(&ModelReport)) {
-        let mut told = 0;
+    fn run(&mut self, first: State, on_progress: &mut dyn FnMut(&ModelReport)) {
+        let mut reported_at = 0;
         let mut stack: Vec<(State, Option<Rc<Link>>, u32)> = vec![(first, None, 0)];
         while let Some((state, path, depth)) = stack.pop() {
             if self.report.states >= self.bounds.states {
@@ -149,30 +149,30 @@ impl<'a> Walk<'a> {
                 self.report.complete = false;
                 continue;
             }
-            for place in 0..state.members.len() as u8 {
-                for step in self.steps(&state, place) {
-                    if let Err((broken, late)) = self.follow(&state, place, step, |next, late| {
-                        let link = Link { place, step, late, before: path.clone() };
+            for index in 0..state.members.len() as u8 {
+                for step in self.steps(&state, index) {
+                    if let Err((broken, late)) = self.follow(&state, index, step, |next, late| {
+                        let link = Link { place: index, step, late, before: path.clone() };
                         stack.push((next, Some(Rc::new(link)), depth + 1));
                     }) {
-                        let last = Link { place, step, late, before: path.clone() };
+                        let last = Link { place: index, step, late, before: path.clone() };
                         self.report.violation = Some((broken, self.in_words(Some(&Rc::new(last)))));
                         return;
                     }
                 }
             }
             self.report.depth = self.report.depth.max(depth);
-            if self.report.states >= told {
-                told = self.report.states + REPORT_EVERY;
-                tell(&self.report);
+            if self.report.states >= reported_at {
+                reported_at = self.report.states + REPORT_EVERY;
+                on_progress(&self.report);
             }
         }
     }
 
     /// All steps that a gateway can take now. The last one is tried first. That is a received message: messages lead to
     /// elections and commits in few steps, so even a search that ends early has seen some.
-    fn steps(&self, state: &State, place: u8) -> Vec<Step> {
-        let member = self.member(state, place);
+    fn steps(&self, state: &State, index: u8) -> Vec<Step> {
+        let member = self.member(state, index);
         let mut steps = Vec::new();
         let hard = member.group().hard();
         let leads = member.group().is_leader();
@@ -210,15 +210,15 @@ impl<'a> Walk<'a> {
         if self.registry.is_top() {
             // An old leader may learn of its successor only much later. Until then two gateways take themselves for the
             // leader of the region.
-            let mut others = self.registry.neighbours(place).filter(|other| *other != place);
+            let mut others = self.registry.neighbours(index).filter(|other| *other != index);
             match member.leads() {
                 false if spent.region_leaders < self.bounds.region_leaders => steps.push(Step::LeadRegion),
                 true if others.any(|other| self.member(state, other).leads()) => steps.push(Step::LoseRegion),
                 _ => {}
             }
         }
-        let heard = state.sent.iter().filter(|sent| self.registry.parcels[**sent as usize].to == place);
-        steps.extend(heard.map(|sent| Step::Hear(*sent)));
+        let received = state.sent.iter().filter(|sent| self.registry.parcels[**sent as usize].to == index);
+        steps.extend(received.map(|sent| Step::Hear(*sent)));
         steps
     }
 
@@ -233,11 +233,11 @@ impl<'a> Walk<'a> {
     fn follow(
         &mut self,
         state: &State,
-        place: u8,
+        index: u8,
         step: Step,
         mut found: impl FnMut(State, bool),
     ) -> Result<(), (Broken, bool)> {
-        let number = state.members[place as usize];
+        let number = state.members[index as usize];
         let mut spent = state.spent;
         match step {
             Step::Remove(_) => spent.removals += 1,
@@ -247,7 +247,7 @@ impl<'a> Walk<'a> {
         }
         let outcomes = match step {
             Step::Add => {
-                let (result, proposed) = self.add(state, place);
+                let (result, proposed) = self.add(state, index);
                 spent.additions += u8::from(proposed);
                 self.outcomes(number, result).into()
             }
@@ -267,16 +267,16 @@ impl<'a> Walk<'a> {
                 continue;
             }
             let mut next = State { spent, ..state.clone() };
-            next.members[place as usize] = outcome.member;
+            next.members[index as usize] = outcome.member;
             for sent in news {
-                self.check_sent(&next, place, sent).map_err(|broken| (broken, outcome.late))?;
+                self.check_sent(&next, index, sent).map_err(|broken| (broken, outcome.late))?;
                 if let Err(at) = next.sent.binary_search(&sent) {
                     next.sent.insert(at, sent);
                 }
             }
             self.forget(&mut next);
             for claim in &outcome.claims {
-                self.check_claim(&mut next, place, claim).map_err(|broken| (broken, outcome.late))?;
+                self.check_claim(&mut next, index, claim).map_err(|broken| (broken, outcome.late))?;
             }
             if self.seen.insert(self.print(&next)) {
                 self.report.states += 1;
@@ -361,10 +361,10 @@ impl<'a> Walk<'a> {
         outcomes
     }
 
-    fn add(&mut self, state: &State, place: u8) -> (StepResult, bool) {
-        let leader = &self.members[state.members[place as usize] as usize].0;
+    fn add(&mut self, state: &State, index: u8) -> (StepResult, bool) {
+        let leader = &self.members[state.members[index as usize] as usize].0;
         let others = state.members.iter().map(|number| &self.members[*number as usize].0);
-        let follow = others.filter(|other| other.place != place && other.durable.term == leader.durable.term);
+        let follow = others.filter(|other| other.place != index && other.durable.term == leader.durable.term);
         let answers: Vec<(u8, Option<Position>)> = follow.map(|other| (other.place, other.durable.committed)).collect();
         let newcomer = state.members.len() as u8 - 1;
         leader.add(&mut self.registry, newcomer, &answers)
@@ -422,12 +422,12 @@ impl<'a> Walk<'a> {
         least.wrapping_add(spent.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835))
     }
 
-    fn member(&self, state: &State, place: u8) -> &ModelNode {
-        &self.members[state.members[place as usize] as usize].0
+    fn member(&self, state: &State, index: u8) -> &ModelNode {
+        &self.members[state.members[index as usize] as usize].0
     }
 
-    fn durable(&self, state: &State, place: u8) -> &HardState {
-        &self.member(state, place).durable
+    fn durable(&self, state: &State, index: u8) -> &HardState {
+        &self.member(state, index).durable
     }
 
     /// Checks something that was sent. C1, C2 and C4: votes and acknowledgements are durable before they are sent, and
@@ -479,21 +479,21 @@ impl<'a> Walk<'a> {
     }
 
     /// Checks a new leader. C3, H1, H3: a quorum of the voters in its accepted document has voted for it, durably.
-    fn check_leader(&self, state: &State, place: u8, term: Term) -> Result<(), Broken> {
-        let member = self.member(state, place);
+    fn check_leader(&self, state: &State, index: u8, term: Term) -> Result<(), Broken> {
+        let member = self.member(state, index);
         let voters = member.group().accepted().voters_in(&self.registry.group).expect("a document of this group");
-        let me = &self.registry.voters[place as usize];
+        let me = &self.registry.voters[index as usize];
         let voted = |voter: &Voter| {
             let durable = self.durable(state, self.registry.place(&voter.node).expect("every voter takes part"));
             durable.term > term || (durable.term == term && durable.voted_for.as_ref() == Some(me))
         };
         match is_quorum(&voters, voted) {
-            _ if !member.leads() => Err(format!("n{place} leads in term {term} and does not lead its region")),
+            _ if !member.leads() => Err(format!("n{index} leads in term {term} and does not lead its region")),
             _ if Index(term.get()).epoch() != member.group().hard().accepted.index.epoch() => {
-                Err(format!("n{place} leads in term {term} with the voters of another epoch"))
+                Err(format!("n{index} leads in term {term} with the voters of another epoch"))
             }
             true => Ok(()),
-            false => Err(format!("n{place} leads in term {term} without the durable votes of a quorum")),
+            false => Err(format!("n{index} leads in term {term} without the durable votes of a quorum")),
         }
     }
 

@@ -63,17 +63,17 @@ impl AlarmTruth {
         }
         let Some(sensor) = &alarm.about.sensor else { return Ok(()) };
         let mut measured = self.measured.get(sensor).into_iter().flatten();
-        let shown = measured.find(|it| Some(it.value) == alarm.sight.value);
-        if alarm.sight.cause == Some(Cause::Above) && shown.is_none_or(|it| !it.is_beyond_limit) {
+        let reported = measured.find(|it| Some(it.value) == alarm.sight.value);
+        if alarm.sight.cause == Some(Cause::Above) && reported.is_none_or(|it| !it.is_beyond_limit) {
             return Err(format!("{sensor} has not measured what fires: {alarm:?}"));
         }
         let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
         if !is_all_clear {
             let known =
                 alarms.entry(alarm.rang).or_insert(Notified { since: alarm.since, evidence: None, until: None });
-            known.since = shown.map_or(known.since, |it| it.time.min(known.since));
+            known.since = reported.map_or(known.since, |it| it.time.min(known.since));
             if !notification.unconfirmed {
-                known.evidence = known.evidence.max(shown.map(|it| it.time));
+                known.evidence = known.evidence.max(reported.map(|it| it.time));
             }
             if alarm.ended == Some(Ending::Past) {
                 known.until = alarm.over;
@@ -83,8 +83,8 @@ impl AlarmTruth {
         let known = alarms.get_mut(&alarm.rang);
         // A minority may not know what the majority has sent since.
         let evidence = if notification.unconfirmed { None } else { known.as_ref().and_then(|known| known.evidence) };
-        if shown.is_none_or(|it| it.is_beyond_limit || Some(it.time) < evidence) {
-            return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {shown:?}"));
+        if reported.is_none_or(|it| it.is_beyond_limit || Some(it.time) < evidence) {
+            return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {reported:?}"));
         }
         if let Some(known) = known {
             known.until = known.until.max(alarm.over);

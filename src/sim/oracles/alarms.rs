@@ -59,13 +59,13 @@ impl Alarms {
             if *known != meant {
                 return Err(format!("alarm {number:?} was {known:?}, and is {meant:?} in document {index}"));
             }
-            for (to, told) in &alarm.told {
-                let done = self.done.entry((number.clone(), to.clone())).or_insert((index, told.news));
-                if (index > done.0 && told.news < done.1) || (index < done.0 && told.news > done.1) {
+            for (to, delivery) in &alarm.told {
+                let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
+                if (index > done.0 && delivery.news < done.1) || (index < done.0 && delivery.news > done.1) {
                     return Err(format!("document {index} has forgotten that {to} was told of alarm {number:?}"));
                 }
                 if index > done.0 {
-                    *done = (index, told.news);
+                    *done = (index, delivery.news);
                 }
             }
         }
@@ -78,16 +78,16 @@ impl Alarms {
     /// If another has sent it, and nothing excuses that.
     pub fn sent(
         &mut self,
-        letter: &Notification,
+        notification: &Notification,
         region: &RegionId,
         by: Process,
         is_excused: impl Fn(Process) -> bool,
     ) -> OracleResult {
-        let number = (region.clone(), letter.alarm.number.unwrap_or_default());
-        let first = self.sent.insert((number.clone(), letter.to.clone(), letter.alarm.news), by);
-        self.told.insert((number, letter.to.clone()));
+        let number = (region.clone(), notification.alarm.number.unwrap_or_default());
+        let first = self.sent.insert((number.clone(), notification.to.clone(), notification.alarm.news), by);
+        self.told.insert((number, notification.to.clone()));
         match first.filter(|first| !is_excused(*first)) {
-            Some(first) => Err(format!("{first:?} and {by:?} told {} of alarm {}", letter.to, letter.id)),
+            Some(first) => Err(format!("{first:?} and {by:?} told {} of alarm {}", notification.to, notification.id)),
             None => Ok(()),
         }
     }

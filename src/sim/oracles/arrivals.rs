@@ -93,14 +93,14 @@ impl Arrivals {
     }
 
     /// Takes the times of all updates that have been followed for long enough.
-    pub fn settle(&mut self, now: u64, places: &[Origin<'_>]) {
+    pub fn settle(&mut self, now: u64, locations: &[Origin<'_>]) {
         let due: Vec<Key> =
             self.followed.iter().filter(|(_, f)| f.at + FOLLOW_US <= now).map(|(k, _)| k.clone()).collect();
         for followed in due.iter().filter_map(|key| self.followed.remove(key)) {
-            let home = places[followed.origin].region;
-            for (i, place) in places.iter().enumerate().filter(|(i, _)| *i != followed.origin) {
-                let near = place.region == home;
-                if place.born.is_none_or(|born| born > followed.at) || (!near && followed.scope == Scope::Region) {
+            let home = locations[followed.origin].region;
+            for (i, location) in locations.iter().enumerate().filter(|(i, _)| *i != followed.origin) {
+                let near = location.region == home;
+                if location.born.is_none_or(|born| born > followed.at) || (!near && followed.scope == Scope::Region) {
                     continue;
                 }
                 let times = if near { &mut self.near } else { &mut self.far };

@@ -102,7 +102,7 @@ impl Hierarchy {
     pub(super) fn begins_epoch(&self, region: &RegionId, first: Hash, ledger: &Ledger) -> OracleResult {
         let mut committed =
             self.documents.values().filter(|it| ledger.is_committed(&GroupId::Top, it.header().index, it.hash()));
-        if committed.any(|global| global.epoch_document(region).is_some_and(|named| named.hash() == first)) {
+        if committed.any(|global| global.epoch_document(region).is_some_and(|referenced| referenced.hash() == first)) {
             return Ok(());
         }
         Err(format!("{region} begins an epoch with {first:?}, which the top has not committed"))

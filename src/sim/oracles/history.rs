@@ -100,9 +100,9 @@ impl History {
                     .readings
                     .push(reading_of.clone());
             }
-            let said = self.said.entry(reading_of).or_default();
-            said.values.push(reading.value);
-            said.at = now;
+            let given = self.said.entry(reading_of).or_default();
+            given.values.push(reading.value);
+            given.at = now;
         }
     }
 
@@ -130,8 +130,8 @@ impl History {
     }
 
     /// An acknowledged reading of this gateway that is not among those that it holds.
-    pub fn lacking_at(&self, node: &NodeId, held: &Times) -> Option<String> {
-        let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !held.contains(*it))?;
+    pub fn lacking_at(&self, node: &NodeId, stored: &Times) -> Option<String> {
+        let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !stored.contains(*it))?;
         Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
     }
 
@@ -195,10 +195,11 @@ impl History {
             return Ok(());
         }
         let covered = self.covered.get(chain).copied().unwrap_or_default();
-        let is_durable = |place| place <= covered || self.copied.contains(&(keeper.clone(), chain.clone(), place));
-        match places.iter().find(|place| !is_durable(**place)) {
-            Some(place) => {
-                Err(format!("{} confirms {place:?} of {}, which is not on its disk", keeper.node, chain.node))
+        let is_durable =
+            |position| position <= covered || self.copied.contains(&(keeper.clone(), chain.clone(), position));
+        match places.iter().find(|position| !is_durable(**position)) {
+            Some(position) => {
+                Err(format!("{} confirms {position:?} of {}, which is not on its disk", keeper.node, chain.node))
             }
             None => Ok(()),
         }
@@ -251,8 +252,8 @@ impl History {
     fn invented(&self, samples: &[u8]) -> OracleResult {
         for ((node, channel), samples) in unpacked(samples) {
             for sample in samples {
-                let said = self.said.get(&((node.clone(), channel.clone()), sample.time));
-                if said.is_none_or(|said| !said.values.contains(&sample.value)) {
+                let given = self.said.get(&((node.clone(), channel.clone()), sample.time));
+                if given.is_none_or(|given| !given.values.contains(&sample.value)) {
                     return Err(format!("no sensor has said {sample:?} of {node}/{channel}"));
                 }
             }
@@ -280,7 +281,7 @@ impl History {
             return Err(format!("{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"));
         }
         for reading in readings {
-            let age = self.said.get(reading).map_or(0, |said| now - said.at);
+            let age = self.said.get(reading).map_or(0, |given| now - given.at);
             if is_calm && age > COPIED_WITHIN_US {
                 let ((origin, channel), time) = reading;
                 let age = age / 1000;
@@ -291,9 +292,9 @@ impl History {
         Ok(())
     }
 
-    /// A reading that fewer gateways hold than must. `held` is what each of them holds.
-    pub fn lacking(&self, held: &[Times], copies: usize) -> Option<String> {
-        let holders = |reading| held.iter().filter(|held| held.contains(reading)).count();
+    /// A reading that fewer gateways hold than must. `stored` is what each of them holds.
+    pub fn lacking(&self, stored: &[Times], copies: usize) -> Option<String> {
+        let holders = |reading| stored.iter().filter(|stored| stored.contains(reading)).count();
         let mut required = self.said.keys().filter(|reading| !self.excused.contains(*reading));
         let reading = required.find(|reading| holders(reading) < copies)?;
         let ((origin, channel), time) = reading;

@@ -39,34 +39,34 @@ const HELD: usize = 8;
 ///
 /// # Errors
 /// The first number that is above its bound.
-pub fn within(size: ClusterSize, held: &Footprint) -> OracleResult {
+pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
     let ClusterSize { nodes, channels, regions, region } = size;
     let groups = if regions > 1 { 2 } else { 1 };
     // Every gateway may publish a suspicion and a removal of every other one.
     let entries = nodes * (channels + OWN_SYSTEM_CHANNELS + 2 * nodes);
-    let abroad = if regions > 1 { regions + REMOTE_LINKS } else { 0 };
-    let links = region.min(LINKS_NEAR) + abroad + LINKS_WANTED;
+    let remote = if regions > 1 { regions + REMOTE_LINKS } else { 0 };
+    let links = region.min(LINKS_NEAR) + remote + LINKS_WANTED;
     let bounds = [
-        ("entries", held.entries, entries),
-        ("keys in outboxes", held.outbox, 0),
-        ("origins", held.origins, nodes),
-        ("members", held.members, nodes),
-        ("doubted members", held.doubted, 0),
+        ("entries", footprint.entries, entries),
+        ("keys in outboxes", footprint.outbox, 0),
+        ("origins", footprint.origins, nodes),
+        ("members", footprint.members, nodes),
+        ("doubted members", footprint.doubted, 0),
         // For each gateway, one dial to one of its addresses, and one wait until the next.
-        ("dials and waits", held.dials, 2 * nodes),
+        ("dials and waits", footprint.dials, 2 * nodes),
         // In a small cluster, one link to each other gateway, and one that is about to replace that.
-        ("links", held.links, links.min(2 * nodes)),
-        ("repairs", held.repairs, 2 * held.links),
-        ("documents", held.documents, DOCUMENTS),
-        ("bodies", held.bodies, BODIES),
+        ("links", footprint.links, links.min(2 * nodes)),
+        ("repairs", footprint.repairs, 2 * footprint.links),
+        ("documents", footprint.documents, DOCUMENTS),
+        ("bodies", footprint.bodies, BODIES),
         // The newest document of each region and of the top may be on its way to this gateway, and from it to others.
-        ("fetches", held.fetches, (regions + 1) * (2 + nodes)),
-        ("gaps in ledgers", held.gaps, 0),
-        ("unanswered requests", held.requests, 0),
-        ("unwritten entries", held.unwritten, channels + nodes),
-        ("held messages", held.held, HELD * groups),
+        ("fetches", footprint.fetches, (regions + 1) * (2 + nodes)),
+        ("gaps in ledgers", footprint.gaps, 0),
+        ("unanswered requests", footprint.requests, 0),
+        ("unwritten entries", footprint.unwritten, channels + nodes),
+        ("held messages", footprint.held, HELD * groups),
         // For each gateway that asks, its newest question of each of four kinds, and the answer.
-        ("relayed questions", held.relayed, 8 * nodes),
+        ("relayed questions", footprint.relayed, 8 * nodes),
     ];
     match bounds.iter().find(|(_, is, most)| is > most) {
         Some((what, is, most)) => Err(format!("holds {is} {what}, {most} at most")),

@@ -41,10 +41,10 @@ impl Merges {
         }
         self.grow(member);
         match self.held[member].get_mut(key) {
-            Some(held) if held.supersedes(entry) => {
-                return Err(format!("{key} goes back from {} to {}", held.stamp, entry.stamp));
+            Some(stored) if stored.supersedes(entry) => {
+                return Err(format!("{key} goes back from {} to {}", stored.stamp, entry.stamp));
             }
-            Some(held) => *held = entry.clone(),
+            Some(stored) => *stored = entry.clone(),
             None => {
                 self.held[member].insert(key.clone(), entry.clone());
             }
@@ -65,13 +65,13 @@ impl Merges {
 
     /// Number of gateways, without `besides`, that have ever held this stamp of a key or a newer one.
     pub fn holders(&self, besides: usize, key: &Key, stamp: Hlc) -> usize {
-        let holds = |ever: &BTreeMap<Key, Hlc>| ever.get(key).is_some_and(|held| *held >= stamp);
+        let holds = |ever: &BTreeMap<Key, Hlc>| ever.get(key).is_some_and(|stored| *stored >= stamp);
         self.ever.iter().enumerate().filter(|(member, ever)| *member != besides && holds(ever)).count()
     }
 
     /// An operator had an origin forgotten: older entries of it may follow.
     pub fn forgotten(&mut self, origin: &NodeId) {
-        self.held.iter_mut().for_each(|held| held.retain(|key, _| key.origin != *origin));
+        self.held.iter_mut().for_each(|stored| stored.retain(|key, _| key.origin != *origin));
     }
 
     /// One gateway has dropped entries of an origin: older ones may follow.

@@ -258,10 +258,10 @@ impl Oracles {
 
 /// True if a majority of the voters agrees in a majority of the regions. This does not use the function of the core, so
 /// that a mistake there is found.
-pub(crate) fn is_quorum(voters: &Voters, says: impl Fn(&Voter) -> bool) -> bool {
+pub(crate) fn is_quorum(voters: &Voters, agrees: impl Fn(&Voter) -> bool) -> bool {
     let mut regions = (0, 0);
     for all in voters.regions().values() {
-        let saying = all.iter().filter(|voter| says(voter)).count();
+        let saying = all.iter().filter(|voter| agrees(voter)).count();
         regions.0 += usize::from(saying > all.len() / 2);
         regions.1 += 1;
     }

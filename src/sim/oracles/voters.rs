@@ -24,8 +24,8 @@ pub struct Configurations {
 impl Configurations {
     /// A store now holds that `at` is committed.
     pub fn holds(&mut self, store: StoreId, group: &GroupId, at: Position) {
-        let held = self.held.entry((store, group.clone())).or_default();
-        *held = at.index.max(*held);
+        let stored = self.held.entry((store, group.clone())).or_default();
+        *stored = at.index.max(*stored);
     }
 
     /// The leader of a region proposes `added` as a voter, while the newest committed document on its own disk is
@@ -34,12 +34,12 @@ impl Configurations {
     /// # Errors
     /// If the disk of the new voter holds only an older one.
     pub fn adds(&self, group: &GroupId, added: &Voter, committed: Option<Position>) -> OracleResult {
-        let held = self.held.get(&(added.store, group.clone())).copied();
+        let stored = self.held.get(&(added.store, group.clone())).copied();
         let newest = committed.map(|at| at.index);
-        if held >= newest {
+        if stored >= newest {
             return Ok(());
         }
-        Err(format!("{added:?} becomes a voter of {group} and holds {held:?}, while {newest:?} is committed"))
+        Err(format!("{added:?} becomes a voter of {group} and holds {stored:?}, while {newest:?} is committed"))
     }
 
     /// A document became durable somewhere.
@@ -99,8 +99,9 @@ fn always_intersect(a: &Voters, b: &Voters) -> bool {
 fn can_miss(a: &Voters, b: &Voters) -> bool {
     // Regions in which every majority of `a` shares a voter with every majority of `b`.
     let bound = a.regions().iter().filter(|(region, here)| {
-        let there = b.regions().get(*region);
-        there.is_some_and(|there| !can_share_none(here.len(), there.len(), here.intersection(there).count()))
+        let in_region = b.regions().get(*region);
+        in_region
+            .is_some_and(|in_region| !can_share_none(here.len(), in_region.len(), here.intersection(in_region).count()))
     });
     can_share_none(a.regions().len(), b.regions().len(), bound.count())
 }

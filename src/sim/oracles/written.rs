@@ -26,10 +26,10 @@ impl Written {
 
     /// True if a gateway may still hold this stamp of a key (or `None`, no entry) while others hold a newer one: the
     /// newer entry has not had the time to arrive everywhere.
-    pub fn may_lag(&self, now: u64, key: &Key, held: Option<Hlc>) -> bool {
+    pub fn may_lag(&self, now: u64, key: &Key, stored: Option<Hlc>) -> bool {
         let Some(writes) = self.0.get(key) else { return false };
         let settled = writes.iter().rev().find(|(_, at)| at + ON_ITS_WAY_US <= now);
-        settled.is_none_or(|(stamp, _)| held >= Some(*stamp))
+        settled.is_none_or(|(stamp, _)| stored >= Some(*stamp))
     }
 }
 

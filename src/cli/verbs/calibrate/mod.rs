@@ -317,8 +317,8 @@ fn fit_group(
     let record_of = |name: &str, series: &Series| {
         let row = before.iter().find(|row| format!("{}:{}", row.node, row.channel) == name)?;
         let CalibrationRow { offset, gain, scatter, shared_sigma, range, .. } = *row;
-        let (there, back) = conversions(series)?;
-        Some(Record { offset, gain, scatter, shared_sigma, range }.converted(there, back))
+        let (forward, back) = conversions(series)?;
+        Some(Record { offset, gain, scatter, shared_sigma, range }.converted(forward, back))
     };
     // A reference may have a correction of its own, from its certificate.
     let truth = reference.map(|Reference { name, series }| {

@@ -54,8 +54,8 @@ async fn readings(client: &Client, name: &str) -> Result<(u64, Named), CliError>
     let readings: Readings = client.get(&format!("/v1/readings?as_of={name}"), TIMEOUT).await?;
     let index =
         readings.as_of.ok_or_else(|| CliError::failed("the node did not say which checkpoint it answered for"))?;
-    let named = readings.readings.into_iter().map(|row| ((row.node.clone(), row.channel.clone()), row));
-    Ok((index, named.collect()))
+    let by_name = readings.readings.into_iter().map(|row| ((row.node.clone(), row.channel.clone()), row));
+    Ok((index, by_name.collect()))
 }
 
 fn compare(before: &Named, after: &Named) -> Vec<Difference> {

@@ -61,16 +61,16 @@ impl Regions {
         let mut summaries = Vec::new();
         let mut outcome = Ok(());
         for region in regions {
-            let named = header.regions.get(region);
-            let (index, hash) = match (fused.of.get(region), named) {
+            let referenced = header.regions.get(region);
+            let (index, hash) = match (fused.of.get(region), referenced) {
                 (Some(None), _) | (None, None) => continue,
                 (Some(Some(index)), _) => (*index, None),
-                (None, Some(named)) => (named.index, Some(named.hash)),
+                (None, Some(referenced)) => (referenced.index, Some(referenced.hash)),
             };
             match self.summary(&status, region, index, hash).await {
                 Ok(summary) => summaries.extend(summary),
-                Err(trouble) => {
-                    outcome = Err((region, trouble));
+                Err(problem) => {
+                    outcome = Err((region, problem));
                     break;
                 }
             }
@@ -102,14 +102,14 @@ impl Regions {
             return Err(wrong(format!("it is {} there, and {} is named", document.hash().short(), hash.short())));
         }
         let header = document.header();
-        let (Some(fused), Some(named)) = (&header.fused, header.body) else { return Ok(None) };
-        if Hash::of(&body) != named {
+        let (Some(fused), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
+        if Hash::of(&body) != referenced {
             return Err(wrong("its readings are not those that it names".into()));
         }
         let entries = entries(&body).map_err(wrong)?;
-        let held = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
+        let stored = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let at = header.taken_at.time.wall();
-        summarize_again(fused, held, region, index, at).map(Some).map_err(wrong)
+        summarize_again(fused, stored, region, index, at).map(Some).map_err(wrong)
     }
 
     /// A region's document and its readings, from the first of some of its nodes that holds both.
@@ -122,22 +122,22 @@ impl Regions {
         if self.silent.contains(region) {
             return Err(RecomputeError::Missing(self.without.get(region).cloned().unwrap_or_default()));
         }
-        let there = asking_region(&self.client, status, region.as_str())
+        let region_client = asking_region(&self.client, status, region.as_str())
             .map_err(|error| RecomputeError::Missing(error.message))?;
         let mut why = String::new();
         let mut silent = true;
-        for addr in there.target.addrs.iter().take(TRIES) {
-            let node = there.at(addr);
+        for addr in region_client.target.addrs.iter().take(TRIES) {
+            let node = region_client.at(addr);
             // The readings first: most documents are long kept when these are gone.
             let body = node.get_bytes(&format!("/v1/checkpoints/{}/body", index.get()), TIMEOUT).await;
-            let held = match body {
+            let stored = match body {
                 Ok(body) => {
                     node.get_bytes(&format!("/v1/checkpoints/{}", index.get()), TIMEOUT).await.map(|doc| (doc, body))
                 }
                 Err(error) => Err(error),
             };
-            match held {
-                Ok(held) => return Ok(held),
+            match stored {
+                Ok(stored) => return Ok(stored),
                 Err(error) => {
                     silent &= error.kind == Kind::Unreachable;
                     why = error.message;

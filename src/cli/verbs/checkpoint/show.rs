@@ -39,7 +39,7 @@ const COLUMNS: &[Column<(String, String)>] =
 pub async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
     let document = document(&args.group.client(cx).await?, &args.checkpoint, &args.group).await?;
     let header = document.header();
-    let shown = CheckpointDetails {
+    let details = CheckpointDetails {
         schema: "sensorctl/checkpoint-show/v1",
         group: header.group.to_string(),
         index: header.index.get(),
@@ -50,15 +50,15 @@ pub async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
         readings: header.counts.readings,
         document: header,
     };
-    output::print_with(cx.format, &shown, std::slice::from_ref(&shown), |wide| {
+    output::print_with(cx.format, &details, std::slice::from_ref(&details), |wide| {
         let mut rows = Vec::new();
         let mut row = |field: &str, value: String| rows.push((field.to_owned(), value));
-        row("group", shown.group.clone());
-        row("index", shown.index.to_string());
-        row("hash", shown.hash.clone());
-        row("parent", or_dash(shown.parent.clone()));
-        row("taken at", taken_at(shown.index, &shown.taken_at));
-        row("proposer", shown.proposer.clone());
+        row("group", details.group.clone());
+        row("index", details.index.to_string());
+        row("hash", details.hash.clone());
+        row("parent", or_dash(details.parent.clone()));
+        row("taken at", taken_at(details.index, &details.taken_at));
+        row("proposer", details.proposer.clone());
         row("voters", header.voters.iter().map(|voter| voter.node.to_string()).collect::<Vec<_>>().join(" "));
         for (region, at) in &header.regions {
             let taken = time::date_time(&rfc3339(at.taken_at.wall()));

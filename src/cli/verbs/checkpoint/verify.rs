@@ -107,9 +107,9 @@ impl Chain {
                 return Err(format!("checkpoint {} follows {}", index.get(), last.get()));
             }
             if header.parent != Some(hash) {
-                let named = or_dash(header.parent.map(|parent| parent.short()));
+                let referenced = or_dash(header.parent.map(|parent| parent.short()));
                 return Err(format!(
-                    "checkpoint {} names parent {named}, but {} is {}",
+                    "checkpoint {} names parent {referenced}, but {} is {}",
                     index.get(),
                     last.get(),
                     hash.short()
@@ -245,7 +245,7 @@ async fn check(
     if let Err(why) = chain.add(&document, Index(place)) {
         return Ok(Err(why));
     }
-    let held = match (bodies && row.body_held, document.header().body) {
+    let stored = match (bodies && row.body_held, document.header().body) {
         // The oldest readings go at each commit, so these may have gone since the list was made.
         (true, Some(body)) => {
             let bytes = client.get_if_kept(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
@@ -253,7 +253,7 @@ async fn check(
         }
         _ => None,
     };
-    if let Some((body, bytes)) = held {
+    if let Some((body, bytes)) = stored {
         let found = Hash::of(&bytes);
         if found != body {
             return Ok(Err(format!(

@@ -86,11 +86,11 @@ pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&s
         );
     }
     let mut config = config_of(cluster)?;
-    let place = config.add_node(region);
+    let index = config.add_node(region);
     let root = cluster.nodes[0].dir.parent().and_then(|nodes| nodes.parent()).map(std::path::Path::to_owned);
     let root = root.ok_or_else(|| CliError::failed("the cluster's directory has no parent"))?;
-    let node = files::local_node(&config, place, &root);
-    files::write_node(&config, place, &node)?;
+    let node = files::local_node(&config, index, &root);
+    files::write_node(&config, index, &node)?;
     let running = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
     keys::let_in(&Client::new(Target { addrs: running, cluster: Some(cluster.name.clone()) }), &node).await?;
     run_node(&node, &[]).await?;

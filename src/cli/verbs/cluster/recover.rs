@@ -44,8 +44,8 @@ pub struct RecoverArgs {
 }
 
 /// Begins with a file that has a checkpoint and its readings.
-pub fn from_file(cx: &Context, file: &Path, config: Option<PathBuf>, named: ClusterName) -> Result<(), CliError> {
-    run(cx, RecoverArgs { from: file.to_string_lossy().into_owned(), on: None, config, named })
+pub fn from_file(cx: &Context, file: &Path, config: Option<PathBuf>, requested: ClusterName) -> Result<(), CliError> {
+    run(cx, RecoverArgs { from: file.to_string_lossy().into_owned(), on: None, config, named: requested })
 }
 
 pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
@@ -167,8 +167,8 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     let part = Part { file: Path::new(from), region: None };
     let blocks = if contents.is_some() { part.restore(config, NO_STORE)? } else { 0 };
     if let Some(body) = body {
-        let kept = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
-        kept.map_err(|error| CliError::failed(chain(&error)))?;
+        let stored = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
+        stored.map_err(|error| CliError::failed(chain(&error)))?;
     }
     let roster = roster_of(config, opened.recovered.roster, contents)?;
     let params = &config.params;

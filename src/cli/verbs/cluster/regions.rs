@@ -53,11 +53,11 @@ pub struct RemoveRegionArgs {
 }
 
 /// A client for the cluster that is meant: of this machine, or elsewhere.
-fn any_client(cx: &Context, named: &ClusterName) -> Result<Client, CliError> {
-    if cx.is_elsewhere(named.name.as_deref())? {
+fn any_client(cx: &Context, requested: &ClusterName) -> Result<Client, CliError> {
+    if cx.is_elsewhere(requested.name.as_deref())? {
         cx.client()
     } else {
-        client(&cx.local_cluster(named.name.as_deref())?)
+        client(&cx.local_cluster(requested.name.as_deref())?)
     }
 }
 
@@ -83,20 +83,21 @@ pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let client = any_client(cx, &args.named)?;
     let known = status::ask(&client).await?;
     let is_added = |status: &Status| status.regions.iter().any(|known| known.id == *region);
-    let report =
-        |there: &[String]| eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, there.join(", "));
+    let report = |in_region: &[String]| {
+        eprintln!("region {region} is part of cluster {}: {}", known.cluster.name, in_region.join(", "))
+    };
     // The first gateway that joins a region adds it.
     if elsewhere && is_added(&known) {
         report(&alive_in(&known, region));
         return Ok(());
     }
     may_be_added(&client, &known, region).await?;
-    let there = if elsewhere { alive_in(&known, region) } else { start(cx, &args, &client).await? };
-    if there.is_empty() {
+    let in_region = if elsewhere { alive_in(&known, region) } else { start(cx, &args, &client).await? };
+    if in_region.is_empty() {
         return Err(CliError::failed(format!("no gateway of region {region} runs"))
             .hint(format!("start its gateways first, with region = {region:?} in their files")));
     }
-    let voters: Vec<&String> = there.iter().take(if there.len() < 3 { 1 } else { 3 }).collect();
+    let voters: Vec<&String> = in_region.iter().take(if in_region.len() < 3 { 1 } else { 3 }).collect();
     let body = json!({ "voters": voters });
     let path = format!("/v1/regions/{region}");
     if let Err(error) = client.command::<serde_json::Value>(Method::POST, &path, Some(&body), COMMIT_TIMEOUT).await
@@ -104,7 +105,7 @@ pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     {
         return Err(error);
     }
-    report(&there);
+    report(&in_region);
     Ok(())
 }
 
@@ -132,19 +133,19 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
 
 /// Gateways of a region that run.
 fn alive_in(status: &Status, region: &str) -> Vec<String> {
-    let there = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
-    there.map(|node| node.id.clone()).collect()
+    let in_region = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
+    in_region.map(|node| node.id.clone()).collect()
 }
 
 /// Starts gateways of a new region on this machine, and waits until the cluster knows them.
 async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Vec<String>, CliError> {
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
-    let mut there: Vec<String> =
+    let mut in_region: Vec<String> =
         cluster.nodes.iter().filter(|node| node.region == args.region).map(|node| node.id.clone()).collect();
     // A second attempt goes on with the gateways of the first.
-    while there.len() < usize::from(args.nodes) {
+    while in_region.len() < usize::from(args.nodes) {
         let node = nodes::add_one(cx, &mut cluster, Some(&args.region)).await?;
-        there.push(node.id);
+        in_region.push(node.id);
     }
     let alive = async {
         let mut ticks = tokio::time::interval(Duration::from_millis(100));
@@ -152,7 +153,7 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
             ticks.tick().await;
             let Ok(seen) = status::ask(client).await else { continue };
             let alive = alive_in(&seen, &args.region);
-            if there.iter().all(|id| alive.contains(id)) {
+            if in_region.iter().all(|id| alive.contains(id)) {
                 return;
             }
         }
@@ -161,28 +162,28 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
         let why = format!("the cluster does not know all gateways of region {} yet", args.region);
         CliError::unreachable(why).hint("the same command again goes on from here")
     })?;
-    Ok(there)
+    Ok(in_region)
 }
 
 /// Asks until the region is out: the gateway that leads all regions may belong to it, and then stops leading.
 async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
     let path = format!("/v1/regions/{region}");
-    let mut asked: Result<serde_json::Value, RequestError> =
+    let mut response: Result<serde_json::Value, RequestError> =
         client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
     let mut ticks = tokio::time::interval(Duration::from_millis(200));
     for _ in 0..ATTEMPTS_MAX {
-        match &asked {
+        match &response {
             Err(error) if error.is("not_ready") => {}
             _ => break,
         }
         ticks.tick().await;
-        let there = status::ask(client).await?.regions.iter().any(|known| known.id == region);
-        if !there {
+        let in_region = status::ask(client).await?.regions.iter().any(|known| known.id == region);
+        if !in_region {
             return Ok(());
         }
-        asked = client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
+        response = client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
     }
-    Ok(asked.map(|_| ())?)
+    Ok(response.map(|_| ())?)
 }
 
 /// The gateways of a region, also silent ones. The one that answers comes last, since it reaches nobody without its key.

@@ -76,7 +76,7 @@ async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
             .of_gateway(&status, node)
             .get::<NodeStatus>("/v1/node", ANSWER_TIMEOUT)
             .await
-            .is_ok_and(|there| there.id == id)
+            .is_ok_and(|response| response.id == id)
     {
         let api = node.api.as_ref().unwrap_or(&node.addr);
         return Err(
@@ -115,8 +115,8 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
         && is_alive
         && (region.voters > 1 || is_local)
     {
-        let asked = if is_local { client.clone() } else { client.of_region(status, &region.id) };
-        let taken = take_vote(&asked, id).await;
+        let response = if is_local { client.clone() } else { client.of_region(status, &region.id) };
+        let taken = take_vote(&response, id).await;
 
         // A stolen gateway of a site may refuse.
         if is_local {
@@ -166,10 +166,10 @@ pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> 
         return Err(error.into());
     }
     // Its tokens for gateways end with it. Programs may depend on the others.
-    let kept: Vec<String> =
+    let retained: Vec<String> =
         made.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
-    if !kept.is_empty() {
-        eprintln!("these tokens that {id} made still count: {}", printable(&kept.join(", ")));
+    if !retained.is_empty() {
+        eprintln!("these tokens that {id} made still count: {}", printable(&retained.join(", ")));
         eprintln!("if {id} may be in the wrong hands, end them: sensorctl token rm --made-by {id}");
     }
     Ok(())
@@ -182,8 +182,9 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
-            let asked = client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
-            match asked {
+            let response =
+                client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
+            match response {
                 // The gateway that is asked still takes it for alive.
                 Err(error) if error.is("refused") => {}
                 // Its readings have expired.
@@ -201,7 +202,7 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
 
 /// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
 async fn until_led(client: &Client, gone: &str) -> Result<(), CliError> {
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
@@ -213,7 +214,7 @@ async fn until_led(client: &Client, gone: &str) -> Result<(), CliError> {
         }
     };
     let late = |_| CliError::unreachable(format!("{gone} is removed, but the others have no leader yet"));
-    tokio::time::timeout(LEADER_TIMEOUT, look).await.map_err(late)
+    tokio::time::timeout(LEADER_TIMEOUT, poll).await.map_err(late)
 }
 
 /// Takes stopped gateways out of the cluster's file, so that they are not started again. Their folders are renamed: a new

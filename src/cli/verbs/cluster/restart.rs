@@ -102,7 +102,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
 async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
     let progress = Progress::new();
     let mut wrong = String::new();
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         for node in &cluster.nodes {
             let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
@@ -117,7 +117,7 @@ async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
             }
         }
     };
-    let in_time = tokio::time::timeout(HEALTHY_TIMEOUT, look).await;
+    let in_time = tokio::time::timeout(HEALTHY_TIMEOUT, poll).await;
     drop(progress);
     in_time.map_err(|_| {
         let why = format!("cluster {} is still unhealthy after {} s: {wrong}", cluster.name, HEALTHY_TIMEOUT.as_secs());

@@ -104,8 +104,8 @@ fn show(cx: &Context, text: &str) -> Result<(), CliError> {
         return Ok(std::io::stdout().write_all(text.as_bytes())?);
     }
     let config = toml::from_str(text).map_err(|error| CliError::because("our own settings", &error))?;
-    let shown = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
-    output::print(cx.format, &shown, std::slice::from_ref(&shown), &[])
+    let output = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
+    output::print(cx.format, &output, std::slice::from_ref(&output), &[])
 }
 
 fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
@@ -119,7 +119,7 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
     }
     for Checked { file, kind, doubts, .. } in &files {
         let Some(kind) = kind else { continue };
-        doubts.iter().for_each(|doubt| say(doubt));
+        doubts.iter().for_each(|warning| say(warning));
         if doubts.is_empty() {
             if *kind == "rules" {
                 say(&format!("{file}: valid rules"))
@@ -138,13 +138,13 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
 fn checked(path: &Path) -> Checked {
     let file = path.display().to_string();
     let outcome = match config::check(path) {
-        Ok((ConfigKind::Node, doubts)) => Ok(("node", doubts)),
-        Ok((ConfigKind::Cluster, doubts)) => Ok(("cluster", doubts)),
+        Ok((ConfigKind::Node, warnings)) => Ok(("node", warnings)),
+        Ok((ConfigKind::Cluster, warnings)) => Ok(("cluster", warnings)),
         Err(_) if config::rules::is_rules_file(path) => config::rules::load(path).map(|rules| ("rules", rules.doubts)),
         Err(error) => Err(error),
     };
     match outcome {
-        Ok((kind, doubts)) => Checked { file, ok: true, kind: Some(kind), doubts, error: None },
+        Ok((kind, warnings)) => Checked { file, ok: true, kind: Some(kind), doubts: warnings, error: None },
         Err(error) => Checked { file, ok: false, kind: None, doubts: Vec::new(), error: Some(error.to_string()) },
     }
 }

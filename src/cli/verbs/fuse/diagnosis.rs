@@ -47,10 +47,10 @@ pub(super) fn baseline_text(row: &DiagnosisRow, group_unit: Option<&str>) -> Opt
     let baseline = row.baseline.as_ref()?;
     let limit = baseline.limit.map(two_digits);
     let scale = limit.unwrap_or(baseline.offset.abs().max(0.1));
-    let places = (1.0 - scale.log10().floor()).clamp(0.0, 9.0) as usize;
-    let limit = limit.map(|limit| format!(" ± {limit:.places$}")).unwrap_or_default();
+    let decimals = (1.0 - scale.log10().floor()).clamp(0.0, 9.0) as usize;
+    let limit = limit.map(|limit| format!(" ± {limit:.decimals$}")).unwrap_or_default();
     let unit = row.unit.as_deref().filter(|unit| Some(*unit) != group_unit);
     let unit = unit.map(|unit| format!(" {unit}")).unwrap_or_default();
     let learning = if baseline.learning { " (learning)" } else { "" };
-    Some(format!("{:+.places$}{limit}{unit}{learning}", baseline.offset))
+    Some(format!("{:+.decimals$}{limit}{unit}{learning}", baseline.offset))
 }

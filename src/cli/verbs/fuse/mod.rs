@@ -277,17 +277,17 @@ pub fn notes(row: &EstimateRow) -> String {
         _ => {}
     }
     if !row.rejected.is_empty() || row.unnamed > 0 {
-        let named = row.rejected.iter().take(LISTED_MAX);
-        let named: Vec<String> =
-            named.map(|r| format!("{}:{} ({})", r.node, r.channel, reason(&r.reason, r.off, row))).collect();
+        let listed = row.rejected.iter().take(LISTED_MAX);
+        let listed: Vec<String> =
+            listed.map(|r| format!("{}:{} ({})", r.node, r.channel, reason(&r.reason, r.off, row))).collect();
         let count = row.rejected.len() as u64 + row.unnamed;
-        let more = count - named.len() as u64;
+        let more = count - listed.len() as u64;
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        notes.push(format!("{count} rejected: {}{more}", named.join(", ")));
+        notes.push(format!("{count} rejected: {}{more}", listed.join(", ")));
     }
     if !row.marked.is_empty() {
-        let named = row.marked.iter().take(LISTED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
-        notes.push(format!("{} marked and used: {}", row.marked.len(), named.collect::<Vec<_>>().join(", ")));
+        let listed = row.marked.iter().take(LISTED_MAX).map(|it| format!("{}:{} ({})", it.node, it.channel, it.reason));
+        notes.push(format!("{} marked and used: {}", row.marked.len(), listed.collect::<Vec<_>>().join(", ")));
     }
     if row.stale > 0 {
         notes.push(format!("{} stale", row.stale));

@@ -64,7 +64,7 @@ impl Subject {
 }
 
 fn room(word: &str, estimates: &[EstimateRow]) -> Option<String> {
-    let named = estimates.iter().filter(|row| names_room(word, &row.group, row.label.as_deref()));
-    let mut names: BTreeSet<String> = named.map(|row| row.group.clone()).collect();
+    let matching = estimates.iter().filter(|row| names_room(word, &row.group, row.label.as_deref()));
+    let mut names: BTreeSet<String> = matching.map(|row| row.group.clone()).collect();
     if names.len() == 1 { names.pop_first() } else { names.take(word) }
 }

@@ -71,11 +71,11 @@ impl<'a> Pages<'a> {
 
     /// The silent gateways for people, each with the time from which on its readings may be missing.
     pub fn missing(&self) -> String {
-        let named = |name: &String| match self.missing_since.get(name) {
+        let describe = |name: &String| match self.missing_since.get(name) {
             Some(since) => format!("{name} since {}", time::date_time(since)),
             None => name.clone(),
         };
-        self.silent.iter().map(named).collect::<Vec<_>>().join(", ")
+        self.silent.iter().map(describe).collect::<Vec<_>>().join(", ")
     }
 }
 

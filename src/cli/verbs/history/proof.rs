@@ -52,12 +52,12 @@ pub struct Proof {
     pub broken: Vec<BrokenBlock>,
 }
 
-/// Walks a chain from its newest block down. `named` are the ids that checkpoints have for its blocks, oldest checkpoint
+/// Walks a chain from its newest block down. `referenced` are the ids that checkpoints have for its blocks, oldest checkpoint
 /// first.
-pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> Proof {
+pub fn prove(chain: &Voter, headers: Vec<Header>, referenced: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> Proof {
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
-    let numbers: BTreeSet<u64> = headers.keys().chain(named.keys()).copied().collect();
+    let numbers: BTreeSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();
     let mut proof = Proof::default();
     let mut above = None::<(u64, Option<Hash>)>;
     let mut since: Option<Naming> = None;
@@ -67,16 +67,20 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Has
             above = None;
             since = None;
         }
-        let named = named.get(&number).map(Vec::as_slice).unwrap_or_default();
+        let referenced = referenced.get(&number).map(Vec::as_slice).unwrap_or_default();
         let Some(header) = headers.remove(&number) else {
-            let by = named.first().map(|(_, by)| format!(", and checkpoint {} names it", by.index)).unwrap_or_default();
+            let by =
+                referenced.first().map(|(_, by)| format!(", and checkpoint {} names it", by.index)).unwrap_or_default();
             proof.broken.push(BrokenBlock::missing(chain, number, format!("it is missing{by}")));
             above = Some((number, None));
             since = None;
             continue;
         };
         let id = header.id();
-        let other = named.iter().find(|(named, _)| *named != id).map(|(_, by)| format!("checkpoint {}", by.index));
+        let other = referenced
+            .iter()
+            .find(|(referenced, _)| *referenced != id)
+            .map(|(_, by)| format!("checkpoint {}", by.index));
         let next =
             above.and_then(|(_, parent)| parent).filter(|parent| *parent != id).map(|_| "the next block".to_owned());
         above = Some((number, Some(header.parent)));
@@ -91,7 +95,8 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Has
             since = None;
             continue;
         }
-        if let Some((_, by)) = named.first().filter(|(_, by)| since.as_ref().is_none_or(|since| by.index < since.index))
+        if let Some((_, by)) =
+            referenced.first().filter(|(_, by)| since.as_ref().is_none_or(|since| by.index < since.index))
         {
             since = Some(by.clone());
         }

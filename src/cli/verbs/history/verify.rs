@@ -225,14 +225,14 @@ async fn verify_region(
             format!("the disk of {} has lost its copy, which is fetched anew if there is another", found.answered_by);
         verified.broken.push(BrokenBlock::missing(chain, number, why));
     }
-    let held: BTreeSet<Voter> = chains.keys().cloned().collect();
+    let stored: BTreeSet<Voter> = chains.keys().cloned().collect();
     for (chain, by) in named {
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
     let mut payloads = BTreeMap::<&NodeId, Vec<Payload>>::new();
     for (chain, named) in &chains {
-        if !held.contains(chain) {
+        if !stored.contains(chain) {
             verified.broken.extend(lost(wanted, chain, named));
             continue;
         }
@@ -270,8 +270,8 @@ async fn verify_region(
 }
 
 /// A chain that nobody holds any more. If no checkpoint of the wanted time names it, it was lost before.
-fn lost(wanted: &Selection, chain: &Voter, named: &BlockIds) -> Option<BrokenBlock> {
-    let (number, ids) = named.last_key_value()?;
+fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<BrokenBlock> {
+    let (number, ids) = referenced.last_key_value()?;
     let by = ids.last().map(|(_, by)| by).filter(|by| by.taken_at >= rfc3339(wanted.since))?;
     let why = format!("nobody holds this chain any more, and checkpoint {} names it", by.index);
     Some(BrokenBlock::missing(chain, *number, why))

@@ -59,9 +59,9 @@ pub(super) async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -
 /// Needed for the first and second 0.1.0, which have no `ack=mirrored`.
 async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let client = cx.client()?.settled().await?.0;
-    let asked =
+    let response =
         client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
-    if asked.await.is_err_and(|error| error.message.contains("is none of")) {
+    if response.await.is_err_and(|error| error.message.contains("is none of")) {
         say("this gateway runs an older version: until the next full hour the rows are on its disk alone");
         return Ok("disk");
     }

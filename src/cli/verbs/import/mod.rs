@@ -102,7 +102,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let path = args.file.clone();
     let options = args.options();
-    let named = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
+    let describe = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
     let checked = task::spawn_blocking(move || {
         let mut source = Source::open(&path, options)?;
         let mut refused = Refused::default();
@@ -114,10 +114,10 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         Ok((source, plan, refused))
     });
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let (mut source, plan, refused) = checked.map_err(named)?;
+    let (mut source, plan, refused) = checked.map_err(describe)?;
     if args.undo {
         let read = task::spawn_blocking(move || undo::Imported::of(&mut source, |_| true));
-        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(named)?;
+        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(describe)?;
         return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
     }
     refused.sum_up();
@@ -132,7 +132,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return Err(error.hint("correct the lines above, or import the rest with --skip-unreadable"));
     }
     if plan.is_empty() && refused.0 == 0 {
-        return Err(named("no column has readings; nothing was written".to_owned()));
+        return Err(describe("no column has readings; nothing was written".to_owned()));
     }
     let client = cx.client()?.settled().await?.0;
     let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
@@ -146,7 +146,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         compat::send_lines(cx, waiting).await
     };
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let skipped = skipped.map_err(named)?;
+    let skipped = skipped.map_err(describe)?;
     sent?;
     if skipped > refused.0 {
         return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))

@@ -93,8 +93,8 @@ impl Source {
             self.assumed_zone().map(|zone| format!("times without a zone are taken for those of {zone} (--timezone)"));
         let left_out = self.left_out();
         let more = left_out.len().saturating_sub(LISTED_MAX);
-        let named = left_out.iter().take(LISTED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
+        let listed = left_out.iter().take(LISTED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));
         let more = (more > 0).then(|| format!("left out {more} more"));
-        zone.into_iter().chain(named).chain(more).chain(self.roundings()).collect()
+        zone.into_iter().chain(listed).chain(more).chain(self.roundings()).collect()
     }
 }

@@ -68,10 +68,10 @@ pub async fn confirm(
     if counts.is_empty() {
         return Ok(overlap);
     }
-    let named: Vec<String> =
+    let listed: Vec<String> =
         counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
     let total: u64 = counts.values().sum();
-    say(&format!("the table replaces stored readings with other values: {} ({total} in all)", named.join(", ")));
+    say(&format!("the table replaces stored readings with other values: {} ({total} in all)", listed.join(", ")));
     say("the originals stay on record; the table of another sensor needs --prefix");
     if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(overlap);

@@ -34,10 +34,10 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     }
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
     let welcome = ask(config, dir, &token).await?;
-    if let Some((path, said, told)) = config.contradicts(&welcome) {
-        let why = format!("{path} is {said:?}, but the cluster has let this gateway in with {told:?}");
+    if let Some((path, own_setting, assigned)) = config.contradicts(&welcome) {
+        let why = format!("{path} is {own_setting:?}, but the cluster has let this gateway in with {told:?}");
         return Err(CliError::new(Kind::Config, why)
-            .hint(format!("write {told:?}, or leave {path} out, and start again: the token still counts for it")));
+            .hint(format!("write {assigned:?}, or leave {path} out, and start again: the token still counts for it")));
     }
     // With its roster it is in: all else is there by then.
     lost::on_joined(dir, &welcome, token.metered)
@@ -97,8 +97,8 @@ fn refused(why: &NotAdmitted) -> CliError {
             format!("the cluster has a {node} already"),
             format!("choose another node.id; or, if this gateway replaces it: sensorctl token gateway --name {node}"),
         ),
-        NotAdmitted::Other(place) => {
-            (format!("it is for {place}"), format!("write that into [node], or leave it out; or {another}"))
+        NotAdmitted::Other(assignment) => {
+            (format!("it is for {assignment}"), format!("write that into [node], or leave it out; or {another}"))
         }
         NotAdmitted::Removed => (
             "this gateway was removed from the cluster".to_owned(),

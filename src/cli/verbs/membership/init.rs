@@ -55,8 +55,8 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     };
     let data = nursery(cx, &args.cluster)?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
-    let place = Assignment { node: args.name.clone(), region: None };
-    let line = Line::new(Grant::Gateway(place), &args.name, Clock::new(0).now().wall);
+    let assignment = Assignment { node: args.name.clone(), region: None };
+    let line = Line::new(Grant::Gateway(assignment), &args.name, Clock::new(0).now().wall);
     let welcome = Welcome {
         cluster_id: None,
         cluster: args.cluster.clone(),

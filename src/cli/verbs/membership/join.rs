@@ -124,7 +124,7 @@ async fn ask_again(
 /// Waits until the gateway's view of the cluster is like this.
 pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     let mut wrong = String::new();
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
@@ -135,8 +135,8 @@ pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> 
             }
         }
     };
-    let looked = tokio::time::timeout(limit, look).await;
-    looked.map_err(|_| {
+    let outcome = tokio::time::timeout(limit, poll).await;
+    outcome.map_err(|_| {
         let why = format!("the gateway runs, but is not there yet after {} s: {wrong}", limit.as_secs());
         CliError::unreachable(why).hint("`sensorctl status` shows how it goes on, `sensorctl cluster logs` why")
     })

@@ -79,14 +79,14 @@ impl Gateway {
             Some(cluster) => files::config_of(cluster)?,
             None => cluster_of(&welcome, listen),
         };
-        let place = config.nodes.len();
+        let index = config.nodes.len();
         config.nodes.push(gateway_of(&welcome, &host, (listen, api), metered));
         let text = config.to_toml();
         // What was told is checked like what somebody has typed.
         ClusterConfig::parse(&text, "the new configuration")
             .map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
-        let node = files::local_node(&config, place, &cx.home.cluster_dir(name));
-        files::write_node(&config, place, &node)?;
+        let node = files::local_node(&config, index, &cx.home.cluster_dir(name));
+        files::write_node(&config, index, &node)?;
         let roster: Roster = welcome.roster.iter().cloned().collect();
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
         keys::write(&data, &roster)?;

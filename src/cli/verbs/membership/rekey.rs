@@ -47,7 +47,7 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
 
 /// Waits until the gateway has one key again.
 async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
@@ -58,7 +58,7 @@ async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
             }
         }
     };
-    tokio::time::timeout(USED_WITHIN, look).await.map_err(|_| {
+    tokio::time::timeout(USED_WITHIN, poll).await.map_err(|_| {
         let why = format!("{} runs with its new key, but no other gateway has accepted it yet", node.id);
         CliError::unreachable(why).hint("until then both keys count; `sensorctl status` shows who is there")
     })

@@ -168,8 +168,8 @@ impl Batch {
 
     /// The number in the input of a line of this batch.
     fn number(&self, line: u64) -> u64 {
-        let place = usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1);
-        self.numbers.get(place).copied().unwrap_or(line)
+        let index = usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1);
+        self.numbers.get(index).copied().unwrap_or(line)
     }
 }
 

@@ -78,10 +78,12 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         return Err(CliError::usage("say which channel"));
     };
     let (value, own_unit) = value.map_or((None, None), |read| (Some(read.value), read.unit));
-    if let (Some(own), Some(said)) = (&own_unit, &unit)
-        && own != said
+    if let (Some(own), Some(requested)) = (&own_unit, &unit)
+        && own != requested
     {
-        return Err(CliError::usage(format!("the value is in {own}, and --unit says {said}: leave one of them out")));
+        return Err(CliError::usage(format!(
+            "the value is in {own}, and --unit says {requested}: leave one of them out"
+        )));
     }
     let unit = own_unit.or(unit);
     let value = value.map(Into::into);

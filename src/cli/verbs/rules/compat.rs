@@ -25,8 +25,8 @@ pub(super) async fn replace_keeping_saved(
     dry_run: bool,
 ) -> Result<RulesApplied, CliError> {
     let base = parse(before)?;
-    let kept = saved::kept(&base, file);
-    let text = rules::render(&saved::after_apply(&base, file, &kept));
+    let retained = saved::kept(&base, file);
+    let text = rules::render(&saved::after_apply(&base, file, &retained));
     let wanted = ReplaceRules { text, base: Some(before.number), dry_run, mode: None };
-    Ok(RulesApplied { kept: saved::names(&kept), ..change(client, Method::PUT, &wanted).await? })
+    Ok(RulesApplied { kept: saved::names(&retained), ..change(client, Method::PUT, &wanted).await? })
 }

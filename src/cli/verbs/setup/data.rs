@@ -226,15 +226,14 @@ fn move_over(dir: &Path) -> io::Result<()> {
 }
 
 fn not_let_in(error: &JoinError) -> CliError {
-    let said = refused(error);
+    let refusal = refused(error);
     match error {
-        JoinError::NotAdmitted(NotAdmitted::NameTaken(node)) => said.hint(format!(
+        JoinError::NotAdmitted(NotAdmitted::NameTaken(node)) => refusal.hint(format!(
             "if this machine replaces it, run `sensorctl token gateway --name {node}` there, and take that token"
         )),
-        JoinError::NotAdmitted(_) => {
-            said.hint("run `sensorctl token gateway` on any gateway of the cluster, and take the token that it prints")
-        }
-        _ => said,
+        JoinError::NotAdmitted(_) => refusal
+            .hint("run `sensorctl token gateway` on any gateway of the cluster, and take the token that it prints"),
+        _ => refusal,
     }
 }
 

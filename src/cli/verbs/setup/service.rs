@@ -71,27 +71,27 @@ impl Service {
         }
         let verb = if changed || runs_another { "restart" } else { "start" };
         // Its type is notify: this ends when the gateway is ready.
-        let look = "sudo journalctl -u sensorctl -n 20";
+        let log_command = "sudo journalctl -u sensorctl -n 20";
         match timeout(READY_WITHIN, systemctl(&[verb, UNIT])).await {
             Ok(done) => match done? {
                 done if done.status.success() => Ok(true),
                 done => {
                     let why = failed("started", &done).message;
-                    Err(CliError::unreachable(why).hint(format!("its log says why: {look}")))
+                    Err(CliError::unreachable(why).hint(format!("its log says why: {log_command}")))
                 }
             },
             Err(_) => {
                 let why = self.shows("StatusText").await?;
                 let why = if why.is_empty() { "it has not said why".to_owned() } else { why };
                 let why = format!("the gateway is not ready after {} s: {why}", READY_WITHIN.as_secs());
-                Err(CliError::unreachable(why).hint(format!("it goes on trying; its log: {look}")))
+                Err(CliError::unreachable(why).hint(format!("it goes on trying; its log: {log_command}")))
             }
         }
     }
 
     async fn shows(&self, property: &str) -> Result<String, CliError> {
-        let shown = systemctl(&["show", "--property", property, "--value", UNIT]).await?;
-        Ok(String::from_utf8_lossy(&shown.stdout).trim().to_owned())
+        let output = systemctl(&["show", "--property", property, "--value", UNIT]).await?;
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 }
 

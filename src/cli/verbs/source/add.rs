@@ -134,17 +134,23 @@ fn check_free(port: &str) -> Result<(), CliError> {
 }
 
 /// The file to write, and the gateway that runs with it.
-async fn find_gateway(cx: &Context, named: Option<&Path>) -> Result<(PathBuf, Option<Client>), CliError> {
-    let usual = cx.client()?;
-    let addrs: Vec<String> = named.and_then(api_in).into_iter().chain(usual.target.addrs.clone()).collect();
-    let clients = if cx.node.is_some() { vec![usual] } else { addrs.iter().map(|addr| usual.at(addr)).collect() };
+async fn find_gateway(cx: &Context, requested: Option<&Path>) -> Result<(PathBuf, Option<Client>), CliError> {
+    let default_client = cx.client()?;
+    let addrs: Vec<String> =
+        requested.and_then(api_in).into_iter().chain(default_client.target.addrs.clone()).collect();
+    let clients = if cx.node.is_some() {
+        vec![default_client]
+    } else {
+        addrs.iter().map(|addr| default_client.at(addr)).collect()
+    };
     let mut failure = CliError::failed("the gateway's file is not on this machine")
         .hint("run this on the gateway's machine, or name the file with --config");
     for client in clients {
         match client.get::<RunningConfig>("/v1/config", API_TIMEOUT).await {
             Ok(RunningConfig { file: Some(file), .. }) => {
                 let path = PathBuf::from(&file.path);
-                let is_named = named.is_none_or(|named| named.canonicalize().ok() == path.canonicalize().ok());
+                let is_named =
+                    requested.is_none_or(|requested| requested.canonicalize().ok() == path.canonicalize().ok());
                 if is_named && ConfigFile::here(&path) == Some(file) {
                     return Ok((path, Some(client)));
                 }
@@ -153,7 +159,7 @@ async fn find_gateway(cx: &Context, named: Option<&Path>) -> Result<(PathBuf, Op
             Err(error) => failure = error,
         }
     }
-    named.map(|path| (path.to_owned(), None)).ok_or(failure)
+    requested.map(|path| (path.to_owned(), None)).ok_or(failure)
 }
 
 /// A gateway's file, without and with a source.

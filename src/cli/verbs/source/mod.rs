@@ -95,9 +95,9 @@ pub async fn run(cx: &Context, args: SourceArgs) -> Result<(), CliError> {
 
 async fn try_file(cx: &Context, args: &TryArgs) -> Result<(), CliError> {
     let timeout = args.wait.timeout()?;
-    let (configs, doubts) = sources::load(&args.file).map_err(config_error)?;
+    let (configs, warnings) = sources::load(&args.file).map_err(config_error)?;
     let units = UnitRules::load(&args.file).map_err(config_error)?;
-    doubts.iter().for_each(|doubt| say(doubt));
+    warnings.iter().for_each(|warning| say(warning));
     let one = async |config| {
         let trial = Trial { config, timeout, wanted: &[] };
         match trial.gateway_on_its_port(cx, &args.file).await {

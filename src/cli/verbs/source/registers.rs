@@ -68,8 +68,8 @@ impl Register {
 }
 
 fn columns<'a>() -> [Column<&'a [Value]>; 5] {
-    fn cell(row: &[Value], place: usize) -> String {
-        row.get(place).and_then(|value| value.value).map_or_else(|| NONE.to_owned(), short)
+    fn cell(row: &[Value], index: usize) -> String {
+        row.get(index).and_then(|value| value.value).map_or_else(|| NONE.to_owned(), short)
     }
     [
         text("type", |row| row[0].kind.to_string()),

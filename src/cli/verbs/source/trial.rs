@@ -126,8 +126,8 @@ impl Trial<'_> {
         if error.kind() != std::io::ErrorKind::AddrInUse {
             return None;
         }
-        let usual = cx.client().ok()?;
-        for client in api_in(file).iter().chain(&usual.target.addrs).map(|addr| usual.at(addr)) {
+        let default_client = cx.client().ok()?;
+        for client in api_in(file).iter().chain(&default_client.target.addrs).map(|addr| default_client.at(addr)) {
             if let Ok((node, _)) = self.status_at(&client).await {
                 say(&format!(
                     "{node} runs {}, so these are its readings, by the settings that it has loaded",
@@ -240,7 +240,9 @@ impl<'a> Wait<'a> {
             say(&format!("{}: no reading yet; waiting up to {} s", status.name, limit.as_secs()));
         }
         waited >= limit
-            || self.heard.is_some_and(|heard| !config.listens() || waited >= self.least && heard.elapsed() >= BURST)
+            || self
+                .heard
+                .is_some_and(|last_seen| !config.listens() || waited >= self.least && last_seen.elapsed() >= BURST)
     }
 }
 

@@ -36,8 +36,8 @@ pub(super) fn regions(status: &Status) -> String {
         number("age", |(region, ..)| or_dash(region.checkpoint.as_ref().map(|at| duration_ms(at.age_ms)))),
         number("uplink", |(region, ..)| or_dash(region.uplink.as_ref().map(traffic))),
     ];
-    let shown = columns.len() - usize::from(status.regions.iter().all(|region| region.uplink.is_none()));
-    format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns[..shown], &rows, false))
+    let column_count = columns.len() - usize::from(status.regions.iter().all(|region| region.uplink.is_none()));
+    format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns[..column_count], &rows, false))
 }
 
 /// What a metered uplink carries in a day, as far as that is known.

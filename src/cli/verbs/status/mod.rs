@@ -48,12 +48,12 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let mut ticks = tokio::time::interval(Duration::from_secs_f64(args.interval));
     loop {
         ticks.tick().await;
-        let shown = ask_at(&client, WITH_REJECTED).await;
+        let response = ask_at(&client, WITH_REJECTED).await;
         if cx.format.is_for_people() && std::io::stdout().is_terminal() {
             // Home, then clear to the end: less flicker than clearing first.
             std::io::Write::write_all(&mut std::io::stdout(), b"\x1b[H\x1b[J")?;
         }
-        match shown {
+        match response {
             Ok(status) => print(cx.format, &status)?,
             Err(error) => say(&error.message),
         }

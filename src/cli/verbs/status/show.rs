@@ -154,13 +154,13 @@ fn tree(status: &Status, wide: bool) -> String {
         }
         let all: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
         let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || node.liveness != "alive";
-        let shown: Vec<&NodeStatus> =
+        let listed: Vec<&NodeStatus> =
             all.iter().filter(|node| wide || all.len() <= LISTED || notable(node)).copied().collect();
-        table(status, shown.iter().copied(), wide).lines().for_each(|line| {
+        table(status, listed.iter().copied(), wide).lines().for_each(|line| {
             let _ = writeln!(text, "  {line}");
         });
-        if shown.len() < all.len() {
-            let _ = writeln!(text, "  … and {} more, all alive; `-o wide` lists them", all.len() - shown.len());
+        if listed.len() < all.len() {
+            let _ = writeln!(text, "  … and {} more, all alive; `-o wide` lists them", all.len() - listed.len());
         }
         let _ = writeln!(text);
     }
@@ -219,9 +219,9 @@ fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>
 }
 
 fn named(neighbours: &[String]) -> String {
-    let (shown, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_LISTED));
+    let (listed, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_LISTED));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
-    format!("{}{more}", shown.join(" "))
+    format!("{}{more}", listed.join(" "))
 }
 
 #[cfg(test)]

@@ -58,8 +58,8 @@ impl Top {
 
     /// What is wrong, in as many whole reasons as there is room for.
     fn reasons(&self, width: usize) -> Vec<Line<'static>> {
-        let trouble = self.trouble.iter().map(|why| (why, Color::Red));
-        let all: Vec<_> = trouble.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
+        let problem = self.trouble.iter().map(|why| (why, Color::Red));
+        let all: Vec<_> = problem.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
         let mut lines = Vec::new();
         for (i, (why, color)) in all.iter().enumerate() {
             let folded = folded(why, width);
@@ -147,12 +147,14 @@ impl Top {
         let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
         shown.sort_by_key(|shown| Some(shown.row.node.as_str()) != chosen);
-        let lives: BTreeMap<&str, &str> =
+        let liveness_by_node: BTreeMap<&str, &str> =
             self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
         let now_us = machine_micros();
         let rows: Vec<[String; 6]> = shown
             .iter()
-            .map(|shown| texts(shown, lives.get(shown.row.node.as_str()).copied().unwrap_or("alive"), now_us))
+            .map(|shown| {
+                texts(shown, liveness_by_node.get(shown.row.node.as_str()).copied().unwrap_or("alive"), now_us)
+            })
             .collect();
         let width = |column: usize, least, most| widest(rows.iter().map(|row| &*row[column]), least, most);
         let widths = [
@@ -223,10 +225,10 @@ fn gateway(node: &NodeStatus) -> Row<'static> {
 }
 
 /// What stands in the columns of a reading. What a gateway that is not there said last is shown as such.
-fn texts(shown: &Trend, life: &str, now_us: u64) -> [String; 6] {
+fn texts(shown: &Trend, liveness: &str, now_us: u64) -> [String; 6] {
     let row = &shown.row;
     [
-        if life == "alive" { row.node.clone() } else { format!("{} ({life})", row.node) },
+        if liveness == "alive" { row.node.clone() } else { format!("{} ({liveness})", row.node) },
         row.channel.clone(),
         row.value.map_or_else(|| NONE.to_owned(), |value| value_text(value, row.sigma)),
         row.unit.clone().unwrap_or_default(),
@@ -237,14 +239,14 @@ fn texts(shown: &Trend, life: &str, now_us: u64) -> [String; 6] {
 
 fn reading([node, channel, value, unit, age, quality]: [String; 6], shown: &Trend) -> Row<'static> {
     let gone = if node == shown.row.node { Style::default() } else { GREY };
-    let doubt = if quality == "good" { Style::default() } else { Style::default().fg(Color::Yellow) };
+    let warning_style = if quality == "good" { Style::default() } else { Style::default().fg(Color::Yellow) };
     Row::new([
         Cell::from(node).style(gone),
         Cell::from(channel),
-        right(value).style(doubt),
+        right(value).style(warning_style),
         Cell::from(unit),
         right(age),
-        Cell::from(quality).style(doubt),
+        Cell::from(quality).style(warning_style),
         // Where it is cut, the newest values stay.
         right(sparkline(&shown.values)).style(Style::default().fg(Color::Cyan)),
     ])

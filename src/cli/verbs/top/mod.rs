@@ -75,7 +75,7 @@ async fn show(
     let mut keys = keys();
     let mut events = Some(events);
     let mut frames = tokio::time::interval(FRAME);
-    let mut looks = tokio::time::interval(Duration::from_secs_f64(args.interval));
+    let mut poll_timer = tokio::time::interval(Duration::from_secs_f64(args.interval));
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
@@ -91,7 +91,7 @@ async fn show(
                 Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
                 Err(_) => events = None,
             },
-            _ = looks.tick() => {
+            _ = poll_timer.tick() => {
                 let (status, estimates) = tokio::join!(status::ask(client), client.get("/v1/fuse", FUSE_TIMEOUT));
                 top.on_status(status);
                 top.on_estimates(estimates.map_or_else(|_| Vec::new(), |all: Estimates| all.estimates));
@@ -117,17 +117,17 @@ async fn next(events: &mut Option<Events>) -> Result<WatchEvent, CliError> {
 
 /// Keys as they are pressed, read by a thread of their own: reading the terminal blocks.
 fn keys() -> mpsc::UnboundedReceiver<event::KeyEvent> {
-    let (tell, told) = mpsc::unbounded_channel();
+    let (sender, received) = mpsc::unbounded_channel();
     std::thread::spawn(move || {
         while let Ok(event) = event::read() {
             if let event::Event::Key(key) = event
-                && tell.send(key).is_err()
+                && sender.send(key).is_err()
             {
                 return;
             }
         }
     });
-    told
+    received
 }
 
 /// What the screen shows.

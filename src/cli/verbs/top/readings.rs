@@ -82,13 +82,13 @@ impl Readings {
     pub fn add(&mut self, row: ReadingRow) {
         let key = (row.node.clone(), row.channel.clone());
         let fresh = || Trend { row: row.clone(), came_us: 0, values: VecDeque::new() };
-        let shown = self.all.entry(key).or_insert_with(fresh);
-        shown.values.extend(row.value);
-        if shown.values.len() > MEMORY {
-            shown.values.pop_front();
+        let trend = self.all.entry(key).or_insert_with(fresh);
+        trend.values.extend(row.value);
+        if trend.values.len() > MEMORY {
+            trend.values.pop_front();
         }
-        shown.row = row;
-        shown.came_us = machine_micros();
+        trend.row = row;
+        trend.came_us = machine_micros();
     }
 
     /// The number of readings.
@@ -100,10 +100,10 @@ impl Readings {
     pub fn shown(&self) -> Vec<&Trend> {
         let filter = self.filter.to_lowercase();
         let matches =
-            |shown: &&Trend| format!("{}:{}", shown.row.node, shown.row.channel).to_lowercase().contains(&filter);
-        let mut shown: Vec<&Trend> = self.all.values().filter(matches).collect();
+            |trend: &&Trend| format!("{}:{}", trend.row.node, trend.row.channel).to_lowercase().contains(&filter);
+        let mut trend: Vec<&Trend> = self.all.values().filter(matches).collect();
         let now_us = machine_micros();
-        shown.sort_by(|a, b| {
+        trend.sort_by(|a, b| {
             let by_name = || natural(a.name().0, b.name().0).then_with(|| natural(a.name().1, b.name().1));
             let first = match self.sort {
                 Sort::Name => Ordering::Equal,
@@ -113,13 +113,13 @@ impl Readings {
             };
             first.then_with(by_name)
         });
-        shown
+        trend
     }
 }
 
 /// The value; a reading without one comes last.
-fn value(shown: &Trend) -> f64 {
-    shown.row.value.unwrap_or(f64::NEG_INFINITY)
+fn value(trend: &Trend) -> f64 {
+    trend.row.value.unwrap_or(f64::NEG_INFINITY)
 }
 
 #[cfg(test)]

@@ -111,9 +111,9 @@ pub fn fit(table: &Table<'_>) -> Fit {
     let lines: Vec<Result<Line, Unfit>> = table.sensors.iter().map(|raw| table.line(raw, &target)).collect();
     let fitted = || table.sensors.iter().zip(&lines).filter_map(|(raw, line)| Some((raw, line.as_ref().ok()?)));
     // A sensor with a large error has a small weight in estimates, and none here.
-    let usual = median_of(fitted().map(|(_, line)| line.errors.corrected)).unwrap_or(0.0);
+    let typical = median_of(fitted().map(|(_, line)| line.errors.corrected)).unwrap_or(0.0);
     let rounding = ROUNDING * rms(&target).unwrap_or(0.0);
-    let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * usual + rounding).collect();
+    let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * typical + rounding).collect();
     let mean = |of: fn(&Line) -> &Column| mean_of(&sound.iter().map(|(_, line)| of(line)).collect::<Vec<_>>());
     let raw = mean(|l| &l.raw);
     let validated = mean(|l| &l.validated);
@@ -277,9 +277,9 @@ impl Table<'_> {
         // Of two scatters in the middle the larger: a sensor that is the median has no distance from it.
         let mut sorted: Vec<f64> = scatters.iter().flatten().copied().collect();
         sorted.sort_unstable_by(f64::total_cmp);
-        let usual = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
+        let typical = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         let follows = |(offset, scatter): (&Option<f64>, &Option<f64>)| {
-            if *scatter <= Some(ERRATIC * usual) { offset } else { None }
+            if *scatter <= Some(ERRATIC * typical) { offset } else { None }
         };
         let offsets: Column = offsets.iter().zip(&scatters).map(follows).collect();
         let of_calibrated = offsets.iter().enumerate().filter_map(|(sensor, offset)| record(sensor).and(*offset));
@@ -292,8 +292,8 @@ impl Table<'_> {
 /// The mean of some offsets, without those that are far from the others.
 fn level_of(offsets: &[f64]) -> Option<f64> {
     let middle = median_of(offsets.iter().copied())?;
-    let usual = median_of(offsets.iter().map(|offset| (offset - middle).abs()))?;
-    average(offsets.iter().copied().filter(|offset| (offset - middle).abs() <= 2.0 * ERRATIC * usual))
+    let typical = median_of(offsets.iter().map(|offset| (offset - middle).abs()))?;
+    average(offsets.iter().copied().filter(|offset| (offset - middle).abs() <= 2.0 * ERRATIC * typical))
 }
 
 fn mean_of(columns: &[&Column]) -> Column {

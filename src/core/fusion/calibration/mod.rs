@@ -97,15 +97,15 @@ impl Record {
         self.gain * raw + self.offset
     }
 
-    /// The same for a sensor in another unit. `there` converts to that unit, and `back` from it.
+    /// The same for a sensor in another unit. `forward` converts to that unit, and `back` from it.
     #[must_use]
-    pub fn converted(&self, there: Conversion, back: Conversion) -> Self {
+    pub fn converted(&self, forward: Conversion, back: Conversion) -> Self {
         Self {
-            offset: there.value(self.correct(back.value(0.0))),
+            offset: forward.value(self.correct(back.value(0.0))),
             gain: self.gain,
-            scatter: self.scatter.map(|sigma| there.sigma(sigma)),
-            shared_sigma: self.shared_sigma.map(|sigma| there.sigma(sigma)),
-            range: self.range.map(|range| range.map(|end| there.value(end))),
+            scatter: self.scatter.map(|sigma| forward.sigma(sigma)),
+            shared_sigma: self.shared_sigma.map(|sigma| forward.sigma(sigma)),
+            range: self.range.map(|range| range.map(|end| forward.value(end))),
         }
     }
 

@@ -74,13 +74,13 @@ pub(super) fn is_correlated(pairs: &[Pair]) -> bool {
 }
 
 /// How many of the newest pairs contradict a record, if those are enough for a lasting change. They are outliers, or far
-/// from the others and better without the record. `kept` are those of `all` that it was fitted to.
-pub(super) fn changed_for(all: &[Pair], kept: &[Pair], record: &Record) -> Option<usize> {
+/// from the others and better without the record. `retained` are those of `all` that it was fitted to.
+pub(super) fn changed_for(all: &[Pair], retained: &[Pair], record: &Record) -> Option<usize> {
     let residual = |pair: &Pair| record.correct(pair.raw) - pair.target();
-    let middle = median_of(kept.iter().map(residual))?;
+    let middle = median_of(retained.iter().map(residual))?;
     let off = |pair: &Pair| (residual(pair) - middle).abs();
-    let limit = OUTLIER_SIGMAS * MAD_TO_SIGMA * median_of(kept.iter().map(off))?;
-    let last_kept = kept.last()?.row;
+    let limit = OUTLIER_SIGMAS * MAD_TO_SIGMA * median_of(retained.iter().map(off))?;
+    let last_kept = retained.last()?.row;
     let is_harmed = |pair: &Pair| off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
     let count = all.iter().rev().take_while(|pair| pair.row > last_kept || is_harmed(pair)).count();
     (count >= LASTING).then_some(count)

@@ -67,15 +67,15 @@ impl Jumps {
         }
     }
 
-    /// Judges a value; `usual` is how far it may be from what is foretold. Also how many readings were spikes, which
+    /// Judges a value; `typical` is how far it may be from what is foretold. Also how many readings were spikes, which
     /// is known once the sensor has come back.
-    pub fn next(&mut self, value: f64, usual: f64, passed: &Passed) -> (Step, u8) {
-        let usual = usual * passed.turns.sqrt();
-        let near = |a: f64, b: f64| (a - b).abs() <= usual;
+    pub fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
+        let typical = typical * passed.turns.sqrt();
+        let near = |a: f64, b: f64| (a - b).abs() <= typical;
         // Where it was, on at the same slope, or up to twice as steep.
         let foretold = |from: f64, slope: f64| {
             let ahead = 2.0 * slope * passed.turns;
-            value >= from + ahead.min(0.0) - usual && value <= from + ahead.max(0.0) + usual
+            value >= from + ahead.min(0.0) - typical && value <= from + ahead.max(0.0) + typical
         };
         if foretold(self.level, self.slope) || passed.turns > LONG_SILENCE {
             let back = std::mem::take(&mut self.doubts);

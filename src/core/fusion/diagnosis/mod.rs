@@ -179,11 +179,11 @@ pub struct Learned {
 
 impl Diagnosis {
     /// Of a sensor that is about to say its first word; [`Diagnosis::observe`] judges it.
-    pub fn new(heard: &Observation<'_>) -> Self {
-        let Observation { value, time, arrived, .. } = *heard;
+    pub fn new(observation: &Observation<'_>) -> Self {
+        let Observation { value, time, arrived, .. } = *observation;
         Self {
-            unit: heard.unit.map(Box::from),
-            nature: Nature::of(heard.kind, heard.channel, heard.unit),
+            unit: observation.unit.map(Box::from),
+            nature: Nature::of(observation.kind, observation.channel, observation.unit),
             seen: 0,
             heard: arrived,
             looked: arrived,
@@ -205,14 +205,14 @@ impl Diagnosis {
 
     /// Of a sensor that is about to say its first word after a restart. In another unit it begins anew.
     #[doc(hidden)]
-    pub fn resume(heard: &Observation<'_>, learned: Learned) -> Self {
+    pub fn resume(observation: &Observation<'_>, learned: Learned) -> Self {
         let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
             learned;
-        if heard.unit != unit.as_deref() && !is_same_unit(heard.unit, unit.as_deref()) {
-            return Self::new(heard);
+        if observation.unit != unit.as_deref() && !is_same_unit(observation.unit, unit.as_deref()) {
+            return Self::new(observation);
         }
-        scores.set(Fault::Silent, 0.0, heard.arrived);
-        Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, ..Self::new(heard) }
+        scores.set(Fault::Silent, 0.0, observation.arrived);
+        Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, ..Self::new(observation) }
     }
 
     /// What it has learned; nothing if a few readings would teach that again.
@@ -280,28 +280,28 @@ impl Diagnosis {
 
     /// Judges a reading: its own fault if it has one, or else the fault of the sensor that stands. A sensor that speaks
     /// in another unit than before begins anew.
-    pub fn observe(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
-        if heard.unit != self.unit.as_deref() {
-            if is_same_unit(heard.unit, self.unit.as_deref()) {
-                self.unit = heard.unit.map(Box::from);
+    pub fn observe(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
+        if observation.unit != self.unit.as_deref() {
+            if is_same_unit(observation.unit, self.unit.as_deref()) {
+                self.unit = observation.unit.map(Box::from);
             } else {
-                *self = Self::new(heard);
+                *self = Self::new(observation);
             }
         }
-        self.heard = heard.arrived;
-        self.scores.weigh(Fault::Silent, false, heard.arrived);
-        let own = match self.out_of_range(heard.value, limits) {
+        self.heard = observation.arrived;
+        self.scores.weigh(Fault::Silent, false, observation.arrived);
+        let own = match self.out_of_range(observation.value, limits) {
             Some(reason) => Some((Fault::Range, reason)),
-            None => self.learn(heard, limits, peers).map(|reason| (Fault::Spike, reason)),
+            None => self.learn(observation, limits, peers).map(|reason| (Fault::Spike, reason)),
         };
-        self.scores.weigh(Fault::Range, matches!(own, Some((Fault::Range, _))), heard.arrived);
+        self.scores.weigh(Fault::Range, matches!(own, Some((Fault::Range, _))), observation.arrived);
         let mark = self.mark();
         let Some((fault, reason)) = own else { return mark };
         if fault.is_statistical() && mark.as_ref().is_some_and(|mark| !mark.fault.is_statistical()) {
             return mark;
         }
-        let why = Words(reason, heard.unit).to_string();
-        Some(Verdict { fault, score: self.scores.of(fault), since: heard.arrived, why })
+        let why = Words(reason, observation.unit).to_string();
+        Some(Verdict { fault, score: self.scores.of(fault), since: observation.arrived, why })
     }
 
     /// The fault that stands and marks the readings: any but silence.
@@ -355,23 +355,23 @@ impl Diagnosis {
 
     /// Learns from a reading that is possible; why it is doubted, if it is. Nothing is learned from one that is older than
     /// the last, or sent once more.
-    fn learn(&mut self, heard: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
+    fn learn(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
         if self.seen == 0 {
-            self.begin(heard);
+            self.begin(observation);
             return None;
         }
-        let Some(passed) = self.pace.next(heard.time, heard.arrived, heard.value == self.last) else {
-            let jumped = Reason::Leapt { from: self.jumps.level(), to: heard.value };
-            return self.jumps.doubts(heard.value).then_some(jumped);
+        let Some(passed) = self.pace.next(observation.time, observation.arrived, observation.value == self.last) else {
+            let jumped = Reason::Leapt { from: self.jumps.level(), to: observation.value };
+            return self.jumps.doubts(observation.value).then_some(jumped);
         };
         self.seen = self.seen.saturating_add(1);
-        let at = heard.arrived;
-        let value = heard.value;
+        let at = observation.arrived;
+        let value = observation.value;
         let last = std::mem::replace(&mut self.last, value);
         let from = self.jumps.level();
-        let doubted = self.nature.is_smooth() && self.learn_jump(at, value, self.claimed(limits), &passed);
+        let is_suspect = self.nature.is_smooth() && self.learn_jump(at, value, self.claimed(limits), &passed);
         self.learn_repeat(at, last, value);
-        if doubted {
+        if is_suspect {
             return Some(Reason::Leapt { from, to: value });
         }
         self.least = self.least.min(value as f32);
@@ -387,8 +387,8 @@ impl Diagnosis {
     }
 
     /// Takes the first reading that is a value.
-    fn begin(&mut self, heard: &Observation<'_>) {
-        let Observation { value, time, arrived, .. } = *heard;
+    fn begin(&mut self, observation: &Observation<'_>) {
+        let Observation { value, time, arrived, .. } = *observation;
         self.seen = 1;
         self.pace = Pace::new(time, arrived);
         self.jumps = Jumps::new(value);
@@ -464,12 +464,12 @@ impl Diagnosis {
     fn learn_jump(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
         let step = self.steps.likely(value);
         let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);
-        let usual = match (self.scatter.usual(), smallest > 0.0) {
+        let baseline = match (self.scatter.usual(), smallest > 0.0) {
             _ if self.seen <= u32::from(WARM) => f64::INFINITY,
             (None, false) => f64::INFINITY,
             (noise, _) => (JUMP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
         };
-        let (jump, spikes) = self.jumps.next(value, usual, passed);
+        let (jump, spikes) = self.jumps.next(value, baseline, passed);
         if jump != Step::Suspect {
             let score = self.scores.of(Fault::Spike);
             let score = match spikes {

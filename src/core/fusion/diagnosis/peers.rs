@@ -225,7 +225,7 @@ impl Level {
         if known.iter().any(|(voter, _)| voter.mark.is_none()) {
             known.retain(|(voter, _)| voter.mark.is_none());
         }
-        let usual = median_of(known.iter().map(|(_, tracker)| tracker.scatter()));
+        let typical = median_of(known.iter().map(|(_, tracker)| tracker.scatter()));
         let mut values: Vec<f64> = known.iter().map(|(voter, tracker)| voter.value - tracker.offset()).collect();
         if values.is_empty() {
             values = voting().map(|voter| voter.value).collect();
@@ -238,7 +238,7 @@ impl Level {
         // The distance of two is no scatter: one of them may be wrong.
         let off = values.iter().map(|other| shortest(other - value, turn).abs());
         let now = if values.len() >= SENSORS_MIN { MAD_TO_SIGMA * median_of(off)? } else { 0.0 };
-        Some(Peers { value, sigma: usual.map_or(0.0, |usual| usual.max(now)) })
+        Some(Peers { value, sigma: typical.map_or(0.0, |typical| typical.max(now)) })
     }
 
     /// Gives each new reading to its sensor's tracker. Returns the peers and the baseline of each own sensor.

@@ -48,7 +48,7 @@ impl Scatter {
     pub fn next(&mut self, value: f64, claimed: f64) -> bool {
         let rough = (value - 2.0 * self.recent[1] + self.recent[0]).abs() / SECOND_DIFFERENCE;
         self.recent = [self.recent[1], value];
-        let limit = self.usual().map(|usual| (NOISY * usual).max(SIGMAS * claimed));
+        let limit = self.usual().map(|baseline| (NOISY * baseline).max(SIGMAS * claimed));
         let rough = limit.map_or(rough, |limit| rough.min(CAP * limit));
         self.now += (rough - self.now) / f64::from(RECENT);
         let noisy = limit.is_some_and(|limit| self.now > limit);

@@ -108,12 +108,12 @@ impl Overlay {
         let over = |n: &Neighbour| n.temporary && n.ours && !n.parting && !self.is_kept(&n.node);
         let over: Vec<(LinkId, Mono)> =
             self.links.iter().filter(|(_, n)| over(n)).map(|(link, n)| (link, n.asked)).collect();
-        for (link, asked) in over {
+        for (link, requested_at) in over {
             // The peer may still need the link, so it is asked again later.
-            if asked <= now {
+            if requested_at <= now {
                 self.ask_back(cx, link);
             }
-            self.wait_for(if asked <= now { now + REQUESTED_FOR } else { asked });
+            self.wait_for(if requested_at <= now { now + REQUESTED_FOR } else { requested_at });
         }
         if let Some(until) = self.wanted.values().min().copied() {
             self.wait_for(until);

@@ -42,7 +42,7 @@ impl LastSeen {
             return self.on_moved(node, addr);
         }
         if self.addrs.len() >= KEPT {
-            let Some(gone) = self.addrs.keys().find(|kept| gives_way(kept)).cloned() else { return };
+            let Some(gone) = self.addrs.keys().find(|existing| gives_way(existing)).cloned() else { return };
             self.addrs.remove(&gone);
         }
         self.addrs.insert(node.clone(), addr.clone());
@@ -51,10 +51,10 @@ impl LastSeen {
 
     /// A member has another address.
     pub fn on_moved(&mut self, node: &NodeId, addr: &Addr) {
-        if let Some(kept) = self.addrs.get_mut(node)
-            && kept != addr
+        if let Some(existing) = self.addrs.get_mut(node)
+            && existing != addr
         {
-            *kept = addr.clone();
+            *existing = addr.clone();
             self.changed = true;
         }
     }

@@ -116,7 +116,7 @@ impl Members {
     }
 
     /// Moves a member to another pool.
-    pub fn place(&mut self, node: &NodeId, place: Membership) {
+    pub fn place(&mut self, node: &NodeId, membership: Membership) {
         let Some((old, at)) = self.all.get(node).map(|known| (known.place, known.at)) else { return };
         let moved = match old {
             Membership::Nowhere => None,
@@ -130,7 +130,7 @@ impl Members {
         if let Some(moved) = moved.and_then(|moved| self.all.get_mut(&moved)) {
             moved.at = at;
         }
-        let at = match place {
+        let at = match membership {
             Membership::Nowhere => 0,
             Membership::Near => self.near.push(node),
             Membership::Far => self.far.push(node),
@@ -141,7 +141,7 @@ impl Members {
             }
         };
         if let Some(known) = self.all.get_mut(node) {
-            known.place = place;
+            known.place = membership;
             known.at = at;
         }
     }

@@ -168,11 +168,14 @@ impl Overlay {
         let node = peer.node.clone();
         let addr = peer.addr.clone();
         let up = cx.now.mono;
-        let asked = Mono::ZERO;
+        let requested_at = Mono::ZERO;
         let temporary = false;
         let parting = false;
         let uplink = false;
-        self.links.insert(peer.link, Neighbour { node, addr, foreign, ours, up, asked, temporary, parting, uplink });
+        self.links.insert(
+            peer.link,
+            Neighbour { node, addr, foreign, ours, up, asked: requested_at, temporary, parting, uplink },
+        );
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
@@ -276,8 +279,8 @@ impl Overlay {
         self.dials.on_self_dialed(addr);
     }
 
-    /// A member published its address. `life` says whether it is thought to be alive.
-    pub fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, life: Option<Life>) {
+    /// A member published its address. `liveness` says whether it is thought to be alive.
+    pub fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, liveness: Option<Life>) {
         if *node == self.params.node {
             return;
         }
@@ -288,8 +291,8 @@ impl Overlay {
         if let Some(contact) = self.bootstrap.get_mut(addr) {
             contact.node = Some(node.clone());
         }
-        if let Some(life) = life {
-            self.on_life(node, life);
+        if let Some(liveness) = liveness {
+            self.on_life(node, liveness);
         }
     }
 
@@ -303,18 +306,18 @@ impl Overlay {
     }
 
     /// A member is thought to be alive, or not.
-    pub fn on_life(&mut self, node: &NodeId, life: Life) {
+    pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
         let Some(known) = self.members.get(node) else { return };
-        let place = match life {
+        let membership = match liveness {
             _ if known.foreign && known.metered => Membership::Nowhere,
             Life::Alive if known.foreign => Membership::Far,
             Life::Alive => Membership::Near,
             Life::Dead => Membership::Dead,
             Life::Suspect | Life::Left => Membership::Nowhere,
         };
-        if place != known.place {
-            self.deaths += usize::from(place == Membership::Dead && !known.foreign);
-            self.members.place(node, place);
+        if membership != known.place {
+            self.deaths += usize::from(membership == Membership::Dead && !known.foreign);
+            self.members.place(node, membership);
             self.due = Mono::ZERO;
         }
         self.note_seen(node);
@@ -332,8 +335,8 @@ impl Overlay {
         if !linked && known.place != Membership::Near && !self.is_hub(node) {
             return;
         }
-        self.last_seen.note(node, &known.addr, |kept| {
-            dead(kept) || (linked && (!self.links.has(kept) || (!known.foreign && foreign(kept))))
+        self.last_seen.note(node, &known.addr, |existing| {
+            dead(existing) || (linked && (!self.links.has(existing) || (!known.foreign && foreign(existing))))
         });
         if self.last_seen.is_changed() {
             self.due = Mono::ZERO;

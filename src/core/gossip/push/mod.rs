@@ -410,8 +410,8 @@ impl Push {
         if let (Some(wanted), Some(push_link)) = (&prune.all_but, self.push_links.get_mut(&link)) {
             let peer = push_link.node.clone();
             let wanted: BTreeSet<&NodeId> = wanted.iter().chain([&self.params.node, &peer]).collect();
-            let lives = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
-            for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| lives(*number, origin)) {
+            let is_enrolled = |number: u32, origin: &Origin| self.numbers.has(&origin.node, number);
+            for (number, origin) in (0..).zip(&self.origins).filter(|(number, origin)| is_enrolled(*number, origin)) {
                 if !wanted.contains(&origin.node) {
                     push_link.prune(number, &origin.node);
                 }

@@ -124,12 +124,12 @@ impl Queue {
             self.len += 1;
             return self.round.push_back((key.clone(), Some(mark)));
         }
-        let place = self.place(key);
+        let index = self.place(key);
         let new = || {
             self.len += 1;
             mark
         };
-        let waiting = match place {
+        let waiting = match index {
             Some(at) => self.round[at].1.get_or_insert_with(new),
             None => self.next.entry(key.clone()).or_insert_with(new),
         };
@@ -170,7 +170,7 @@ impl Queue {
     }
 
     fn place(&self, key: &Key) -> Option<usize> {
-        self.round.binary_search_by(|(held, _)| held.cmp(key)).ok()
+        self.round.binary_search_by(|(existing, _)| existing.cmp(key)).ok()
     }
 
     fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Mark)> {

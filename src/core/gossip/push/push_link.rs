@@ -186,16 +186,16 @@ impl PushLink {
 
     /// Sends GRAFT and PRUNE. Origins have numbers below `numbers`, and `name` returns the node of a number.
     pub fn send_wishes(&mut self, cx: &mut Cx<'_>, link: LinkId, numbers: u32, name: impl Fn(u32) -> Option<NodeId>) {
-        let named = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };
+        let names_of = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };
         if std::mem::take(&mut self.prune_all_due) {
             // The peer still sends its own entries, whatever `all_but` says.
             self.prunes.retain(|number| name(*number).as_ref() == Some(&self.node));
             let mut wanted =
                 (0..numbers).filter(|number| !self.prune_sent.has(*number) && !self.prune_uncertain.has(*number));
-            let all_but = named(&mut wanted).into_iter().filter(|node| *node != self.node).collect();
+            let all_but = names_of(&mut wanted).into_iter().filter(|node| *node != self.node).collect();
             cx.send(link, GossipMessage::Prune(Prune { origins: Vec::new(), all_but: Some(all_but) }));
         }
-        let take = |numbers: &mut BTreeSet<u32>| named(&mut std::mem::take(numbers).into_iter());
+        let take = |numbers: &mut BTreeSet<u32>| names_of(&mut std::mem::take(numbers).into_iter());
         let grafted = take(&mut self.grafts);
         let pruned = take(&mut self.prunes);
         if !grafted.is_empty() {

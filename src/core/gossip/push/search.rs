@@ -68,9 +68,10 @@ impl Push {
             return self.ask_everybody(number, but);
         }
         // Other neighbours for each origin, so that not all origins of a lost link move to the same one.
-        let asked: Vec<LinkId> = near.iter().cycle().skip(number as usize % near.len()).take(ASKED).copied().collect();
+        let requested: Vec<LinkId> =
+            near.iter().cycle().skip(number as usize % near.len()).take(ASKED).copied().collect();
         self.with_push_links(|link, push_link| {
-            if asked.contains(&link) || (push_link.foreign && !push_link.temporary) {
+            if requested.contains(&link) || (push_link.foreign && !push_link.temporary) {
                 push_link.revoke_prune(number);
             }
         });
@@ -78,7 +79,7 @@ impl Push {
         origin.parent = None;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
-        origin.asked = asked;
+        origin.asked = requested;
         origin.requested_at = now;
     }
 
@@ -99,7 +100,7 @@ impl Push {
         let origin = &mut self.origins[number as usize];
         origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
         let had_asked = origin.asked.len();
-        origin.asked.retain(|asked| *asked != link);
+        origin.asked.retain(|requested| *requested != link);
         let in_vain = had_asked > 0 && origin.asked.is_empty();
         let was_parent = origin.parent == Some(link);
         if in_vain || was_parent {

@@ -21,17 +21,17 @@ const DAY_MS: u64 = 24 * 3_600_000;
 pub(super) struct Named(BTreeMap<Voter, u64>);
 
 impl Named {
-    /// Of the chains that are `held`, those to name in a document that was taken at this time.
-    pub fn next(&mut self, anchor: Anchor, taken_at: Wall, held: BTreeMap<Voter, Chain>) -> Vec<Chain> {
+    /// Of the chains that are `stored`, those to name in a document that was taken at this time.
+    pub fn next(&mut self, anchor: Anchor, taken_at: Wall, stored: BTreeMap<Voter, Chain>) -> Vec<Chain> {
         let mut first = 0;
         if anchor.is_followed(taken_at) {
             self.0.clear();
             // If there are too many for one document, those that are kept for good take turns.
-            if held.len() > CHAINS_MAX {
-                first = (taken_at.as_millis() / DAY_MS) as usize * CHAINS_MAX % held.len();
+            if stored.len() > CHAINS_MAX {
+                first = (taken_at.as_millis() / DAY_MS) as usize * CHAINS_MAX % stored.len();
             }
         }
-        let (before, after): (Vec<_>, Vec<_>) = held.into_iter().enumerate().partition(|(place, _)| *place < first);
+        let (before, after): (Vec<_>, Vec<_>) = stored.into_iter().enumerate().partition(|(index, _)| *index < first);
         let in_turn = after.into_iter().chain(before).map(|(_, chain)| chain);
         let news = in_turn.filter(|(chain, head)| self.0.get(chain).is_none_or(|number| *number < head.number));
         let news: Vec<(Voter, Chain)> = news.take(CHAINS_MAX).collect();
@@ -41,9 +41,11 @@ impl Named {
 }
 
 /// The chains that these gateways say they hold, each as far as any of them has it.
-pub(super) fn newest<'a>(said: impl Iterator<Item = (&'a NodeId, &'a Entry)>) -> BTreeMap<Voter, Chain> {
+pub(super) fn newest<'a>(announced: impl Iterator<Item = (&'a NodeId, &'a Entry)>) -> BTreeMap<Voter, Chain> {
     let mut newest: BTreeMap<Voter, Chain> = BTreeMap::new();
-    for head in said.filter_map(|(_, entry)| entry.value.read::<Chains>().ok()).flat_map(|said| said.chains) {
+    for head in
+        announced.filter_map(|(_, entry)| entry.value.read::<Chains>().ok()).flat_map(|announced| announced.chains)
+    {
         let chain = Voter { node: head.node.clone(), store: head.store };
         if newest.get(&chain).is_none_or(|known| known.number < head.number) {
             newest.insert(chain, head);

@@ -121,8 +121,8 @@ impl Timekeeper {
 
     /// Replaces one number in the ordered list, which is cheaper than sorting it for each neighbour.
     fn replace(&mut self, before: Option<i64>, after: Option<i64>) {
-        if let Some(place) = before.and_then(|before| self.ordered.binary_search(&before).ok()) {
-            self.ordered.remove(place);
+        if let Some(index) = before.and_then(|before| self.ordered.binary_search(&before).ok()) {
+            self.ordered.remove(index);
         }
         if let Some(after) = after {
             self.ordered.insert(self.ordered.partition_point(|offset| *offset < after), after);

@@ -13,13 +13,13 @@ use crate::time::Wall;
 
 impl Replication {
     /// The estimates across these regions at the time `at`, from the newest summaries. The result says by which
-    /// checkpoint of each region it was made if that is not the `named` one, so that anybody can compute it again from
+    /// checkpoint of each region it was made if that is not the `referenced` one, so that anybody can compute it again from
     /// their readings.
     pub fn fuse_regions(
         &self,
         mut summaries: Vec<Summary>,
         regions: &BTreeSet<RegionId>,
-        named: &BTreeMap<RegionId, RegionCheckpoint>,
+        referenced: &BTreeMap<RegionId, RegionCheckpoint>,
         rules: &Rules,
         at: Wall,
     ) -> Option<Box<Fused>> {
@@ -30,22 +30,22 @@ impl Replication {
         let mut fused = fuse_global(&summaries, rules, at);
         let of: BTreeMap<&RegionId, _> = summaries.iter().map(|summary| (&summary.region, summary.index)).collect();
         let others = regions.iter().map(|region| (region, of.get(region).copied()));
-        let others = others.filter(|(region, of)| *of != named.get(*region).map(|checkpoint| checkpoint.index));
+        let others = others.filter(|(region, of)| *of != referenced.get(*region).map(|checkpoint| checkpoint.index));
         fused.of = others.map(|(region, of)| (region.clone(), of)).collect();
         Some(Box::new(fused))
     }
 
-    /// The newest summary of each region, of those that were published and those that were `told` to this node alone.
-    pub fn summaries(&self, told: impl Iterator<Item = Summary>) -> Vec<Summary> {
+    /// The newest summary of each region, of those that were published and those that were `received` to this node alone.
+    pub fn summaries(&self, received: impl Iterator<Item = Summary>) -> Vec<Summary> {
         let channel = system::channel(system::SUMMARY);
-        let said = self.replica.of_channel(channel.as_str());
-        let read = said.filter_map(|(_, entry)| match system::understand(&channel, &entry.value) {
+        let announced = self.replica.of_channel(channel.as_str());
+        let read = announced.filter_map(|(_, entry)| match system::understand(&channel, &entry.value) {
             Ok(Meaning::Summary(summary)) => Some(*summary),
             _ => None,
         });
         let mut newest: BTreeMap<_, Summary> = BTreeMap::new();
-        for summary in read.chain(told) {
-            if newest.get(&summary.region).is_none_or(|held| held.taken < summary.taken) {
+        for summary in read.chain(received) {
+            if newest.get(&summary.region).is_none_or(|current| current.taken < summary.taken) {
                 newest.insert(summary.region.clone(), summary);
             }
         }

@@ -22,11 +22,11 @@ impl Replication {
         let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
         // What an earlier life of this node has said may have come back from the others.
         let key = Key::new(self.me.node.clone(), system::channel(system::HEALTH));
-        let held = self.replica.get(&key);
-        let said = held.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
+        let stored = self.replica.get(&key);
+        let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
         let is_fresh =
-            held.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_AGAIN));
-        if said == reasons || (is_fresh && without_numbers(&said) == without_numbers(&reasons)) {
+            stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_AGAIN));
+        if published == reasons || (is_fresh && without_numbers(&published) == without_numbers(&reasons)) {
             return;
         }
         self.publish(cx, key.channel, Value::of(&Health { reasons }));

@@ -422,8 +422,9 @@ impl Replication {
     /// A suspicion must reach its suspect, or that could never object (L2). Other regions may rely on it, too (L10).
     fn scope_of_suspicion(&self, channel: &Channel, part: Part) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
-        let said = suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
-        let is_known_remotely = said.is_some_and(|entry| entry.scope.is_global());
+        let published =
+            suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
+        let is_known_remotely = published.is_some_and(|entry| entry.scope.is_global());
         let speaks_for_it = (self.is_metered() || (self.has_many_regions && part.votes)) && is_known_remotely;
         if speaks_for_it || suspect.is_some_and(|node| self.is_remote(&node)) {
             Scope::Global
@@ -435,8 +436,8 @@ impl Replication {
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node
     /// would dial each leader that dies.
     fn asks_itself(&self, node: &NodeId, part: Part) -> bool {
-        let said = self.replica.get(&Key::new(node.clone(), system::node_channel()));
-        let info = said.and_then(|entry| entry.value.read::<NodeInfo>().ok());
+        let published = self.replica.get(&Key::new(node.clone(), system::node_channel()));
+        let info = published.and_then(|entry| entry.value.read::<NodeInfo>().ok());
         part.votes || info.is_none_or(|info| info.region == self.params.region)
     }
 

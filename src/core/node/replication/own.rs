@@ -107,7 +107,7 @@ impl Replication {
     pub(super) fn restore_agreed(&mut self, cx: &Cx<'_>, keyed: KeyedEntry) {
         let (key, entry) = keyed.into_parts();
         let taken = match self.replica.held(&key) {
-            Some(held) => entry.supersedes(held) && entry.stamp <= self.clock.last(),
+            Some(stored) => entry.supersedes(stored) && entry.stamp <= self.clock.last(),
             None => true,
         };
         if taken {
@@ -300,8 +300,8 @@ impl Replication {
             {
                 let quality = Quality::Bad;
                 let note = Some("stays in its region".to_owned());
-                let kept = Reading { value: None, quality, note, ..Reading::new(0.0, reading.time) };
-                self.publish_scoped(cx, channel.clone(), Value::of(&kept), Scope::Global);
+                let placeholder = Reading { value: None, quality, note, ..Reading::new(0.0, reading.time) };
+                self.publish_scoped(cx, channel.clone(), Value::of(&placeholder), Scope::Global);
             }
             self.publish_scoped(cx, channel, entry.value, scope);
         }
@@ -313,8 +313,8 @@ impl Replication {
         let live: Vec<Channel> =
             own.filter(|(key, _)| !key.channel.is_system()).map(|(key, _)| key.channel.clone()).collect();
         for channel in live {
-            let held = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()));
-            if let Some((value, scope)) = held.map(|entry| (entry.value.clone(), entry.scope)) {
+            let stored = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()));
+            if let Some((value, scope)) = stored.map(|entry| (entry.value.clone(), entry.scope)) {
                 self.publish_scoped(cx, channel, value, scope);
             }
         }
@@ -330,7 +330,7 @@ impl Replication {
             self.sign_all_again();
         }
         // Not if republishing another recovered entry has replaced this one already.
-        if self.replica.get(&key).is_some_and(|held| held.stamp == stamp) {
+        if self.replica.get(&key).is_some_and(|stored| stored.stamp == stamp) {
             cx.fx.push(Effect::Changed { key, entry });
         }
         if stamp > self.clock.last() {
@@ -437,10 +437,10 @@ impl Replication {
         if let Some((time, stamp)) = batch.newest.get(channel) {
             return is_late(cx, reading.time, *time).then_some(*stamp);
         }
-        let held = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()))?;
+        let stored = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()))?;
         // No reading is from after its stamp, so that most need not be looked into.
-        let is_older = reading.time < held.stamp.wall() && is_late(cx, reading.time, held.value.reading()?.time);
-        is_older.then_some(held.stamp)
+        let is_older = reading.time < stored.stamp.wall() && is_late(cx, reading.time, stored.value.reading()?.time);
+        is_older.then_some(stored.stamp)
     }
 
     /// Asks a peer to confirm that it holds these of our entries.

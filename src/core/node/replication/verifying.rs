@@ -159,15 +159,16 @@ impl Replication {
     /// True if merging this entry could change the replica.
     fn is_news(&self, keyed: &KeyedEntry) -> bool {
         let (key, entry) = keyed.clone().into_parts();
-        let mut held = self.replica.shared_entries(&key, Share::All);
+        let mut stored = self.replica.shared_entries(&key, Share::All);
         // A global entry is also kept below one with the scope of the region (S5).
-        !held.any(|held| !entry.supersedes(held) && (held.scope == Scope::Global || entry.scope == Scope::Region))
+        !stored
+            .any(|stored| !entry.supersedes(stored) && (stored.scope == Scope::Global || entry.scope == Scope::Region))
     }
 
     fn valid_batch(&self, roster: &Roster, keyed: &KeyedEntry) -> Option<Batch> {
         let batch: Batch = keyed.value.read().ok()?;
         let key = batch.verify(self.signing.signer.as_deref()?, key_of(keyed), keyed.stamp, keyed.scope)?;
-        roster.gateway(&key).is_some_and(|place| place.node == keyed.origin).then_some(batch)
+        roster.gateway(&key).is_some_and(|assignment| assignment.node == keyed.origin).then_some(batch)
     }
 
     /// The digests in the held batches of `origin` that can cover an entry with this stamp or a later one.

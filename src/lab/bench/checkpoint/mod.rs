@@ -215,25 +215,25 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
 const POLL_US: u64 = 1_000_000;
 
 fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watched, CliError> {
-    let mut crowd = Crowd::new(plan.clone(), 1000);
-    let into = virtual_time::note(&mut crowd);
-    virtual_time::ready(&mut crowd, plan, &into)?;
-    let begun = crowd.now();
+    let mut scale_sim = Crowd::new(plan.clone(), 1000);
+    let into = virtual_time::note(&mut scale_sim);
+    virtual_time::ready(&mut scale_sim, plan, &into)?;
+    let begun = scale_sim.now();
     let position = progress.position();
     let mut notes = Vec::new();
     let mut counted = 0;
     while counted < wanted {
-        if crowd.now() > begun + 60_000_000 * (wanted as u64 + 1) {
+        if scale_sim.now() > begun + 60_000_000 * (wanted as u64 + 1) {
             return Err(CliError::unreachable("global checkpoints have stopped"));
         }
-        crowd.run_until(crowd.now() + POLL_US);
+        scale_sim.run_until(scale_sim.now() + POLL_US);
         notes.append(&mut into.take());
         counted = notes.iter().filter(|(_, _, mark)| matches!(mark, Mark::Proposed { .. })).count();
         progress.set_position(position + counted.min(wanted) as u64);
     }
-    crowd.run_until(crowd.now() + POLL_US);
+    scale_sim.run_until(scale_sim.now() + POLL_US);
     notes.append(&mut into.take());
-    Ok(watch(&notes, |place| format!("r{}", plan.region_of(place))))
+    Ok(watch(&notes, |index| format!("r{}", plan.region_of(index))))
 }
 
 #[cfg(test)]

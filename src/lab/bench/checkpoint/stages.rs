@@ -91,7 +91,7 @@ fn way(
     })?;
     let (passed_at, relay, _) = notes[passed];
     let before = &notes[..passed];
-    let heard = |by: usize| {
+    let received = |by: usize| {
         let this = |mark: &Mark| matches!(mark, Mark::Heard { index } if *index == wanted);
         before.iter().find(|(_, place, mark)| *place == by && this(mark)).map(|(at, _, _)| *at)
     };
@@ -99,8 +99,8 @@ fn way(
         Mark::Wrote { index } if *index == wanted && region_of(*place) == region => Some((*at, *place)),
         _ => None,
     })?;
-    let relay_heard = heard(relay)?;
-    let voter_heard = heard(voter)?;
+    let relay_heard = received(relay)?;
+    let voter_heard = received(voter)?;
     Some(Stages {
         out_us: relay_heard.saturating_sub(begun),
         in_region_out_us: voter_heard.saturating_sub(relay_heard),

@@ -64,21 +64,21 @@ impl Times {
     /// # Errors
     /// The first update that did not reach a gateway, and the number of that gateway.
     pub fn of(schedule: Schedule, notes: &[Notes], region_of: impl Fn(usize) -> usize) -> Result<Self, (u64, usize)> {
-        let held: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.place, by_writer(notes))).collect();
+        let received: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.place, by_writer(notes))).collect();
         let mut times = Self { heat: Heat::new(schedule.nodes), ..Self::default() };
-        let mut arrivals = Vec::with_capacity(held.len());
+        let mut arrivals = Vec::with_capacity(received.len());
         for (update, writer, due) in schedule.updates() {
             arrivals.clear();
             let mut accepted = due;
             let mut own = due;
             let mut others = due;
-            for (place, held) in &held {
-                let seen = held.get(&writer).map(Vec::as_slice).unwrap_or_default();
-                let at = seen.get(seen.partition_point(|(other, _)| *other < update)).ok_or((update, *place))?.1;
-                times.heat.note(writer, *place, at.saturating_sub(due));
-                let last = if region_of(*place) == region_of(writer) { &mut own } else { &mut others };
+            for (index, received) in &received {
+                let seen = received.get(&writer).map(Vec::as_slice).unwrap_or_default();
+                let at = seen.get(seen.partition_point(|(other, _)| *other < update)).ok_or((update, *index))?.1;
+                times.heat.note(writer, *index, at.saturating_sub(due));
+                let last = if region_of(*index) == region_of(writer) { &mut own } else { &mut others };
                 *last = at.max(*last);
-                if *place == writer {
+                if *index == writer {
                     accepted = at;
                 }
                 arrivals.push(at);
@@ -133,7 +133,7 @@ impl Heat {
     }
 
     fn note(&mut self, writer: usize, receiver: usize, us: u64) {
-        let bin = |place: usize| place * self.bins / self.nodes;
+        let bin = |index: usize| index * self.bins / self.nodes;
         let cell = bin(writer) * self.bins + bin(receiver);
         self.cells[cell] = (self.cells[cell].0 + us, self.cells[cell].1 + 1);
     }

@@ -156,9 +156,9 @@ pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
     let schema = "sensorctl/bench-convergence/v1".to_owned();
     let history = args.history && !args.live;
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
-    let shown = show(cx, &report, baseline.as_ref(), &args);
+    let printed = show(cx, &report, baseline.as_ref(), &args);
     // A reader that has closed the pipe does not make a partial answer a success.
-    judge(&report, &args).and(shown)
+    judge(&report, &args).and(printed)
 }
 
 /// Starts and measures a cluster for each setting.

@@ -87,7 +87,7 @@ fn shares_a_tree(setting: &Setting) -> bool {
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
 pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
-    let place = match (setting.transport, setting.processes) {
+    let index = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
         (Transport::Sim | Transport::Model | Transport::Live, _) => unreachable!("these start no real nodes"),
         (Transport::Tcp, 0) => Hosting::Here,
@@ -97,7 +97,7 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     let plan = PoolPlan {
         nodes: setting.nodes,
         regions: setting.regions,
-        place,
+        place: index,
         voters,
         checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
         top_checkpoint_ms: None,
@@ -203,15 +203,15 @@ impl Bench {
     async fn turn(&mut self, count: u64, repetition: &mut Repetition) -> Result<(), CliError> {
         let schedule = self.schedule(count);
         let shares = self.push_on(schedule).await?;
-        let regions = |place| self.pool.plan().region_of(place);
+        let regions = |index| self.pool.plan().region_of(index);
         repetition.received.add(&received(&shares));
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
         repetition.rss_kib = shares.iter().map(|share| share.rss_kib).sum();
         repetition.missed += shares.iter().map(|share| share.missed).sum::<u64>();
         let behind: usize = shares.iter().map(|share| share.behind.len()).sum();
         let notes: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
-        repetition.times.add(&Times::of(schedule, &notes, regions).map_err(|(update, place)| {
-            let why = format!("node {place} did not come to hold update {update}; {behind} nodes were behind");
+        repetition.times.add(&Times::of(schedule, &notes, regions).map_err(|(update, index)| {
+            let why = format!("node {index} did not come to hold update {update}; {behind} nodes were behind");
             CliError::unreachable(why)
         })?);
         if self.raw {
@@ -249,14 +249,16 @@ impl Bench {
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
         self.pool.order_all(&Order::Write { schedule }).await?;
         let takes = Duration::from_micros(schedule.takes_us());
-        self.pool.answers(takes, |told| if let WorkerMessage::Wrote(share) = told { Some(share) } else { None }).await
+        self.pool
+            .answers(takes, |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None })
+            .await
     }
 
     async fn plain(&mut self, count: u64) -> Result<(Vec<u64>, u64), CliError> {
         let receivers = self.pool.receivers();
         let schedule = self.schedule(count);
         self.pool.order_all(&Order::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
-        let wrote = |told| match told {
+        let wrote = |message| match message {
             WorkerMessage::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
             _ => None,
         };

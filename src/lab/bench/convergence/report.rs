@@ -149,9 +149,9 @@ fn tiles(report: &Report) -> String {
     let mut html = String::from("<div class=\"tiles\">");
     let mut measured: Vec<&Run> = report.runs.iter().filter(|run| run.complaint().is_none()).collect();
     measured.sort_by_key(|run| Reverse(run.setting.nodes));
-    let mut shown: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
-    shown.dedup_by(|a, b| std::ptr::eq(*a, *b));
-    for run in shown {
+    let mut listed: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
+    listed.dedup_by(|a, b| std::ptr::eq(*a, *b));
+    for run in listed {
         let setting = run.as_run();
         let p50 = run.shown("p50");
         tile(&mut html, &run.shown("p99"), &format!("p99 to all, {setting}; the median is {p50}"));
@@ -293,8 +293,8 @@ fn table(report: &Report, baseline: Option<&Report>) -> String {
     }
     html.push_str("</tr></thead><tbody>");
     for run in &report.runs {
-        let asked = run.lowered_rate.map(|_| format!("<small>{}/s could not be kept</small>", run.setting.rate));
-        let _ = write!(html, "<tr><td>{}{}</td>", escape(&run.as_run().to_string()), asked.unwrap_or_default());
+        let requested = run.lowered_rate.map(|_| format!("<small>{}/s could not be kept</small>", run.setting.rate));
+        let _ = write!(html, "<tr><td>{}{}</td>", escape(&run.as_run().to_string()), requested.unwrap_or_default());
         if let Some(why) = run.complaint() {
             let _ = write!(html, "<td class=\"bad\" colspan=\"{}\">{}</td></tr>", columns.len(), escape(&why));
             continue;

@@ -66,9 +66,9 @@ pub fn measured(runs: &[Run]) -> Vec<Column<Run>> {
 
 /// A row for each run, and one for each region of a running cluster.
 pub fn runs(runs: &[Run], wide: bool) -> String {
-    let lives = runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1);
+    let live_runs = runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1);
     let regions: String =
-        lives.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
+        live_runs.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
     output::table(&[SETTING, &measured(runs)].concat(), runs, wide) + &regions
 }
 

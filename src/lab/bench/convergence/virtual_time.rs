@@ -48,19 +48,19 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         seed: effort.seed,
     };
     progress.set_message(format!("{setting}: starting"));
-    let mut crowd = Crowd::new(plan.clone(), APART_US);
-    while !crowd.is_whole() {
-        if crowd.now() > WHOLE_US {
+    let mut scale_sim = Crowd::new(plan.clone(), APART_US);
+    while !scale_sim.is_whole() {
+        if scale_sim.now() > WHOLE_US {
             return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
         }
-        crowd.run_until(crowd.now() + 250_000);
-        progress.set_message(format!("{setting}: starting, {:.1} virtual s", crowd.now() as f64 / 1e6));
+        scale_sim.run_until(scale_sim.now() + 250_000);
+        progress.set_message(format!("{setting}: starting, {:.1} virtual s", scale_sim.now() as f64 / 1e6));
     }
     // Until everybody has the neighbours that it keeps.
-    crowd.run_until(crowd.now() + SETTLE_US);
+    scale_sim.run_until(scale_sim.now() + SETTLE_US);
     let mut first = 0;
-    let mut schedule = |crowd: &Crowd, count: u64| {
-        let begin_us = crowd.now() + 1000;
+    let mut schedule = |scale_sim: &Crowd, count: u64| {
+        let begin_us = scale_sim.now() + 1000;
         let interval_ns = (1e9 / setting.rate) as u64;
         first += count;
         Schedule {
@@ -76,22 +76,22 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
     };
     progress.set_message(format!("{setting}: warming up"));
     let interval_ns = (1e9 / real::warm_up_rate(&setting)) as u64;
-    let warm = Schedule { in_turn: true, interval_ns, ..schedule(&crowd, real::warm_up(&setting)) };
-    write(&mut crowd, warm, progress);
-    let pushes = crowd.take_traffic();
+    let warm = Schedule { in_turn: true, interval_ns, ..schedule(&scale_sim, real::warm_up(&setting)) };
+    write(&mut scale_sim, warm, progress);
+    let pushes = scale_sim.take_traffic();
     let (frames, bytes) = pushes.get("SENSOR_UPDATE").copied().unwrap_or_default();
     let mut repetitions = Vec::new();
     for i in 0..effort.repetitions {
         progress.set_message(format!("{setting}: {} of {}", i + 1, effort.repetitions));
-        let schedule = schedule(&crowd, effort.writes);
-        crowd.take_held();
-        crowd.take_traffic();
-        write(&mut crowd, schedule, progress);
-        let sent = crowd.take_traffic();
-        let held = crowd.take_held().into_iter().enumerate();
-        let notes: Vec<Notes> = held.map(|(place, held)| Notes { place, held }).collect();
-        let times = Times::of(schedule, &notes, |place| plan.region_of(place)).map_err(|(update, place)| {
-            CliError::unreachable(format!("node {place} did not come to hold update {update}"))
+        let schedule = schedule(&scale_sim, effort.writes);
+        scale_sim.take_held();
+        scale_sim.take_traffic();
+        write(&mut scale_sim, schedule, progress);
+        let sent = scale_sim.take_traffic();
+        let held = scale_sim.take_held().into_iter().enumerate();
+        let notes: Vec<Notes> = held.map(|(index, held)| Notes { place: index, held }).collect();
+        let times = Times::of(schedule, &notes, |index| plan.region_of(index)).map_err(|(update, index)| {
+            CliError::unreachable(format!("node {index} did not come to hold update {update}"))
         })?;
         let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
         repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
@@ -100,24 +100,24 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
 }
 
 /// Writes all updates of a schedule, and lets virtual time pass until they have arrived, or until the timeout.
-fn write(crowd: &mut Crowd, schedule: Schedule, progress: &ProgressBar) {
+fn write(scale_sim: &mut Crowd, schedule: Schedule, progress: &ProgressBar) {
     let end = schedule.begin_us + schedule.takes_us();
     for (update, writer, due) in schedule.updates() {
-        crowd.write_at(due, writer, update_of(update, schedule.payload, Crowd::wall_at(due)));
+        scale_sim.write_at(due, writer, update_of(update, schedule.payload, Crowd::wall_at(due)));
     }
     for (i, (_, _, due)) in schedule.updates().enumerate() {
         if i % 16 == 15 {
-            crowd.run_until(due);
+            scale_sim.run_until(due);
             progress.inc(16);
         }
     }
     progress.inc(schedule.count % 16);
     // Repair has its time as well, should push have missed anything.
     let quiet = end + if schedule.count > 0 { 1_000_000 } else { 0 };
-    crowd.run_until(quiet);
+    scale_sim.run_until(quiet);
     let wanted = schedule.updates().last().map(|(update, _, _)| update);
-    while wanted.is_some_and(|update| !crowd.all_hold(update)) && crowd.now() < end + HELD_US {
-        crowd.run_until(crowd.now() + 250_000);
+    while wanted.is_some_and(|update| !scale_sim.all_hold(update)) && scale_sim.now() < end + HELD_US {
+        scale_sim.run_until(scale_sim.now() + 250_000);
     }
 }
 

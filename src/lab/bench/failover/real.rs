@@ -33,8 +33,8 @@ impl Cluster {
     /// If a process fails, or the time is over.
     pub async fn start(plan: PoolPlan, seed: u64) -> Result<Self, CliError> {
         let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for place in 0..plan.nodes {
-            members.entry(plan.region_name(place)).or_default().insert(plan::name(place));
+        for index in 0..plan.nodes {
+            members.entry(plan.region_name(index)).or_default().insert(plan::name(index));
         }
         let pool = WorkerPool::start(plan).await?;
         let mut cluster = Self { pool, members, agreement: Agreement::default(), rng: Rng::new(seed) };
@@ -59,26 +59,26 @@ impl Cluster {
     pub async fn failover(&mut self, victim: Victim, turn: usize) -> Result<Failover, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;
-        while let Ok(heard) = tokio::time::timeout_at(until, self.observe()).await {
-            heard?;
+        while let Ok(received) = tokio::time::timeout_at(until, self.observe()).await {
+            received?;
         }
         let hunt = Trial::choose(victim, turn, &self.agreement, &self.members);
         let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
-        let places: Vec<usize> = hunt.dead().iter().filter_map(|name| plan::place(name)).collect();
+        let indices: Vec<usize> = hunt.dead().iter().filter_map(|name| plan::place(name)).collect();
         let orphaned = self.agreement.led_by(hunt.dead());
         hunt.begin(machine_micros());
-        for place in &places {
+        for place in &indices {
             self.pool.kill(*place).await?;
         }
         let over = tokio::time::timeout(TIMEOUT, self.pursue(&mut hunt)).await;
         let over = over.unwrap_or_else(|_| Err(CliError::unreachable("nobody took over in a minute")))?;
         let agreement = &mut self.agreement;
-        let mut observe = |told: WorkerMessage| {
-            if let WorkerMessage::Marked { mark, .. } = told {
+        let mut observe = |message: WorkerMessage| {
+            if let WorkerMessage::Marked { mark, .. } = message {
                 agreement.observe(&mark);
             }
         };
-        self.pool.restart(&places, &mut observe).await?;
+        self.pool.restart(&indices, &mut observe).await?;
         // What lost its leader goes on, before it is counted on.
         while orphaned.iter().any(|(group, index)| self.agreement.index(group) <= *index) {
             self.observe().await?;

@@ -67,17 +67,17 @@ impl Agreement {
     pub fn observe(&mut self, mark: &Mark) {
         match mark {
             Mark::Leads { group, node, term } => {
-                let standing = self.groups.entry(group.clone()).or_default();
-                if *term > standing.term {
-                    standing.term = *term;
-                    standing.leader = node.clone();
+                let group_state = self.groups.entry(group.clone()).or_default();
+                if *term > group_state.term {
+                    group_state.term = *term;
+                    group_state.leader = node.clone();
                 }
             }
             Mark::Committed { group, node, index } => {
-                let standing = self.groups.entry(group.clone()).or_default();
-                if *index > standing.index {
-                    standing.index = *index;
-                    standing.leader = node.clone();
+                let group_state = self.groups.entry(group.clone()).or_default();
+                if *index > group_state.index {
+                    group_state.index = *index;
+                    group_state.leader = node.clone();
                 }
             }
             _ => {}
@@ -86,23 +86,23 @@ impl Agreement {
 
     /// The leader of a group.
     pub fn leader(&self, group: &str) -> Option<&str> {
-        self.groups.get(group).map(|standing| standing.leader.as_str())
+        self.groups.get(group).map(|group_state| group_state.leader.as_str())
     }
 
     /// The newest committed index of a group.
     pub fn index(&self, group: &str) -> u64 {
-        self.groups.get(group).map_or(0, |standing| standing.index)
+        self.groups.get(group).map_or(0, |group_state| group_state.index)
     }
 
     /// The groups that these gateways lead, each with its newest committed index.
     pub fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
-        let led = self.groups.iter().filter(|(_, standing)| nodes.contains(&standing.leader));
-        led.map(|(group, standing)| (group.clone(), standing.index)).collect()
+        let led = self.groups.iter().filter(|(_, group_state)| nodes.contains(&group_state.leader));
+        led.map(|(group, group_state)| (group.clone(), group_state.index)).collect()
     }
 
     /// True if each of these groups has committed a checkpoint.
     pub fn has_committed<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> bool {
-        groups.into_iter().all(|group| self.groups.get(group).is_some_and(|standing| standing.index > 0))
+        groups.into_iter().all(|group| self.groups.get(group).is_some_and(|group_state| group_state.index > 0))
     }
 }
 

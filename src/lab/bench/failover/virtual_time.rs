@@ -29,12 +29,12 @@ const POLL_US: u64 = 50_000;
 pub type Notes = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
 
 /// Records the marks of all gateways of a crowd from now on.
-pub fn note(crowd: &mut Crowd) -> Notes {
+pub fn note(scale_sim: &mut Crowd) -> Notes {
     let notes = Notes::default();
     let into = notes.clone();
-    crowd.look_on(Box::new(move |at, place, seen| {
-        let marks = Mark::of(seen, &plan::name(place));
-        into.borrow_mut().extend(marks.into_iter().map(|mark| (at, place, mark)));
+    scale_sim.look_on(Box::new(move |at, index, seen| {
+        let marks = Mark::of(seen, &plan::name(index));
+        into.borrow_mut().extend(marks.into_iter().map(|mark| (at, index, mark)));
     }));
     notes
 }
@@ -42,8 +42,8 @@ pub fn note(crowd: &mut Crowd) -> Notes {
 /// Names of the gateways in every region of a crowd.
 fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
     let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for place in 0..plan.nodes {
-        members.entry(format!("r{}", plan.region_of(place))).or_default().insert(plan::name(place));
+    for index in 0..plan.nodes {
+        members.entry(format!("r{}", plan.region_of(index))).or_default().insert(plan::name(index));
     }
     members
 }
@@ -52,14 +52,14 @@ fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
 ///
 /// # Errors
 /// If that takes longer than two virtual minutes.
-pub fn ready(crowd: &mut Crowd, plan: &Plan, notes: &Notes) -> Result<Agreement, CliError> {
+pub fn ready(scale_sim: &mut Crowd, plan: &Plan, notes: &Notes) -> Result<Agreement, CliError> {
     let groups = groups(&members(plan).into_keys().collect());
     let mut agreement = Agreement::default();
     while !agreement.has_committed(&groups) {
-        if crowd.now() > READY_US {
+        if scale_sim.now() > READY_US {
             return Err(CliError::unreachable("not every group has committed something in two virtual minutes"));
         }
-        crowd.run_until(crowd.now() + POLL_US);
+        scale_sim.run_until(scale_sim.now() + POLL_US);
         notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
     }
     Ok(agreement)
@@ -80,21 +80,21 @@ pub fn failovers(plan: &Plan, victim: Victim, kills: u32, progress: &ProgressBar
 }
 
 fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliError> {
-    let mut crowd = Crowd::new(plan.clone(), APART_US);
-    let notes = note(&mut crowd);
-    let mut agreement = ready(&mut crowd, plan, &notes)?;
+    let mut scale_sim = Crowd::new(plan.clone(), APART_US);
+    let notes = note(&mut scale_sim);
+    let mut agreement = ready(&mut scale_sim, plan, &notes)?;
     let quiet = QUIET_US + Rng::new(plan.seed ^ 0xFA11).below(QUIET_US as usize) as u64;
-    crowd.run_until(crowd.now() + quiet);
+    scale_sim.run_until(scale_sim.now() + quiet);
     notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
     let hunt = Trial::choose(victim, turn, &agreement, &members(plan));
     let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
-    let killed_at = crowd.now();
+    let killed_at = scale_sim.now();
     hunt.begin(killed_at);
     for name in hunt.dead() {
-        crowd.kill(plan::place(name).expect("nodes are named by their places"));
+        scale_sim.kill(plan::place(name).expect("nodes are named by their places"));
     }
-    while crowd.now() < killed_at + OVER_US {
-        crowd.run_until(crowd.now() + POLL_US);
+    while scale_sim.now() < killed_at + OVER_US {
+        scale_sim.run_until(scale_sim.now() + POLL_US);
         if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| hunt.observe(*at, mark)) {
             return Ok(over);
         }

@@ -26,8 +26,8 @@ impl Baselines {
     pub const NAMES: [&str; 5] = ["mean", "median", "trimmed mean, 20%", "clipped weighted mean", "DerSimonian-Laird"];
 
     /// Of values with their standard uncertainties; `None` without any.
-    pub fn of(said: &[(f64, f64)]) -> Option<Self> {
-        let mut values: Vec<(f64, u64)> = said.iter().map(|(value, _)| (*value, 1)).collect();
+    pub fn of(measurements: &[(f64, f64)]) -> Option<Self> {
+        let mut values: Vec<(f64, u64)> = measurements.iter().map(|(value, _)| (*value, 1)).collect();
         let median = robust::median(&mut values)?;
         let sorted: Vec<f64> = values.iter().map(|(value, _)| *value).collect();
         let cut = sorted.len() / 5;
@@ -36,8 +36,8 @@ impl Baselines {
             mean: plain(&sorted),
             median,
             trimmed: plain(&sorted[cut..sorted.len() - cut]),
-            clipped: clipped(said),
-            dersimonian_laird: between(said),
+            clipped: clipped(measurements),
+            dersimonian_laird: between(measurements),
         })
     }
 
@@ -61,14 +61,14 @@ impl Baselines {
     }
 }
 
-fn weighted(said: &[(f64, f64)], more: f64) -> f64 {
+fn weighted(measurements: &[(f64, f64)], more: f64) -> f64 {
     let weight = |sigma: f64| 1.0 / (sigma * sigma + more);
-    let total: f64 = said.iter().map(|(_, sigma)| weight(*sigma)).sum();
-    said.iter().map(|(value, sigma)| value * weight(*sigma)).sum::<f64>() / total
+    let total: f64 = measurements.iter().map(|(_, sigma)| weight(*sigma)).sum();
+    measurements.iter().map(|(value, sigma)| value * weight(*sigma)).sum::<f64>() / total
 }
 
-fn clipped(said: &[(f64, f64)]) -> f64 {
-    let mut rest = said.to_vec();
+fn clipped(measurements: &[(f64, f64)]) -> f64 {
+    let mut rest = measurements.to_vec();
     loop {
         let mean = weighted(&rest, 0.0);
         let squares: f64 = rest.iter().map(|(value, _)| (value - mean) * (value - mean)).sum();
@@ -82,14 +82,15 @@ fn clipped(said: &[(f64, f64)]) -> f64 {
     }
 }
 
-fn between(said: &[(f64, f64)]) -> f64 {
-    let mean = weighted(said, 0.0);
-    let weights = || said.iter().map(|(_, sigma)| 1.0 / (sigma * sigma));
-    let q: f64 = said.iter().zip(weights()).map(|((value, _), weight)| weight * (value - mean) * (value - mean)).sum();
+fn between(measurements: &[(f64, f64)]) -> f64 {
+    let mean = weighted(measurements, 0.0);
+    let weights = || measurements.iter().map(|(_, sigma)| 1.0 / (sigma * sigma));
+    let q: f64 =
+        measurements.iter().zip(weights()).map(|((value, _), weight)| weight * (value - mean) * (value - mean)).sum();
     let sum = weights().sum::<f64>();
     let squares = weights().map(|weight| weight * weight).sum::<f64>();
-    let spread = (q - (said.len() - 1) as f64) / (sum - squares / sum).max(f64::MIN_POSITIVE);
-    weighted(said, if said.len() > 1 { spread.max(0.0) } else { 0.0 })
+    let spread = (q - (measurements.len() - 1) as f64) / (sum - squares / sum).max(f64::MIN_POSITIVE);
+    weighted(measurements, if measurements.len() > 1 { spread.max(0.0) } else { 0.0 })
 }
 
 #[cfg(test)]

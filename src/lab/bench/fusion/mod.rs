@@ -268,9 +268,9 @@ impl Tally {
         let (Some(value), Some(sigma), Some(interval)) = (fused.value, fused.sigma, fused.interval) else { return };
         let marzullo = Terms { method: sensorctl_core::fusion::interval::Method::Marzullo, ..*terms };
         let smallest = fuse(window.all, &marzullo, window.at).interval;
-        let said: Vec<(f64, f64)> =
+        let measurements: Vec<(f64, f64)> =
             window.all.iter().filter_map(|m| Some((m.value?, width(m, terms, window.at)))).collect();
-        let baselines = Baselines::of(&said).expect("there are values");
+        let baselines = Baselines::of(&measurements).expect("there are values");
         let truth = window.truth;
         let reach = 2.0 * (sigma * sigma + window.truth_sigma * window.truth_sigma).sqrt();
         self.windows += 1;

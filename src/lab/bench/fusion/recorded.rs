@@ -174,7 +174,7 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
 
 /// The nodes of the recording, and what of it takes no part.
 fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
-    let places = places(&plan.places)?;
+    let locations = places(&plan.places)?;
     let mut series: BTreeMap<String, Vec<(Wall, f64)>> = BTreeMap::new();
     let mut other_sensors = BTreeSet::new();
     let config = ReplaySource::default();
@@ -222,7 +222,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let mut nodes: Vec<Node> = Vec::new();
     let mut nowhere = BTreeSet::new();
     for (name, readings) in series {
-        let Some(place) = places.get(&name) else {
+        let Some(location) = locations.get(&name) else {
             nowhere.insert(name);
             continue;
         };
@@ -232,13 +232,13 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         }
         let id = format!("n{:04}", nodes.len());
         let channel = format!("{id}/{}", plan.sensor);
-        nodes.push(Node { name, id, channel, place: *place, readings, windows, near: Vec::new() });
+        nodes.push(Node { name, id, channel, place: *location, readings, windows, near: Vec::new() });
     }
     if nodes.len() <= plan.neighbours {
         let mut why = format!("{} of its nodes have a place; more than {} are needed", nodes.len(), plan.neighbours);
         if !nowhere.is_empty() {
-            let named = some(&places.into_keys().collect());
-            why += &format!("; there is none for {}, and {} names {named}", some(&nowhere), plan.places.display());
+            let listed = some(&locations.into_keys().collect());
+            why += &format!("; there is none for {}, and {} names {listed}", some(&nowhere), plan.places.display());
         }
         return Err(CliError::failed(format!("{}: {why}", plan.data.display())));
     }
@@ -260,37 +260,37 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
 /// The first of some names.
 fn some(names: &BTreeSet<String>) -> String {
     const LISTED_MAX: usize = 5;
-    let named: Vec<&str> = names.iter().take(LISTED_MAX).map(String::as_str).collect();
+    let listed: Vec<&str> = names.iter().take(LISTED_MAX).map(String::as_str).collect();
     let more = if names.len() > LISTED_MAX { ", ..." } else { "" };
-    format!("{}{more}", named.join(", "))
+    format!("{}{more}", listed.join(", "))
 }
 
 /// Where nodes stand, in metres.
 fn places(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
-    let mut places = BTreeMap::new();
+    let mut locations = BTreeMap::new();
     let mut wrong = None;
     let read = table::read(path, ["node", "x_m", "y_m"], |line, row| {
         if row.is_empty() {
             return true;
         }
         let metres = |column: usize| {
-            let said = row.number(column)?;
-            match value::read(&said).map_err(|why| format!("{said:?}: {why}"))? {
+            let parsed = row.number(column)?;
+            match value::read(&parsed).map_err(|why| format!("{parsed:?}: {why}"))? {
                 ParsedValue::Value(metres, None) => Ok(metres),
                 ParsedValue::Value(_, Some(_)) | ParsedValue::Nothing(_) => {
-                    Err(format!("{said:?}: x_m and y_m must be metres, as plain numbers"))
+                    Err(format!("{parsed:?}: x_m and y_m must be metres, as plain numbers"))
                 }
             }
         };
         match metres(1).and_then(|x| Ok((x, metres(2)?))) {
-            Ok(place) => drop(places.insert(row.cells()[0].clone().into_owned(), place)),
+            Ok(location) => drop(locations.insert(row.cells()[0].clone().into_owned(), location)),
             Err(why) => wrong = Some(format!("line {line}: {why}")),
         }
         wrong.is_none()
     });
     match read.err().or(wrong) {
         Some(why) => Err(CliError::failed(format!("{}: {why}", path.display()))),
-        None => Ok(places),
+        None => Ok(locations),
     }
 }
 
@@ -355,8 +355,8 @@ fn points(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &Pr
             }
         }
     }
-    let named = [("collusion, against clean neighbours", clean), ("collusion, against the held-out sensor", held_out)];
-    let points = named.into_iter().flat_map(|(name, tallies)| {
+    let listed = [("collusion, against clean neighbours", clean), ("collusion, against the held-out sensor", held_out)];
+    let points = listed.into_iter().flat_map(|(name, tallies)| {
         tallies.into_iter().enumerate().map(move |(faulty, tally)| tally.point(name, faulty as u64))
     });
     points.collect()
@@ -404,9 +404,9 @@ pub(super) fn watch(
     for (at, value) in &node.readings {
         let value = fault(*at, *value);
         let window = (at.millis_after(first) as u64 / WINDOW_MS) as usize;
-        let heard = Observation::live(&node.channel, value, *at);
-        let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
-        diagnosis.observe(&heard, limits, peers.get(window).copied().flatten());
+        let observation = Observation::live(&node.channel, value, *at);
+        let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
+        diagnosis.observe(&observation, limits, peers.get(window).copied().flatten());
         if let Some(verdict) = diagnosis.standing() {
             return Some((verdict.fault, *at));
         }
@@ -447,14 +447,14 @@ fn detection(
         for (i, node) in nodes.iter().enumerate().collect::<Vec<_>>().iter().filter(sound) {
             detection.injected += 1;
             let mut rng = Rng::new(seed.wrapping_add(*i as u64));
-            let mut held = None;
+            let mut stuck_value = None;
             let broken = |at: Wall, value: f64| {
                 if at < begins {
                     return value;
                 }
                 let hours = at.millis_after(begins) as f64 / 3_600_000.0;
                 match kind {
-                    Fault::Stuck => *held.get_or_insert(value),
+                    Fault::Stuck => *stuck_value.get_or_insert(value),
                     Fault::Drift => value + hours,
                     Fault::Spike if rng.chance(0.3) => value + 15.0,
                     Fault::Noise => value + 6.0 * (rng.unit() - 0.5),

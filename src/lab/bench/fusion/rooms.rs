@@ -94,7 +94,7 @@ pub(super) fn run(
     let parts: Vec<&[usize]> = along.chunks(nodes.len().div_ceil((nodes.len() / NODES).max(1))).collect();
     let mut rooms = Vec::new();
     for (liars, lies) in LIARS {
-        let mut said = Tally::default();
+        let mut tally = Tally::default();
         for draw in 0..if lies.is_empty() { 1 } else { DRAWS } {
             let mut rng = Rng::new(plan.seed.wrapping_add(draw));
             for part in &parts {
@@ -102,10 +102,10 @@ pub(super) fn run(
                 (1..lying.len()).rev().for_each(|i| lying.swap(i, rng.below(i + 1)));
                 lying.truncate(if lies.is_empty() { 0 } else { part.len() / 4 });
                 let played = Played { plan, nodes, peers, limits, first, spread, part, lying: &lying, lies };
-                played.fuse(&mut rng, &mut said);
+                played.fuse(&mut rng, &mut tally);
             }
         }
-        rooms.extend(said.rooms(liars));
+        rooms.extend(tally.rooms(liars));
     }
     rooms
 }
@@ -156,7 +156,7 @@ struct Played<'a> {
 }
 
 impl Played<'_> {
-    fn fuse(&self, rng: &mut Rng, said: &mut Tally) {
+    fn fuse(&self, rng: &mut Rng, tally: &mut Tally) {
         let terms = Rules::default().terms(None);
         let windows = self.nodes[0].windows.len();
         let begins = (windows as f64 * BEGINS) as usize;
@@ -181,20 +181,20 @@ impl Played<'_> {
                 continue;
             }
             let Some(baselines) = Baselines::of(&values) else { continue };
-            said.windows += 1;
-            said.fused.add(value - truth);
-            said.within += u64::from((value - truth).abs() <= 2.0 * u);
-            said.sigmas.push(u);
-            said.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
+            tally.windows += 1;
+            tally.fused.add(value - truth);
+            tally.within += u64::from((value - truth).abs() <= 2.0 * u);
+            tally.sigmas.push(u);
+            tally.baselines.iter_mut().zip(baselines.each()).for_each(|(errors, value)| errors.add(value - truth));
         }
     }
 
     /// What a node says, whose value is `value`.
     fn told(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
-        let Some(place) = self.lying.iter().position(|liar| *liar == node) else { return value };
+        let Some(index) = self.lying.iter().position(|liar| *liar == node) else { return value };
         let hours = (window - begins) as f64 * WINDOW_MS as f64 / 3_600_000.0;
         let at_first = self.nodes[node].windows[begins..].iter().flatten().next().copied().unwrap_or(value);
-        self.lies[place % self.lies.len()](rng, value, hours, at_first)
+        self.lies[index % self.lies.len()](rng, value, hours, at_first)
     }
 
     /// The liars that their gateways find, and since when they mark them.

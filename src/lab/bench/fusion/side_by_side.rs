@@ -127,19 +127,19 @@ fn faults_are_named_and_healthy_sensors_are_not() {
         let begin = table.first() + 12 * table.hour;
         for (part, sign) in [&all[..3]].into_iter().chain(fives).zip([1.0, -1.0, 1.0]) {
             let size = sign * table.fault_size;
-            let held = *part[0][..=begin].iter().flatten().next_back().unwrap();
+            let stuck_value = *part[0][..=begin].iter().flatten().next_back().unwrap();
             for kind in ["step", "drift", "stuck"] {
                 let mut part = part.to_vec();
                 for (row, value) in part[0][begin..].iter_mut().enumerate() {
                     *value = value.map(|value| match kind {
                         "step" => value + size,
                         "drift" => value + size * row as f64 / (24 * table.hour) as f64,
-                        _ => held,
+                        _ => stuck_value,
                     });
                 }
-                let named = table.hours_until_detected(&part, (begin, 0));
-                print!(" {kind} {}", named.map_or("never".to_owned(), |hours| format!("{hours:.0}")));
-                hours.entry(kind).or_default().push(named);
+                let detected_after = table.hours_until_detected(&part, (begin, 0));
+                print!(" {kind} {}", detected_after.map_or("never".to_owned(), |hours| format!("{hours:.0}")));
+                hours.entry(kind).or_default().push(detected_after);
             }
         }
         println!();
@@ -149,11 +149,11 @@ fn faults_are_named_and_healthy_sensors_are_not() {
     for (kind, missed, within) in
         [("step", 2, 8.0), ("drift", 1, 26.0), ("stuck", 2, 6.0), ("real", 0, 3.0), ("real, in a pair", 0, 6.0)]
     {
-        let mut named: Vec<f64> = hours[kind].iter().flatten().copied().collect();
-        named.sort_by(f64::total_cmp);
-        let median = named.get(named.len() / 2).copied().unwrap_or(f64::INFINITY);
-        println!("{kind}: {} of {} named, median {median:.1} h", named.len(), hours[kind].len());
-        is_met &= named.len() + missed >= hours[kind].len() && median <= within;
+        let mut detected_after: Vec<f64> = hours[kind].iter().flatten().copied().collect();
+        detected_after.sort_by(f64::total_cmp);
+        let median = detected_after.get(detected_after.len() / 2).copied().unwrap_or(f64::INFINITY);
+        println!("{kind}: {} of {} named, median {median:.1} h", detected_after.len(), hours[kind].len());
+        is_met &= detected_after.len() + missed >= hours[kind].len() && median <= within;
     }
     // The limits are those of all tables together.
     assert!(is_met || std::env::var_os("TABLES").is_some());
@@ -255,13 +255,14 @@ impl Recording {
             let at = Wall::from_millis(1_600_000_000_000 + row as u64 * row_ms);
             for ((column, (sensor, unit)), diagnosis) in columns.iter().zip(&sensors).zip(&mut diagnoses) {
                 let Some(value) = column[row] else { continue };
-                let heard = Observation {
+                let observation = Observation {
                     kind,
                     unit: unit.as_deref(),
                     ..Observation::live(sensor.channel.as_str(), value, at)
                 };
-                let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
-                let note = diagnosis.observe(&heard, &limits, None).map(|verdict| verdict.fault.as_str().to_owned());
+                let diagnosis = diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
+                let note =
+                    diagnosis.observe(&observation, &limits, None).map(|verdict| verdict.fault.as_str().to_owned());
                 let quality = if note.is_some() { Quality::Uncertain } else { Quality::Good };
                 let reading =
                     Reading { unit: unit.clone(), step: diagnosis.step(), quality, note, ..Reading::new(value, at) };

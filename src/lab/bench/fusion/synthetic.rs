@@ -41,28 +41,28 @@ const KINDS: [(Kind, &str); 6] = [
     (Kind::Mixed, "mixed"),
 ];
 
-fn source(kind: Option<Kind>, place: usize, seed: u64) -> SimulatedSource {
-    let sign = if place.is_multiple_of(2) { 1.0 } else { -1.0 };
+fn source(kind: Option<Kind>, index: usize, seed: u64) -> SimulatedSource {
+    let sign = if index.is_multiple_of(2) { 1.0 } else { -1.0 };
     let healthy = SimulatedSource {
         mean: 20.0,
         amplitude: 2.0,
         period: Span::secs(3600),
         noise: SIGMA,
-        seed: Some(seed * 1000 + place as u64),
+        seed: Some(seed * 1000 + index as u64),
         ..SimulatedSource::default()
     };
     match kind {
         None => healthy,
         Some(Kind::Stuck) => {
-            SimulatedSource { amplitude: 0.0, noise: 0.0, bias: sign * 0.5 * (1 + place % 4) as f64, ..healthy }
+            SimulatedSource { amplitude: 0.0, noise: 0.0, bias: sign * 0.5 * (1 + index % 4) as f64, ..healthy }
         }
-        Some(Kind::Drift) => SimulatedSource { drift: sign * (1 + place % 3) as f64, ..healthy },
+        Some(Kind::Drift) => SimulatedSource { drift: sign * (1 + index % 3) as f64, ..healthy },
         Some(Kind::Spikes) => SimulatedSource { spike_rate: 0.3, spike: sign * 10.0, ..healthy },
         Some(Kind::Collusion) => SimulatedSource { bias: 2.0, ..healthy },
         Some(Kind::SlyCollusion) => SimulatedSource { bias: 2.5 * SIGMA, ..healthy },
         Some(Kind::Mixed) => {
             let kinds = [Kind::Stuck, Kind::Drift, Kind::Spikes, Kind::Collusion];
-            source(Some(kinds[place % 4]), place, seed)
+            source(Some(kinds[index % 4]), index, seed)
         }
     }
 }
@@ -81,9 +81,9 @@ pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Result<Vec<Poin
                 let members: Vec<Member> = played
                     .iter_mut()
                     .enumerate()
-                    .filter_map(|(place, source)| {
+                    .filter_map(|(index, source)| {
                         let value = source.read(at)?.value?;
-                        Some(member(&format!("gw-{place:03}"), value, SIGMA, 0.0, at))
+                        Some(member(&format!("gw-{index:03}"), value, SIGMA, 0.0, at))
                     })
                     .collect();
                 let truth = played[sensors - 1].truth(at);
@@ -97,9 +97,9 @@ pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Result<Vec<Poin
 
 fn play(sensors: usize, faulty: usize, kind: Kind, seed: u64) -> Vec<Simulated> {
     let node = NodeId::new("gw").expect("a good name");
-    let of = |place: usize| {
-        let kind = (place < faulty).then_some(kind);
-        Simulated::new(source(kind, place, seed), &node, Wall::from_millis(BEGAN_MS))
+    let of = |index: usize| {
+        let kind = (index < faulty).then_some(kind);
+        Simulated::new(source(kind, index, seed), &node, Wall::from_millis(BEGAN_MS))
     };
     (0..sensors).map(of).collect()
 }
@@ -146,11 +146,11 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
     let terms = Rules::default().terms(None);
     let begins = 360;
     let mut rng = Rng::new(seed);
-    let place = rng.below(3);
+    let index = rng.below(3);
     let node = NodeId::new("gw").expect("a good name");
     let broken_at = Wall::from_millis(BEGAN_MS + begins * STEP_MS);
     let mut played = play(sensors, 0, kind, seed);
-    let mut broken = Simulated::new(source(Some(kind), place, seed), &node, broken_at);
+    let mut broken = Simulated::new(source(Some(kind), index, seed), &node, broken_at);
     let mut watched: Vec<Option<Diagnosis>> = vec![None; sensors];
     let mut condemned = vec![false; sensors];
     let mut found = None;
@@ -165,9 +165,9 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
     };
     for i in 0..3600 {
         let at = Wall::from_millis(BEGAN_MS + i * STEP_MS);
-        let read = |(place, source): (usize, &mut Simulated)| {
+        let read = |(index, source): (usize, &mut Simulated)| {
             let value = source.read(at).and_then(|reading| reading.value).unwrap_or_default();
-            member(&format!("gw-{place:03}"), value, SIGMA, 0.0, at)
+            member(&format!("gw-{index:03}"), value, SIGMA, 0.0, at)
         };
         let mut members: Vec<Member> = played.iter_mut().enumerate().map(read).collect();
         if i >= begins {
@@ -175,16 +175,16 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
         }
         let fused = super::fuse(&members, &terms, at);
         let peers = fused.value.zip(fused.sigma).map(|(value, sigma)| Peers { value, sigma });
-        for (place, member) in members.iter().enumerate() {
+        for (index, member) in members.iter().enumerate() {
             let Some(value) = member.value else { continue };
-            let heard = Observation::live("simulated", value, at);
-            let diagnosis = watched[place].get_or_insert_with(|| Diagnosis::new(&heard));
-            diagnosis.observe(&heard, &limits, peers);
+            let observation = Observation::live("simulated", value, at);
+            let diagnosis = watched[index].get_or_insert_with(|| Diagnosis::new(&observation));
+            diagnosis.observe(&observation, &limits, peers);
             let Some(verdict) = diagnosis.standing() else { continue };
-            if place == 0 && i >= begins && found.is_none() {
+            if index == 0 && i >= begins && found.is_none() {
                 found = Some((((i - begins) * STEP_MS) as f64 / 1000.0, verdict.fault == fault));
             }
-            condemned[place] |= place > 0 || i < begins;
+            condemned[index] |= index > 0 || i < begins;
         }
     }
     (found, condemned.iter().skip(1).filter(|condemned| **condemned).count() as u64)

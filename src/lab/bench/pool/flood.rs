@@ -56,7 +56,7 @@ impl Nodes {
     /// Waits until the gateway of this worker holds this value, or a newer one, of `keys` keys that the first gateway
     /// has written. Returns what the gateway holds then.
     pub async fn kept(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
-        let (Some((_, node)), Some(held)) = (self.nodes.first(), self.held.first()) else {
+        let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.held.first()) else {
             return Err(CliError::failed("a worker has no node"));
         };
         let origin = NodeId::new(&name(0)).expect("a good name");
@@ -76,11 +76,11 @@ impl Nodes {
         };
         let at_us = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
         let at_us = at_us.map_err(|_| CliError::unreachable("a node did not come to hold what was written"))?;
-        let held = held.lock().expect("no holder panics");
+        let arrivals = arrivals.lock().expect("no holder panics");
         Ok(Kept {
             at_us: at_us.map_err(|error| stopped(&error))?,
-            changes: held.flooded.keys,
-            members_before_keys: held.flooded.members.len() as u64,
+            changes: arrivals.flooded.keys,
+            members_before_keys: arrivals.flooded.members.len() as u64,
             received: self.traffic(),
             rss_kib: nodes::resident_kib(),
         })
@@ -96,7 +96,7 @@ impl Nodes {
             None => None,
         };
         let until = flood.keys * (flood.before + 1);
-        let held_us = self.all_arrived(|held| (held.keys >= until).then_some(held.keys_us)).await?;
+        let held_us = self.all_arrived(|arrivals| (arrivals.keys >= until).then_some(arrivals.keys_us)).await?;
         Ok(FloodShare {
             begun_us: writing,
             held_us,
@@ -127,26 +127,26 @@ impl Nodes {
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
     pub async fn cool(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
-        self.all_arrived(|held| (held.hot.newest >= value).then_some(held.hot)).await
+        self.all_arrived(|arrivals| (arrivals.hot.newest >= value).then_some(arrivals.hot)).await
     }
 
     async fn all_arrived<T>(&self, done: impl Fn(&Flooded) -> Option<T>) -> Result<Vec<(usize, T)>, CliError> {
-        let mut looks = tokio::time::interval(ARRIVAL_POLL);
+        let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
         let all = async {
             loop {
-                let places = self.nodes.iter().map(|(place, _)| *place);
-                let held = places.zip(&self.held).map(|(place, held)| {
-                    let held = held.lock().expect("no holder panics");
-                    Some((place, done(&held.flooded)?))
+                let indices = self.nodes.iter().map(|(index, _)| *index);
+                let arrivals = indices.zip(&self.held).map(|(index, arrivals)| {
+                    let arrivals = arrivals.lock().expect("no holder panics");
+                    Some((index, done(&arrivals.flooded)?))
                 });
-                if let Some(all) = held.collect() {
+                if let Some(all) = arrivals.collect() {
                     return all;
                 }
-                looks.tick().await;
+                poll_timer.tick().await;
             }
         };
-        let held = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
-        held.map_err(|_| CliError::unreachable("a node did not come to hold what was written"))
+        let arrivals = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
+        arrivals.map_err(|_| CliError::unreachable("a node did not come to hold what was written"))
     }
 }
 

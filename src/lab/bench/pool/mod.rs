@@ -92,20 +92,20 @@ pub struct PoolPlan {
 
 impl PoolPlan {
     /// Number of the region of a gateway.
-    pub fn region_of(&self, place: usize) -> usize {
-        place % self.regions
+    pub fn region_of(&self, index: usize) -> usize {
+        index % self.regions
     }
 
     /// Name of the region of a gateway.
-    pub fn region_name(&self, place: usize) -> String {
+    pub fn region_name(&self, index: usize) -> String {
         match self.regions {
             1 => "main".to_owned(),
-            _ => format!("r{}", self.region_of(place)),
+            _ => format!("r{}", self.region_of(index)),
         }
     }
 
-    fn is_voter(&self, place: usize) -> bool {
-        place / self.regions < self.voters
+    fn is_voter(&self, index: usize) -> bool {
+        index / self.regions < self.voters
     }
 
     fn cluster(&self) -> ClusterPlan {
@@ -118,16 +118,16 @@ impl PoolPlan {
             history: self.history,
             closed: self.closed,
         };
-        for place in (0..self.nodes).filter(|place| self.is_voter(*place)) {
-            cluster.voters.entry(self.region_name(place)).or_default().push(name(place));
+        for index in (0..self.nodes).filter(|index| self.is_voter(*index)) {
+            cluster.voters.entry(self.region_name(index)).or_default().push(name(index));
         }
         cluster
     }
 
-    fn node(&self, place: usize, dir: &std::path::Path) -> NodePlan {
+    fn node(&self, index: usize, dir: &std::path::Path) -> NodePlan {
         // Many nodes in one process are about the network, not about the disk.
-        let dir = (self.place == Hosting::Processes(self.nodes)).then(|| dir.join(name(place)));
-        NodePlan { place, region: self.region_name(place), listen: "127.0.0.1:0".to_owned(), dir }
+        let dir = (self.place == Hosting::Processes(self.nodes)).then(|| dir.join(name(index)));
+        NodePlan { place: index, region: self.region_name(index), listen: "127.0.0.1:0".to_owned(), dir }
     }
 
     fn workers(&self) -> usize {
@@ -163,12 +163,12 @@ impl WorkerPool {
     pub async fn start_watched(plan: PoolPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
-        let (tell, told) = mpsc::unbounded_channel();
-        let mut pool = Self { plan, workers: Vec::new(), told, tell, dir };
+        let (sender, message) = mpsc::unbounded_channel();
+        let mut pool = Self { plan, workers: Vec::new(), told: message, tell: sender, dir };
         let workers = pool.plan.workers();
         for i in 0..workers {
-            let places = (0..pool.plan.nodes).filter(|place| place % workers == i);
-            let nodes = places.map(|place| pool.plan.node(place, &pool.dir)).collect();
+            let indices = (0..pool.plan.nodes).filter(|index| index % workers == i);
+            let nodes = indices.map(|index| pool.plan.node(index, &pool.dir)).collect();
             let worker = pool.start_worker(i, nodes)?;
             pool.workers.push(worker);
         }
@@ -180,11 +180,11 @@ impl WorkerPool {
             pool.order(i, &join).await?;
         }
         let takes = JOIN_TIMEOUT_PER_NODE * pool.plan.nodes as u32;
-        let is_ready = |told| {
-            if let WorkerMessage::Joining { known } = told {
+        let is_ready = |message| {
+            if let WorkerMessage::Joining { known } = message {
                 joined(known);
             }
-            matches!(told, WorkerMessage::Ready).then_some(())
+            matches!(message, WorkerMessage::Ready).then_some(())
         };
         pool.answers(takes, is_ready).await?;
         Ok(pool)
@@ -205,12 +205,12 @@ impl WorkerPool {
 
     fn run_here(&self, i: usize, memory: Option<MemoryNet>) -> Orders {
         let (order, orders) = mpsc::unbounded_channel();
-        let (say, mut said) = mpsc::unbounded_channel();
-        let task = task::spawn(worker::obey(Worker::new(memory), orders, say));
+        let (sender, mut outgoing) = mpsc::unbounded_channel();
+        let task = task::spawn(worker::obey(Worker::new(memory), orders, sender));
         let tell = self.tell.clone();
         task::spawn(async move {
-            while let Some(told) = said.recv().await {
-                if tell.send((i, told)).is_err() {
+            while let Some(message) = outgoing.recv().await {
+                if tell.send((i, message)).is_err() {
                     return;
                 }
             }
@@ -225,13 +225,13 @@ impl WorkerPool {
         let stdin = process.stdin.take();
         let out = process.stdout.take();
         let (stdin, out) = stdin.zip(out).expect("both were asked for");
-        let tell = self.tell.clone();
+        let sender = self.tell.clone();
         task::spawn(async move {
             let mut lines = BufReader::new(out).lines();
             while let Ok(Some(line)) = lines.next_line().await {
-                let told = serde_json::from_str(&line);
-                let told = told.unwrap_or_else(|error| WorkerMessage::Failed { why: format!("{error}: {line}") });
-                if tell.send((i, told)).is_err() {
+                let message = serde_json::from_str(&line);
+                let message = message.unwrap_or_else(|error| WorkerMessage::Failed { why: format!("{error}: {line}") });
+                if sender.send((i, message)).is_err() {
                     return;
                 }
             }
@@ -240,14 +240,14 @@ impl WorkerPool {
     }
 
     /// Lets a worker open its ports, and remembers their addresses.
-    async fn bind(&mut self, i: usize, heard: &mut impl FnMut(WorkerMessage)) -> Result<(), CliError> {
+    async fn bind(&mut self, i: usize, on_message: &mut impl FnMut(WorkerMessage)) -> Result<(), CliError> {
         let nodes = self.workers[i].nodes.clone();
         let cluster = self.plan.cluster();
         self.order(i, &Order::Bind { nodes, cluster }).await?;
         let (peers, keys, raw) = loop {
             match self.next(TIMEOUT).await? {
                 (from, WorkerMessage::Bound { peers, keys, raw }) if from == i => break (peers, keys, raw),
-                (_, told) => heard(told),
+                (_, message) => on_message(message),
             }
         };
         let worker = &mut self.workers[i];
@@ -263,7 +263,7 @@ impl WorkerPool {
         let all = self.workers.iter().flat_map(|worker| &worker.nodes);
         let addrs: BTreeMap<usize, &String> = all.map(|node| (node.place, &node.listen)).collect();
         let of =
-            |place: usize| self.contacts(place).into_iter().filter_map(|at| Some((*addrs.get(&at)?).clone())).collect();
+            |index: usize| self.contacts(index).into_iter().filter_map(|at| Some((*addrs.get(&at)?).clone())).collect();
         Order::Join {
             bootstrap: self.workers[i].nodes.iter().map(|node| of(node.place)).collect(),
             members: self.plan.nodes,
@@ -287,14 +287,14 @@ impl WorkerPool {
     /// The gateways that a gateway contacts first. A voter contacts all other voters. Any other gateway contacts one
     /// of its region, drawn from the earlier half: three voters could not serve all of them at once, and a link to a contact stays
     /// as one of the gateway's neighbours.
-    fn contacts(&self, place: usize) -> BTreeSet<usize> {
+    fn contacts(&self, index: usize) -> BTreeSet<usize> {
         let regions = self.plan.regions;
         let plan = &self.plan;
-        if plan.is_voter(place) || plan.nodes <= CROWD {
+        if plan.is_voter(index) || plan.nodes <= CROWD {
             return (0..plan.nodes).filter(|at| plan.is_voter(*at)).collect();
         }
-        let earlier = Rng::new(place as u64).below((place / regions / 2).max(plan.voters));
-        BTreeSet::from([earlier * regions + plan.region_of(place)])
+        let earlier = Rng::new(index as u64).below((index / regions / 2).max(plan.voters));
+        BTreeSet::from([earlier * regions + plan.region_of(index)])
     }
 
     /// Addresses that receive the plain TCP frames used for comparison: one for each gateway.
@@ -341,8 +341,8 @@ impl WorkerPool {
     ) -> Result<Vec<T>, CliError> {
         let mut answers = Vec::new();
         while answers.len() < self.workers.len() {
-            let (_, told) = self.next(takes + TIMEOUT).await?;
-            answers.extend(pick(told));
+            let (_, message) = self.next(takes + TIMEOUT).await?;
+            answers.extend(pick(message));
         }
         Ok(answers)
     }
@@ -354,7 +354,7 @@ impl WorkerPool {
     pub async fn next(&mut self, timeout: Duration) -> Result<(usize, WorkerMessage), CliError> {
         match tokio::time::timeout(timeout, self.told.recv()).await {
             Ok(Some((_, WorkerMessage::Failed { why }))) => Err(CliError::failed(why)),
-            Ok(Some(told)) => Ok(told),
+            Ok(Some(message)) => Ok(message),
             Ok(None) => unreachable!("the crew holds a sender itself"),
             Err(_) => Err(CliError::unreachable(format!("no worker has said anything for {} s", timeout.as_secs()))),
         }
@@ -383,9 +383,9 @@ impl WorkerPool {
     /// If the process cannot be started.
     pub async fn add(&mut self) -> Result<usize, CliError> {
         let i = self.workers.len();
-        let place = self.plan.nodes;
-        let dir = Some(self.dir.join(plan::name(place)));
-        let node = NodePlan { place, region: self.plan.region_name(0), listen: "127.0.0.1:0".to_owned(), dir };
+        let index = self.plan.nodes;
+        let dir = Some(self.dir.join(plan::name(index)));
+        let node = NodePlan { place: index, region: self.plan.region_name(0), listen: "127.0.0.1:0".to_owned(), dir };
         let worker = WorkerLink { orders: self.spawn(i)?, nodes: vec![node], keys: Vec::new(), raw: String::new() };
         self.workers.push(worker);
         self.bind(i, &mut |_| ()).await?;
@@ -436,18 +436,18 @@ impl WorkerPool {
     }
 
     /// Starts killed workers again at their old addresses, and waits until their gateways are in the cluster. What
-    /// workers report meanwhile goes to `heard`.
+    /// workers report meanwhile goes to `on_message`.
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
     pub async fn restart(
         &mut self,
         restarted: &[usize],
-        heard: &mut impl FnMut(WorkerMessage),
+        on_message: &mut impl FnMut(WorkerMessage),
     ) -> Result<(), CliError> {
         for i in restarted {
             self.workers[*i] = self.start_worker(*i, self.workers[*i].nodes.clone())?;
-            self.bind(*i, heard).await?;
+            self.bind(*i, on_message).await?;
         }
         for i in restarted {
             let join = self.join_order(*i);
@@ -457,7 +457,7 @@ impl WorkerPool {
         while !waiting.is_empty() {
             match self.next(TIMEOUT).await? {
                 (from, WorkerMessage::Ready) => waiting.retain(|i| *i != from),
-                (_, told) => heard(told),
+                (_, message) => on_message(message),
             }
         }
         Ok(())

@@ -41,8 +41,8 @@ impl Nodes {
     }
 
     /// The gateway with this number; `None` if it belongs to another worker.
-    pub fn node_at(&self, place: usize) -> Option<NodeHandle> {
-        self.nodes.iter().find(|(at, _)| *at == place).map(|(_, node)| node.clone())
+    pub fn node_at(&self, index: usize) -> Option<NodeHandle> {
+        self.nodes.iter().find(|(at, _)| *at == index).map(|(_, node)| node.clone())
     }
 }
 
@@ -110,20 +110,20 @@ impl Flooded {
 }
 
 /// Records what a gateway receives.
-pub fn note(seen: Activity<'_>, held: &SharedHeld) {
+pub fn note(seen: Activity<'_>, arrivals: &SharedHeld) {
     let Activity::Changed(key, entry) = seen else { return };
     let at_us = machine_micros();
-    let held = || held.lock().expect("no holder panics");
+    let arrivals = || arrivals.lock().expect("no holder panics");
     match key.channel.as_str() {
         CHANNEL => {
             let update = entry.value.reading().and_then(|reading| reading.value);
             if let Some((update, writer)) = update.zip(place(key.origin.as_str())) {
-                held().note(update as u64, writer, at_us);
+                arrivals().note(update as u64, writer, at_us);
             }
         }
-        system::NODE => held().flooded.note_member(&key.origin),
+        system::NODE => arrivals().flooded.note_member(&key.origin),
         _ if key.channel.is_system() => {}
-        _ => held().flooded.note(key, entry, at_us),
+        _ => arrivals().flooded.note(key, entry, at_us),
     }
 }
 

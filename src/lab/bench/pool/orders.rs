@@ -195,7 +195,7 @@ pub struct Kept {
     pub rss_kib: Option<u64>,
 }
 
-/// The result of a flood, if `told` is one.
-pub fn flood_share(told: WorkerMessage) -> Option<FloodShare> {
-    if let WorkerMessage::Flooded { share } = told { Some(share) } else { None }
+/// The result of a flood, if `message` is one.
+pub fn flood_share(message: WorkerMessage) -> Option<FloodShare> {
+    if let WorkerMessage::Flooded { share } = message { Some(share) } else { None }
 }

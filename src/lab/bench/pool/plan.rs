@@ -49,8 +49,8 @@ impl NodePlan {
 }
 
 /// Name of the gateway with this number.
-pub fn name(place: usize) -> String {
-    format!("n{place}")
+pub fn name(index: usize) -> String {
+    format!("n{index}")
 }
 
 /// Number of the gateway with this name.

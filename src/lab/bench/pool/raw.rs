@@ -41,7 +41,7 @@ async fn answer(mut stream: tokio::net::TcpStream) -> std::io::Result<()> {
     }
 }
 
-/// Sends the frames of the schedule that are for the gateways in `places`. Blocks. Returns the latencies in µs from the
+/// Sends the frames of the schedule that are for the gateways in `indices`. Blocks. Returns the latencies in µs from the
 /// send until the last receiver had the whole frame, and how many frames were sent too late.
 ///
 /// # Errors
@@ -50,7 +50,7 @@ pub fn write(
     schedule: Schedule,
     receivers: &[String],
     bytes: usize,
-    places: &[usize],
+    indices: &[usize],
 ) -> Result<(Vec<u64>, u64), CliError> {
     let mut streams = Vec::new();
     for receiver in receivers {
@@ -62,7 +62,7 @@ pub fn write(
     frame.resize(4 + bytes, b'x');
     let mut latencies = Vec::new();
     let mut missed = 0;
-    for (_, _, due) in schedule.updates().filter(|(_, writer, _)| places.contains(writer)) {
+    for (_, _, due) in schedule.updates().filter(|(_, writer, _)| indices.contains(writer)) {
         pace::wait_until(due);
         let begun = machine_micros();
         missed += u64::from(begun > due + schedule.lateness_allowed_us());

@@ -27,14 +27,14 @@ pub struct Starting<'a> {
 }
 
 impl<'a> Starting<'a> {
-    pub fn new(tell: &'a mpsc::UnboundedSender<WorkerMessage>) -> Self {
-        Self { tell, reported: (0, Instant::now()) }
+    pub fn new(sender: &'a mpsc::UnboundedSender<WorkerMessage>) -> Self {
+        Self { tell: sender, reported: (0, Instant::now()) }
     }
 
     /// Waits until the gateway with this number may start.
-    pub async fn wait_for_turn(&mut self, own: &Nodes, place: usize) {
-        if place > JOINING_MIN {
-            self.wait_until_known(own, place - (place / 4).clamp(JOINING_MIN, JOINING_MAX)).await;
+    pub async fn wait_for_turn(&mut self, own: &Nodes, index: usize) {
+        if index > JOINING_MIN {
+            self.wait_until_known(own, index - (index / 4).clamp(JOINING_MIN, JOINING_MAX)).await;
         }
     }
 
@@ -58,8 +58,8 @@ impl<'a> Starting<'a> {
 fn known(own: &Nodes) -> Option<usize> {
     let mut joined = 0;
     let mut sum = 0;
-    for held in &own.held {
-        let known = held.lock().ok().filter(|held| held.flooded.keys == 0)?.flooded.members.len();
+    for arrivals in &own.held {
+        let known = arrivals.lock().ok().filter(|arrivals| arrivals.flooded.keys == 0)?.flooded.members.len();
         if known > 1 {
             joined = joined + 1;
             sum = sum + known;

@@ -53,11 +53,11 @@ pub fn run() -> Result<(), CliError> {
 }
 
 async fn obey_stdin() -> Result<(), CliError> {
-    let (tell, mut told) = mpsc::unbounded_channel::<WorkerMessage>();
+    let (sender, mut outgoing) = mpsc::unbounded_channel::<WorkerMessage>();
     task::spawn(async move {
         let mut out = tokio::io::stdout();
-        while let Some(told) = told.recv().await {
-            let mut line = serde_json::to_vec(&told).expect("what is told is JSON");
+        while let Some(outgoing) = outgoing.recv().await {
+            let mut line = serde_json::to_vec(&outgoing).expect("what is told is JSON");
             line.push(b'\n');
             if out.write_all(&line).await.is_err() || out.flush().await.is_err() {
                 return;
@@ -65,7 +65,7 @@ async fn obey_stdin() -> Result<(), CliError> {
         }
     });
     let (order, orders) = mpsc::unbounded_channel();
-    task::spawn(obey(Worker::new(None), orders, tell));
+    task::spawn(obey(Worker::new(None), orders, sender));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let read = serde_json::from_str(&line).map_err(|error| CliError::because("an order is not one", &error))?;
@@ -80,14 +80,14 @@ async fn obey_stdin() -> Result<(), CliError> {
 pub async fn obey(
     mut worker: Worker,
     mut orders: mpsc::UnboundedReceiver<Order>,
-    tell: mpsc::UnboundedSender<WorkerMessage>,
+    sender: mpsc::UnboundedSender<WorkerMessage>,
 ) {
     while let Some(order) = orders.recv().await {
-        let answer = match worker.carry_out(order, &tell).await {
+        let answer = match worker.carry_out(order, &sender).await {
             Ok(answer) => answer,
             Err(error) => WorkerMessage::Failed { why: error.message },
         };
-        if tell.send(answer).is_err() {
+        if sender.send(answer).is_err() {
             break;
         }
     }
@@ -116,23 +116,23 @@ impl Worker {
     async fn carry_out(
         &mut self,
         order: Order,
-        tell: &mpsc::UnboundedSender<WorkerMessage>,
+        sender: &mpsc::UnboundedSender<WorkerMessage>,
     ) -> Result<WorkerMessage, CliError> {
         match order {
             Order::Bind { nodes, cluster } => self.bind(nodes, &cluster).await,
             Order::Join { bootstrap, members, background_ms, marks, roster } => {
                 let mut whole = Roster::default();
                 whole.merge(roster);
-                let mut starting = Starting::new(tell);
-                self.join(bootstrap, background_ms, marks.then_some(tell), &Arc::new(whole), &mut starting).await?;
+                let mut starting = Starting::new(sender);
+                self.join(bootstrap, background_ms, marks.then_some(sender), &Arc::new(whole), &mut starting).await?;
                 starting.wait_for_turn(&self.own, members).await;
                 self.wait_for_all(members).await?;
                 Ok(WorkerMessage::Ready)
             }
             Order::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
             Order::WriteRaw { schedule, receivers, bytes } => {
-                let places: Vec<usize> = self.own.nodes.iter().map(|(place, _)| *place).collect();
-                let writing = move || raw::write(schedule, &receivers, bytes, &places);
+                let indices: Vec<usize> = self.own.nodes.iter().map(|(index, _)| *index).collect();
+                let writing = move || raw::write(schedule, &receivers, bytes, &indices);
                 let (latencies_us, missed) = pace::on_own_thread(writing).await?;
                 Ok(WorkerMessage::WroteRaw { latencies_us, missed })
             }
@@ -143,8 +143,12 @@ impl Worker {
             Order::Stream { stream } => {
                 self.own.stream(stream).await.map(|streamed| WorkerMessage::Streamed { streamed })
             }
-            Order::Kept { keys, value } => self.own.kept(keys, value).await.map(|kept| WorkerMessage::Kept { kept }),
-            Order::Cool { value } => self.own.cool(value).await.map(|heard| WorkerMessage::Cooled { heard }),
+            Order::Kept { keys, value } => {
+                self.own.kept(keys, value).await.map(|stored| WorkerMessage::Kept { kept: stored })
+            }
+            Order::Cool { value } => {
+                self.own.cool(value).await.map(|received| WorkerMessage::Cooled { heard: received })
+            }
         }
     }
 
@@ -229,16 +233,16 @@ impl Worker {
             } else {
                 None
             };
-            let held = SharedHeld::default();
+            let arrivals = SharedHeld::default();
             let observer: runner::Observer = Box::new({
-                let held = held.clone();
+                let arrivals = arrivals.clone();
                 let marks = marks.cloned();
                 let node = plan.place;
                 let name = plan.id();
                 move |observed| {
-                    note(observed, &held);
-                    if let Some(tell) = &marks {
-                        mark(observed, node, &name, tell);
+                    note(observed, &arrivals);
+                    if let Some(sender) = &marks {
+                        mark(observed, node, &name, sender);
                     }
                 }
             });
@@ -258,7 +262,7 @@ impl Worker {
             if let Some(interval) = background_ms {
                 task::spawn(sense(handle.clone(), Duration::from_millis(interval)));
             }
-            self.own.held.push(held);
+            self.own.held.push(arrivals);
             self.own.nodes.push((plan.place, handle));
         }
         Ok(())
@@ -289,17 +293,17 @@ impl Worker {
 
     async fn write(&self, schedule: Schedule) -> Result<Share, CliError> {
         // Those of this schedule may have begun to come from workers that were faster.
-        for held in &self.own.held {
-            held.lock().expect("no holder panics").notes.retain(|(update, _, _)| *update >= schedule.first);
+        for arrivals in &self.own.held {
+            arrivals.lock().expect("no holder panics").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
         let before = self.own.traffic();
         let cpu_before = cpu_us();
         let missed = self.pace(schedule).await?;
         let behind = self.wait_for_arrival(schedule).await;
-        let places = self.own.nodes.iter().map(|(place, _)| *place);
-        let notes = places.zip(&self.own.held).map(|(place, held)| Notes {
-            place,
-            held: std::mem::take(&mut held.lock().expect("no holder panics").notes),
+        let indices = self.own.nodes.iter().map(|(index, _)| *index);
+        let notes = indices.zip(&self.own.held).map(|(index, arrivals)| Notes {
+            place: index,
+            held: std::mem::take(&mut arrivals.lock().expect("no holder panics").notes),
         });
         Ok(Share {
             missed,
@@ -313,13 +317,13 @@ impl Worker {
 
     /// Writes the updates for this worker's gateways when they are due. Returns how many writes began too late.
     async fn pace(&self, schedule: Schedule) -> Result<u64, CliError> {
-        let places: BTreeMap<usize, NodeHandle> = self.own.nodes.iter().cloned().collect();
+        let indices: BTreeMap<usize, NodeHandle> = self.own.nodes.iter().cloned().collect();
         let tasks = tokio::runtime::Handle::current();
         let written = pace::on_own_thread(move || {
             let channel = Channel::new(CHANNEL).expect("a good name");
             let mut missed = 0;
             for (update, writer, due) in schedule.updates() {
-                let Some(node) = places.get(&writer) else { continue };
+                let Some(node) = indices.get(&writer) else { continue };
                 pace::wait_until(due);
                 missed += u64::from(machine_micros() > due + schedule.lateness_allowed_us());
                 let reading = update_of(update, schedule.payload, node.clock().now().wall);
@@ -336,27 +340,27 @@ impl Worker {
         let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.takes_us();
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
-        let has_all = |held: &SharedHeld| held.lock().expect("no holder panics").has(&last);
-        let mut looks = tokio::time::interval(ARRIVAL_POLL);
+        let has_all = |arrivals: &SharedHeld| arrivals.lock().expect("no holder panics").has(&last);
+        let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
         // One gateway after another: looking at all each time would take the processor from those that are behind.
         let all = async {
-            for held in &self.own.held {
-                while !has_all(held) {
-                    looks.tick().await;
+            for arrivals in &self.own.held {
+                while !has_all(arrivals) {
+                    poll_timer.tick().await;
                 }
             }
         };
         // What is still behind then is told.
         let _ = tokio::time::timeout(timeout, all).await;
         let nodes = self.own.nodes.iter().zip(&self.own.held);
-        nodes.filter(|(_, held)| !has_all(held)).map(|((place, _), _)| *place).collect()
+        nodes.filter(|(_, arrivals)| !has_all(arrivals)).map(|((index, _), _)| *index).collect()
     }
 }
 
 /// Reports elections, commits and deaths that a gateway observes.
-fn mark(seen: Activity<'_>, place: usize, name: &str, tell: &mpsc::UnboundedSender<WorkerMessage>) {
+fn mark(seen: Activity<'_>, index: usize, name: &str, sender: &mpsc::UnboundedSender<WorkerMessage>) {
     for mark in Mark::of(seen, name) {
-        let _ = tell.send(WorkerMessage::Marked { place, at_us: machine_micros(), mark });
+        let _ = sender.send(WorkerMessage::Marked { place: index, at_us: machine_micros(), mark });
     }
 }
 

@@ -66,23 +66,23 @@ pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Tabl
 /// The saved rules that a file has never had.
 pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
     let is_kept = |old: &&Table| saved_at(old) > file.complete_at && !file.tables.iter().any(|new| replaces(old, new));
-    let mut kept: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
-    for table in kept.iter_mut().filter(|table| table.kind == SENSOR && table.keys.contains_key("date")) {
+    let mut retained: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
+    for table in retained.iter_mut().filter(|table| table.kind == SENSOR && table.keys.contains_key("date")) {
         // Earlier versions write a record into the table of the file, whose settings are the file's to change.
         if file.tables.iter().any(|new| new.kind == SENSOR && new.name() == table.name()) {
             table.keys.retain(|key, _| key == "sensors" || KEYS.contains(&key.as_str()));
         }
     }
-    kept
+    retained
 }
 
 /// Warnings about the records of a file that have no date, and end where a kept one begins.
-pub(crate) fn superseded(file: &[Table], kept: &[Table]) -> Vec<String> {
+pub(crate) fn superseded(file: &[Table], retained: &[Table]) -> Vec<String> {
     let has = |table: &Table, key: &str| table.kind == SENSOR && table.keys.contains_key(key);
     let undated = file.iter().filter(|table| (has(table, "offset") || has(table, "gain")) && !has(table, "date"));
     let warning = |table: &Table| {
         let name = table.name();
-        let date = kept.iter().filter(|other| other.name() == name).find_map(|other| other.keys.get("date"))?;
+        let date = retained.iter().filter(|other| other.name() == name).find_map(|other| other.keys.get("date"))?;
         Some(format!(
             "the record of {name:?} holds only until the saved one of {date}; give it a later `date` to use it now"
         ))
@@ -95,15 +95,15 @@ pub fn names(tables: &[Table]) -> Vec<String> {
     tables.iter().map(|table| format!("{} {:?}", table.kind, table.name())).collect()
 }
 
-/// The tables of a file together with the `kept` ones. A saved rule that was copied into the file becomes the file's.
-pub fn after_apply(base: &[Table], file: &RulesFile, kept: &[Table]) -> Vec<Table> {
+/// The tables of a file together with the `retained` ones. A saved rule that was copied into the file becomes the file's.
+pub fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<Table> {
     let of_file = file.tables.iter().map(|table| {
         let shown = base.iter().find(|old| replaces(old, table) && saved_at(old) <= file.complete_at);
         let saved = shown.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
         Table { saved, ..table.clone() }
     });
     // The first rule that names a sensor counts.
-    let (first, last): (Vec<Table>, Vec<Table>) = kept.iter().cloned().partition(|table| table.kind == SENSOR);
+    let (first, last): (Vec<Table>, Vec<Table>) = retained.iter().cloned().partition(|table| table.kind == SENSOR);
     let mut tables: Vec<Table> = first.into_iter().chain(of_file).chain(last).collect();
     tables.sort_by_key(|table| (table.kind == ALARM, table.kind.clone()));
     tables

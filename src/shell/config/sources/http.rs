@@ -96,7 +96,7 @@ impl Source for HttpSource {
         let of_topic =
             of_topic.map(|pick| ("pick", format!("has {:?}; only MQTT has topics to fill in", pick.channel)));
         let is_twice =
-            |(place, pick): &(usize, &Pick)| self.pick[..*place].iter().any(|other| other.channel == pick.channel);
+            |(index, pick): &(usize, &Pick)| self.pick[..*index].iter().any(|other| other.channel == pick.channel);
         let twice = self.pick.iter().enumerate().find(is_twice);
         let twice =
             twice.map(|(_, pick)| ("pick", format!("has {} twice; each needs a channel of its own", pick.channel)));

@@ -200,14 +200,14 @@ impl Register {
                 format!("a channel that {why}")
             });
         }
-        let mut places = self.places();
+        let mut decimals = self.places();
         let name = &self.channel;
-        let Some((table, first)) = places.next() else {
+        let Some((table, first)) = decimals.next() else {
             return Some(format!(
                 "{name} without its address; write input, holding, coil or discrete, as in input = 0"
             ));
         };
-        if let Some((other, _)) = places.next() {
+        if let Some((other, _)) = decimals.next() {
             return Some(format!("{name} with both {} and {}; write one of them", table.as_str(), other.as_str()));
         }
         if first as usize + self.count() > 1 << 16 {
@@ -286,7 +286,7 @@ impl Source for ModbusSource {
 
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         // Holding registers from 30000 on are the plain addresses of many inverters.
-        let doubt = |register: &Register| {
+        let warning = |register: &Register| {
             let (table, first) = register.place()?;
             let meant = meant(table, first).filter(|meant| meant.starts_with(table.as_str()))?;
             let start = first / 10_000 * 10_000 + 1;
@@ -294,7 +294,7 @@ impl Source for ModbusSource {
         };
         let is_missing = !self.serial.is_empty() && !Path::new(&self.serial).exists();
         let port = is_missing.then(|| ("serial", format!("names {:?}, and there is no such port", self.serial)));
-        self.read.iter().filter_map(doubt).chain(port).collect()
+        self.read.iter().filter_map(warning).chain(port).collect()
     }
 
     fn channels(&self) -> Vec<(String, String)> {

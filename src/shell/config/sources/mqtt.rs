@@ -83,10 +83,10 @@ impl Source for MqttSource {
         vec![topics(&self.topics), picks(&self.pick), self.interval.and_then(interval)]
     }
 
-    fn meet(&mut self, usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+    fn meet(&mut self, default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         let Self { server, user, password_file, ca_file, .. } = &*self;
         let own = BrokerSettings { server, user, password_file, ca_file }.broker(folder, &mut *add);
-        self.broker = own.or_else(|| usual.cloned());
+        self.broker = own.or_else(|| default_broker.cloned());
         if self.broker.is_none() && self.server.is_empty() {
             add("server", "is missing; name the broker here, or in [mqtt]".to_owned());
         }
@@ -187,9 +187,9 @@ pub(crate) fn without_share(subscription: &str) -> &str {
 /// Whether a broker understands a filter of topics.
 fn is_filter(filter: &str) -> bool {
     let levels: Vec<&str> = filter.split('/').collect();
-    let is_good = |(place, level): (usize, &&str)| match *level {
+    let is_good = |(index, level): (usize, &&str)| match *level {
         "+" => true,
-        "#" => place + 1 == levels.len(),
+        "#" => index + 1 == levels.len(),
         level => !level.contains(['+', '#']),
     };
     levels.iter().enumerate().all(is_good)

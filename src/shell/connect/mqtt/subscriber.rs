@@ -122,14 +122,14 @@ async fn send(
 async fn receive(
     mut events: EventLoop,
     client: &AsyncClient,
-    mut asked: mpsc::UnboundedReceiver<String>,
+    mut requests: mpsc::UnboundedReceiver<String>,
     deliver: mpsc::Sender<Incoming>,
 ) -> String {
     let mut unanswered = BTreeMap::new();
     loop {
         let incoming = match events.poll().await {
             Ok(Event::Outgoing(Outgoing::Subscribe(packet))) => {
-                unanswered.extend(asked.try_recv().map(|filter| (packet, filter)));
+                unanswered.extend(requests.try_recv().map(|filter| (packet, filter)));
                 continue;
             }
             Ok(Event::Incoming(Packet::SubAck(answer))) => Incoming::Subscribed {
@@ -138,8 +138,9 @@ async fn receive(
             },
             Ok(Event::Incoming(Packet::Publish(message))) => {
                 let topic = String::from_utf8_lossy(&message.topic).into_owned();
-                let heard = IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
-                Incoming::Message(heard, client.prepare_ack(&message).map(Receipt))
+                let received =
+                    IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
+                Incoming::Message(received, client.prepare_ack(&message).map(Receipt))
             }
             Ok(_) => continue,
             Err(error) => return chain(&error),

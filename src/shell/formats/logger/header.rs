@@ -71,10 +71,10 @@ struct Head<'a> {
 impl Head<'_> {
     /// The first row that names a column of times; one as wide as the readings, if there is one.
     fn by_names(&self) -> Option<Located<Header>> {
-        let asked = &self.options.settings.times;
+        let requested = &self.options.settings.times;
         let mut narrow = None;
         for (at, row) in self.rows.iter().enumerate() {
-            if columns::find_times(row, asked, &[]).is_none() {
+            if columns::find_times(row, requested, &[]).is_none() {
                 continue;
             }
             let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
@@ -82,8 +82,8 @@ impl Head<'_> {
             let first = first
                 .or_else(|| (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| cell::is_value(cell))));
             let sample = first.map_or(&[][..], |first| &self.rows[first]);
-            let mut times = columns::find_times(row, asked, sample)?;
-            if let Some(pair) = date_columns(sample).filter(|pair| asked.is_empty() && pair.len() > times.len())
+            let mut times = columns::find_times(row, requested, sample)?;
+            if let Some(pair) = date_columns(sample).filter(|pair| requested.is_empty() && pair.len() > times.len())
                 && pair.contains(&times[0])
                 && pair.iter().all(|column| *column < row.len())
                 && (pair[1] == times[0] || !sample[times[0]].contains(':'))
@@ -137,7 +137,7 @@ impl Head<'_> {
         let names = self.names(at, first);
         let times = match &self.options.settings.times[..] {
             [] => date_columns(sample)?,
-            asked => asked.iter().map(|name| columns::position(&names, name)).collect::<Option<_>>()?,
+            requested => requested.iter().map(|name| columns::position(&names, name)).collect::<Option<_>>()?,
         };
         let header = self.header(at, first, times)?;
         Some(Located { rows: at.map_or(begin, |at| at + 1), width: names.len(), is_named: false, header })

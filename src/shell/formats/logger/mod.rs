@@ -229,7 +229,7 @@ impl Logger {
     fn new(path: &Path, options: Options, knows_own: bool) -> Result<Self, String> {
         let missing = match &options.settings.times[..] {
             [] => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
-            asked => format!("no row names the column {}", asked.join(" and ")),
+            requested => format!("no row names the column {}", requested.join(" and ")),
         };
         let locate = |rows: &[Vec<String>]| header::locate(rows, &options, knows_own);
         let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;

@@ -116,8 +116,8 @@ impl Logger {
                 }
                 let text = cells.text(column);
                 // Semicolons stand between columns where commas stand before decimals.
-                let usual = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
-                cell::read(&text, self.marks[column].or(usual))
+                let default = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
+                cell::read(&text, self.marks[column].or(default))
             }
         };
         if let Kind::Export(export) = self.header.kind {
@@ -201,14 +201,14 @@ impl Logger {
     }
 
     fn channel_name(&self, names: &[Cow<'_, str>], value: &Value) -> String {
-        let said = names.iter().map(|name| &**name).chain([&*value.name]);
-        let said: Vec<&str> = said.filter(|name| !name.is_empty()).collect();
-        let parts: Vec<String> = match (self.header.kind, &said[..]) {
+        let all_names = names.iter().map(|name| &**name).chain([&*value.name]);
+        let all_names: Vec<&str> = all_names.filter(|name| !name.is_empty()).collect();
+        let parts: Vec<String> = match (self.header.kind, &all_names[..]) {
             (Kind::Export(_), [before @ .., channel]) => {
                 before.iter().map(|name| part(name)).chain([export::unescaped(channel).to_owned()]).collect()
             }
             (_, [only]) => vec![columns::named(only)],
-            _ => said.iter().map(|name| part(name)).collect(),
+            _ => all_names.iter().map(|name| part(name)).collect(),
         };
         format!("{}{}", self.settings.prefix, parts.join("/"))
     }
@@ -222,8 +222,8 @@ pub(super) fn has_digit(text: &str) -> bool {
 pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
     let text = |column: &usize| cells.text(*column);
     if columns.has_date_parts {
-        let part = |at: usize, usual: &'a str| -> Cow<'a, str> {
-            let cell = columns.times.get(at).map_or(usual.into(), text);
+        let part = |at: usize, default: &'a str| -> Cow<'a, str> {
+            let cell = columns.times.get(at).map_or(default.into(), text);
             cell.trim_end_matches(".0").to_owned().into()
         };
         if !has_digit(&part(0, "")) {

@@ -42,13 +42,13 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
 }
 
 /// The same, as if each gateway had always been in its present region.
-async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
     let _queued = QUEUE
         .try_acquire()
         .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
     // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
     let reading = READERS.acquire().await.expect("the semaphore is never closed");
-    let text = asked.pattern.clone();
+    let text = request.pattern.clone();
     let (tails, regions, sources) = api
         .node
         .inspect(move |node, _| {
@@ -61,27 +61,27 @@ async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -
         return Err(Failure::not_found("this gateway keeps no history").hint("set history.keep = true"));
     };
     let store = api.node.history().clone();
-    let own = asked.clone();
+    let own = request.clone();
     let home = api.node.params().region.clone();
     let region = move |node: &NodeId| regions.get(node).unwrap_or(&home).to_string();
     let read = move || (read(&own, &region, &store, tails), drop(reading)).0;
     let (mut rows, mut next) = task::spawn_blocking(read)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
-    let damaged = damaged(api, &asked);
+    let damaged = damaged(api, &request);
     // What is left of a damaged block are the means of its minutes, and others have its readings.
     rows.retain(|(_, row)| {
-        asked.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
+        request.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
     });
     let mut covered_until = BTreeMap::new();
     let mut answers = Answers::default();
     if here {
         covered_until.extend(synced.iter().map(|(node, until)| (node.to_string(), rfc3339(*until))));
-        answers.missing.extend(damaged.iter().map(|node| (node.to_string(), asked.since)));
+        answers.missing.extend(damaged.iter().map(|node| (node.to_string(), request.since)));
     } else {
-        answers = remote::ask(api, &asked, sources, &damaged).await?;
+        answers = remote::ask(api, &request, sources, &damaged).await?;
     }
-    answers.missing.extend(lost_disk(api, &asked));
+    answers.missing.extend(lost_disk(api, &request));
     rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
     for (theirs, their_next) in answers.pages {
         rows.extend(theirs);
@@ -96,9 +96,9 @@ async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -
     Ok(HistoryPage {
         schema: "sensorctl/history/v1".to_owned(),
         answered_by: api.node.params().node.to_string(),
-        since: rfc3339(asked.since),
-        until: rfc3339(asked.until),
-        every_ms: asked.every.as_ref().map(Spans::millis),
+        since: rfc3339(request.since),
+        until: rfc3339(request.until),
+        every_ms: request.every.as_ref().map(Spans::millis),
         rows: rows.into_iter().map(|(_, row)| row).collect(),
         next: next.map(rfc3339),
         silent: answers.missing.keys().cloned().collect(),
@@ -108,22 +108,22 @@ async fn page_by_present_regions(api: &Api, asked: HistoryRequest, here: bool) -
 }
 
 /// The gateways of which this one has lost blocks that may belong to the answer.
-fn damaged(api: &Api, asked: &HistoryRequest) -> BTreeSet<NodeId> {
+fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
     let region = api.node.params().region.as_str();
     let overlapping =
-        api.node.history().damage().into_iter().filter(|it| it.from < asked.until && it.to >= asked.since);
+        api.node.history().damage().into_iter().filter(|it| it.from < request.until && it.to >= request.since);
     overlapping
         .map(|damage| damage.chain.node)
-        .filter(|node| asked.pattern.matches_node(region, node.as_str()))
+        .filter(|node| request.pattern.matches_node(region, node.as_str()))
         .collect()
 }
 
 /// Names the readings of the answer that were only on a former disk of this gateway, with their earliest time.
-fn lost_disk(api: &Api, asked: &HistoryRequest) -> Option<(String, Wall)> {
+fn lost_disk(api: &Api, request: &HistoryRequest) -> Option<(String, Wall)> {
     let params = api.node.params();
     let period = lost::period(api.node.storage().dir()?)?;
-    let since = period.start.max(asked.since);
-    let is_asked =
-        since < period.end.min(asked.until) && asked.pattern.matches_node(params.region.as_str(), params.node.as_str());
+    let since = period.start.max(request.since);
+    let is_asked = since < period.end.min(request.until)
+        && request.pattern.matches_node(params.region.as_str(), params.node.as_str());
     is_asked.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
 }

@@ -9,12 +9,12 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::roster::FormerRegion;
 
 /// The former regions that a request is about.
-pub(super) fn matching(api: &Api, asked: &HistoryRequest) -> Vec<FormerRegion> {
+pub(super) fn matching(api: &Api, request: &HistoryRequest) -> Vec<FormerRegion> {
     let mut all = api.keyring.roster().former_regions(&api.node.params().initial_voters);
     all.retain(|former| {
-        asked.since < former.period.end
-            && former.period.start < asked.until
-            && asked.pattern.matches_node(former.region.as_str(), former.node.as_str())
+        request.since < former.period.end
+            && former.period.start < request.until
+            && request.pattern.matches_node(former.region.as_str(), former.node.as_str())
     });
     all
 }

@@ -45,21 +45,21 @@ pub(super) struct Answers {
 /// Asks all others. Of the gateways in `damaged` this one has lost something.
 pub(super) async fn ask(
     api: &Api,
-    asked: &HistoryRequest,
+    request: &HistoryRequest,
     sources: Vec<Source>,
     damaged: &BTreeSet<NodeId>,
 ) -> Result<Answers, Failure> {
     let near = stream::iter(sources)
-        .map(|source| ask_source(api, asked, source, damaged))
+        .map(|source| ask_source(api, request, source, damaged))
         .buffered(AT_ONCE)
         .collect::<Vec<_>>();
-    let others = regions::matching(api, Some(&asked.pattern)).await?;
-    let of_region = |region: &RegionId| path(asked, &asked.pattern.for_region(region.as_str()), asked.until);
+    let others = regions::matching(api, Some(&request.pattern)).await?;
+    let of_region = |region: &RegionId| path(request, &request.pattern.for_region(region.as_str()), request.until);
     let hosted: Vec<_> = others.iter().filter_map(|region| Some((region.id.clone(), region.hosted.clone()?))).collect();
     let (near, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
     let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
     let hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
-    let hosted = stream::iter(hosted).map(|(has_answered, guest)| ask_hosts(api, asked, guest, has_answered));
+    let hosted = stream::iter(hosted).map(|(has_answered, guest)| ask_hosts(api, request, guest, has_answered));
     let near: Vec<Answers> = near.into_iter().chain(hosted.buffered(AT_ONCE).collect::<Vec<_>>().await).collect();
     let Answers { mut pages, mut missing, mut superseded } = Answers::default();
     for answers in near {
@@ -72,26 +72,26 @@ pub(super) async fn ask(
             Ok((_, mut page)) => {
                 for name in std::mem::take(&mut page.silent) {
                     let since = page.missing_since.get(&name).and_then(|time| parse_time(time));
-                    missing.insert(name, since.unwrap_or(asked.since));
+                    missing.insert(name, since.unwrap_or(request.since));
                 }
                 pages.push(rows(page));
             }
             Err(_) => {
-                missing.insert(format!("region {region}"), asked.since);
+                missing.insert(format!("region {region}"), request.since);
             }
         }
     }
     Ok(Answers { pages, missing, superseded })
 }
 
-async fn ask_source(api: &Api, asked: &HistoryRequest, source: Source, damaged: &BTreeSet<NodeId>) -> Answers {
+async fn ask_source(api: &Api, request: &HistoryRequest, source: Source, damaged: &BTreeSet<NodeId>) -> Answers {
     let origin = &source.origin;
-    let pattern = asked.pattern.for_node(origin.as_str());
+    let pattern = request.pattern.for_node(origin.as_str());
     let mut answers = Answers::default();
     let mut inquiry =
-        Inquiry::new(&source, &api.node.params().node, asked.since..asked.until, damaged.contains(origin));
+        Inquiry::new(&source, &api.node.params().node, request.since..request.until, damaged.contains(origin));
     while let Some((node, until)) = inquiry.next_request() {
-        let path = path(asked, &pattern, until) + "&here=true";
+        let path = path(request, &pattern, until) + "&here=true";
         let Ok(page) = remote::json::<HistoryPage>(api, node, &path, TIMEOUT).await else { continue };
         let synced = page.covered_until.get(origin.as_str()).and_then(|time| parse_time(time));
         inquiry.on_answer(node, synced, page.silent.is_empty());
@@ -117,27 +117,27 @@ async fn is_refusing(info: Option<&NodeInfo>) -> bool {
 }
 
 /// What the hub holds of a metered region's only gateway. If that one has answered, only what it may have lost before its start.
-async fn ask_hosts(api: &Api, asked: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
+async fn ask_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
     let name = guest.clone();
     let known = api.node.inspect(move |node, _| (node.hosts_of(&name), info_of(node, &name))).await;
     let (hosts, info) = known.unwrap_or_default();
     let answering = if has_answered { info } else { None };
-    let until = answering.map_or(asked.until, |info| info.start.wall().min(asked.until));
-    let path = path(asked, &asked.pattern.for_node(guest.as_str()), until) + "&here=true";
+    let until = answering.map_or(request.until, |info| info.start.wall().min(request.until));
+    let path = path(request, &request.pattern.for_node(guest.as_str()), until) + "&here=true";
     let mut answers = Answers::default();
     // This gateway's own part has been read already.
-    for host in hosts.iter().filter(|host| asked.since < until && **host != api.node.params().node) {
+    for host in hosts.iter().filter(|host| request.since < until && **host != api.node.params().node) {
         let page = remote::json::<HistoryPage>(api, host, &path, TIMEOUT).await;
         answers.pages.extend(page.ok().map(rows));
     }
     answers
 }
 
-fn path(asked: &HistoryRequest, pattern: &str, until: Wall) -> String {
-    let every = asked.every.as_ref().map(Spans::query).unwrap_or_default();
-    let since = rfc3339(asked.since);
+fn path(request: &HistoryRequest, pattern: &str, until: Wall) -> String {
+    let every = request.every.as_ref().map(Spans::query).unwrap_or_default();
+    let since = rfc3339(request.since);
     let until = rfc3339(until);
-    format!("/v1/history?pattern={}&since={since}&until={until}&limit={}{every}", encode(pattern), asked.limit)
+    format!("/v1/history?pattern={}&since={since}&until={until}&limit={}{every}", encode(pattern), request.limit)
 }
 
 fn rows(page: HistoryPage) -> Page {

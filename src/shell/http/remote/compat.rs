@@ -25,9 +25,9 @@ pub(super) async fn get_over_http(
     timeout: Duration,
 ) -> Result<Response, String> {
     let asking = async {
-        let there: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
-        if there.id != node.as_str() {
-            return Ok(Err(format!("{} answers there", there.id)));
+        let response: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
+        if response.id != node.as_str() {
+            return Ok(Err(format!("{} answers there", response.id)));
         }
         api.get(&format!("{addr}{path}")).send().await.map(Ok)
     };

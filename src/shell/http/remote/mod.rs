@@ -78,9 +78,9 @@ impl From<RemoteError> for Failure {
 pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration) -> Result<Response, RemoteError> {
     let wanted = node.clone();
     let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.life_of(&wanted)))).await;
-    let (info, life) =
+    let (info, liveness) =
         known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
-    if matches!(life, Some(Liveness::Dead | Liveness::Left)) {
+    if matches!(liveness, Some(Liveness::Dead | Liveness::Left)) {
         return Err(RemoteError::new(node, "it is offline"));
     }
     let why = if info.supports(Feature::Queries) {

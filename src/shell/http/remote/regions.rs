@@ -46,19 +46,20 @@ pub struct Region {
 impl Region {
     fn of(api: &Api, view: &View, region: &RegionView) -> Self {
         let params = api.node.params();
-        let mut there: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
+        let mut in_region: Vec<&MemberView> = view.members.iter().filter(|member| member.region == region.id).collect();
         let keeps = |member: &&MemberView| compat::is_regional(member, params.scope);
-        let keeps_readings = view.metered || there.is_empty() || there.iter().any(keeps);
-        let staying: Vec<_> = there.iter().filter(|member| member.liveness != Liveness::Left).collect();
+        let keeps_readings = view.metered || in_region.is_empty() || in_region.iter().any(keeps);
+        let staying: Vec<_> = in_region.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only = if staying.len() == 1 {
             staying.first().copied()
         } else {
-            if there.len() == 1 { there.first() } else { None }
+            if in_region.len() == 1 { in_region.first() } else { None }
         };
         let hosted = if region.metered { only.map(|member| member.node.clone()) } else { None };
-        there.retain(|member| member.node != params.node);
-        there.sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
-        let gateways = there.iter().take(TRIES).map(|member| member.node.clone()).collect();
+        in_region.retain(|member| member.node != params.node);
+        in_region
+            .sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));
+        let gateways = in_region.iter().take(TRIES).map(|member| member.node.clone()).collect();
         Self { id: region.id.clone(), gateways, keeps_readings, is_metered: region.metered, hosted }
     }
 
@@ -90,11 +91,11 @@ pub async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
 
 /// The other regions in which `pattern` can match.
 pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
-    let look = |node: &Node, now| {
+    let inspect = |node: &Node, now| {
         let absent = node.absent_regions();
         (node.top().is_some() || !absent.is_empty()).then(|| (node.view(now), absent))
     };
-    let Some((view, absent)) = api.node.inspect(look).await? else { return Ok(Vec::new()) };
+    let Some((view, absent)) = api.node.inspect(inspect).await? else { return Ok(Vec::new()) };
     let only = pattern.and_then(Pattern::only_node);
     let home = view.members.iter().find(|member| Some(member.node.as_str()) == only).map(|member| &member.region);
     let is_wanted = |id: &RegionId| {
@@ -143,10 +144,10 @@ pub fn follow(
     task::spawn(async move {
         let mut followed = Vec::new();
         let mut tasks = JoinSet::new();
-        let mut looks = tokio::time::interval(POLL_INTERVAL);
+        let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         loop {
             tokio::select! {
-                _ = looks.tick() => {}
+                _ = poll_timer.tick() => {}
                 () = out.closed() => return,
             }
             let Ok(regions) = matching(&api, pattern.as_ref()).await else { return };

@@ -104,11 +104,11 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 
 fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
     let id = |number: u64| if is_alone { number.to_string() } else { format!("{region}:{number}") };
-    let told = |(to, told): (&String, &Delivery)| ToldRow {
+    let delivery = |(to, delivery): (&String, &Delivery)| ToldRow {
         to: to.clone(),
-        by: told.by.as_ref().map(ToString::to_string),
-        at: told.at.map(rfc3339),
-        failed: told.failed.clone(),
+        by: delivery.by.as_ref().map(ToString::to_string),
+        at: delivery.at.map(rfc3339),
+        failed: delivery.failed.clone(),
     };
     AlarmRow {
         id: alarm.number.map(id),
@@ -122,7 +122,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         rang: alarm.rang.map(rfc3339),
         over: alarm.over.map(rfc3339),
         seen: alarm.seen.map(rfc3339),
-        told: alarm.told.iter().map(told).collect(),
+        told: alarm.told.iter().map(delivery).collect(),
         severity: alarm.severity.unwrap_or_default(),
         silenced: alarm.silenced,
         unconfirmed,

@@ -34,9 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `GET /v1/history/blocks`: the chains of this region, each as far as any gateway has it.
 pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, Failure> {
-    let held = api.node.inspect(|node, _| held(node)).await?;
+    let stored = api.node.inspect(|node, _| held(node)).await?;
     let mut chains: Vec<Chain> = Vec::new();
-    for (_, chain) in held {
+    for (_, chain) in stored {
         match chains.iter_mut().find(|known| (&known.node, known.store) == (&chain.node, chain.store)) {
             Some(known) if known.number < chain.number => *known = chain,
             Some(_) => {}
@@ -45,12 +45,12 @@ pub(super) async fn chains(State(api): State<Api>) -> Result<Json<BlockChains>, 
     }
     chains.sort_by(|a, b| (&a.node, a.store).cmp(&(&b.node, b.store)));
     let answered_by = api.node.params().node.to_string();
-    let named = |Damage { chain, number, .. }| DamagedBlock {
+    let describe = |Damage { chain, number, .. }| DamagedBlock {
         node: chain.node.to_string(),
         store: chain.store.to_string(),
         number,
     };
-    let damaged = api.node.history().damage().into_iter().map(named).collect();
+    let damaged = api.node.history().damage().into_iter().map(describe).collect();
     Ok(Json(BlockChains { schema: "sensorctl/history-chains/v1".to_owned(), answered_by, chains, damaged }))
 }
 
@@ -131,9 +131,9 @@ pub(super) async fn payload(
             None => {
                 let history = api.node.history().clone();
                 let chain = chain.clone();
-                let held = read(move || history.payload(&chain, number)).await?;
-                is_gone |= held.is_none();
-                held.map(Bytes::from)
+                let stored = read(move || history.payload(&chain, number)).await?;
+                is_gone |= stored.is_none();
+                stored.map(Bytes::from)
             }
             Some(other) => {
                 match remote::bytes(
@@ -174,7 +174,7 @@ struct Holder {
 async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Failure> {
     let wanted = chain.clone();
     let me = api.node.params().node.clone();
-    let look = move |node: &Node| {
+    let inspect = move |node: &Node| {
         let holders =
             held(node).into_iter().filter(|(_, chain)| (&chain.node, chain.store) == (&wanted.node, wanted.store));
         let holders = holders.filter_map(|(holder, Chain { number, .. })| {
@@ -186,7 +186,7 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
         });
         holders.collect::<Vec<_>>()
     };
-    let holders = api.node.inspect(move |node, _| look(node)).await?;
+    let holders = api.node.inspect(move |node, _| inspect(node)).await?;
     if holders.is_empty() {
         let message = format!("nobody is known to hold the chain {}/{}", chain.node, chain.store);
         return Err(Failure::not_found(message).hint("GET /v1/history/blocks lists all chains"));

@@ -109,12 +109,12 @@ async fn contradicting(api: &Api, rules: &Rules) -> Result<BTreeMap<Sensor, Stri
     if !rules.params().sensors.iter().any(|rule| rule.reference == Some(true)) {
         return Ok(found);
     }
-    for shown in api.fuser.estimates(&EstimateFilter::default(), true).await? {
-        let estimate = &shown.estimate;
+    for view in api.fuser.estimates(&EstimateFilter::default(), true).await? {
+        let estimate = &view.estimate;
         let (true, Some(truth), Some(region)) = (estimate.reference, estimate.value, &estimate.subject.region) else {
             continue;
         };
-        for part in shown.contributions.iter().filter(|part| part.reason.is_none() && part.weight == 0.0) {
+        for part in view.contributions.iter().filter(|part| part.reason.is_none() && part.weight == 0.0) {
             if !estimate.kind.is_amount() {
                 continue;
             }

@@ -60,8 +60,8 @@ impl Api {
         let storage = self.node.storage();
         let missing = || Failure::gone(format!("document {} is not held here", position.hash.short()));
         let document = storage.document(&position.hash)?.ok_or_else(missing)?;
-        let held = document.header().body.map(|body| storage.holds_body(&body)).transpose()?;
-        Ok(checkpoint_row(group, position.index, &document, held.unwrap_or(true)))
+        let has_body = document.header().body.map(|body| storage.holds_body(&body)).transpose()?;
+        Ok(checkpoint_row(group, position.index, &document, has_body.unwrap_or(true)))
     }
 
     fn position(&self, group: &GroupId, index: Index) -> Result<Position, Failure> {
@@ -215,10 +215,11 @@ pub(super) fn find(api: &Api, group: &GroupId, name: &str) -> Result<(Index, Doc
 /// The readings a document names; `None` if it names none (the genesis).
 pub(super) fn body(api: &Api, index: Index, document: &Document) -> Result<Option<Body>, Failure> {
     let Some(hash) = document.header().body else { return Ok(None) };
-    let kept = api.node.params().consensus.bodies_kept;
+    let retained = api.node.params().consensus.bodies_kept;
     let gone = || {
         let message = format!("the readings of checkpoint {} are no longer kept here", index.get());
-        Failure::gone(message).hint(format!("the newest {kept} are, and one an hour for a week; see `checkpoint ls`"))
+        Failure::gone(message)
+            .hint(format!("the newest {retained} are, and one an hour for a week; see `checkpoint ls`"))
     };
     api.node.storage().body(&hash)?.ok_or_else(gone).map(Some)
 }

@@ -47,8 +47,8 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
 /// Which channel of the same gateway was probably meant.
 async fn nearest(api: &Api, key: Key) -> Result<String, Failure> {
     let channels = move |node: &Node, _| {
-        let held = node.replica().of_origin(&key.origin).filter(|(held, _)| !held.channel.is_system());
-        let names: Vec<_> = held.map(|(held, _)| held.channel.written()).collect();
+        let stored = node.replica().of_origin(&key.origin).filter(|(stored, _)| !stored.channel.is_system());
+        let names: Vec<_> = stored.map(|(stored, _)| stored.channel.written()).collect();
         did_you_mean(&key.channel.written(), &names.iter().map(|name| &**name).collect::<Vec<_>>())
     };
     Ok(api.node.inspect(channels).await?)

@@ -33,8 +33,8 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
             sample.extend(storage.document(&hash)?);
             sample_bytes += storage.document_bytes(&hash)?;
         }
-        let taken_ms = |place: Option<&sensorctl_core::ledger::document::Document>| {
-            place.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
+        let taken_ms = |sampled: Option<&sensorctl_core::ledger::document::Document>| {
+            sampled.map_or(0, |document| document.header().taken_at.time.wall().as_millis())
         };
         let took_ms = taken_ms(sample.last()).saturating_sub(taken_ms(sample.first())).max(1);
         let each = sample_bytes / sample.len().max(1) as u64;

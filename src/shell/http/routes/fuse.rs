@@ -56,13 +56,13 @@ pub(super) async fn fuse(
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let schema = "sensorctl/fuse/v1".to_owned();
     if let Some(at) = &query.at {
-        let (index, taken_at, shown) = at_checkpoint(&api, at, &wanted, query.explain)?;
-        let estimates = shown.into_iter().map(|shown| labelled(&api, shown, taken_at)).collect();
+        let (index, taken_at, fused) = at_checkpoint(&api, at, &wanted, query.explain)?;
+        let estimates = fused.into_iter().map(|fused| labelled(&api, fused, taken_at)).collect();
         return Ok(Json(Estimates { schema, at: Some(index), time: rfc3339(taken_at), estimates, silent: Vec::new() }));
     }
-    let shown = api.fuser.estimates(&wanted, query.explain).await?;
+    let fused = api.fuser.estimates(&wanted, query.explain).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
-    let mut estimates: Vec<_> = shown.into_iter().map(|shown| labelled(&api, shown, now)).collect();
+    let mut estimates: Vec<_> = fused.into_iter().map(|fused| labelled(&api, fused, now)).collect();
     let mut others = regions::others(&api).await?;
     others.retain(|region| region.keeps_readings && is_wanted(&wanted, &region.id));
     let mut silent = Vec::new();
@@ -109,10 +109,10 @@ async fn newest_global(api: &Api) -> Result<Result<Option<Document>, String>, Fa
         let top = (!node.follows_top()).then(|| node.view(now).top).flatten();
         (node.top().and_then(Group::committed).cloned(), top.and_then(|top| top.checkpoint.zip(top.leader)))
     };
-    let (held, newest) = api.node.inspect(known).await?;
-    let is_newer = |hash: Hash| held.as_ref().is_none_or(|held| held.hash() != hash);
+    let (stored, newest) = api.node.inspect(known).await?;
+    let is_newer = |hash: Hash| stored.as_ref().is_none_or(|stored| stored.hash() != hash);
     let Some((newest, leader)) = newest.filter(|(newest, _)| is_newer(newest.position.hash)) else {
-        return Ok(Ok(held));
+        return Ok(Ok(stored));
     };
     let hash = newest.position.hash;
     let bytes = remote::bytes(api, &leader, &format!("/v1/documents/{hash}"), regions::TIMEOUT).await.ok();
@@ -165,14 +165,14 @@ fn at_checkpoint(
 }
 
 /// The row of an estimate, with what people call its group today.
-pub(super) fn labelled(api: &Api, shown: EstimateView, now: Wall) -> EstimateRow {
-    let label = shown.label(&api.node.rules().get());
-    EstimateRow { label, ..row(shown, now) }
+pub(super) fn labelled(api: &Api, fused: EstimateView, now: Wall) -> EstimateRow {
+    let label = fused.label(&api.node.rules().get());
+    EstimateRow { label, ..row(fused, now) }
 }
 
-pub(super) fn row(shown: EstimateView, now: Wall) -> EstimateRow {
+pub(super) fn row(fused: EstimateView, now: Wall) -> EstimateRow {
     let age = |time: Wall| now.millis_after(time).max(0) as u64;
-    let EstimateView { estimate, contributions, smoothed } = shown;
+    let EstimateView { estimate, contributions, smoothed } = fused;
     let rejected = |r: Rejected| RejectedRow {
         node: r.node.to_string(),
         channel: r.channel.to_string(),
@@ -253,12 +253,12 @@ pub(super) async fn watch(
     };
     let others = regions::follow(api.clone(), None, path);
     let start = (api, wanted, ticks, BTreeMap::new());
-    let looks = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
+    let updates = stream::unfold(start, |(api, wanted, mut ticks, mut last)| async move {
         ticks.tick().await;
-        let shown = api.fuser.estimates(&wanted, false).await.ok()?;
+        let fused = api.fuser.estimates(&wanted, false).await.ok()?;
         let now = api.node.inspect(|_, now| now.wall).await.ok()?;
         let mut events = Vec::new();
-        for one in shown {
+        for one in fused {
             let estimate = &one.estimate;
             let seen = (estimate.value, estimate.status, estimate.n, estimate.used);
             if last.insert(estimate.subject.clone(), seen) != Some(seen) {
@@ -269,5 +269,5 @@ pub(super) async fn watch(
         Some((stream::iter(events), (api, wanted, ticks, last)))
     });
     let keep_alive = KeepAlive::new().interval(Duration::from_secs(5));
-    Ok(Live::with_others(Sse::new(looks.flatten()).keep_alive(keep_alive).into_response().into_body(), others))
+    Ok(Live::with_others(Sse::new(updates.flatten()).keep_alive(keep_alive).into_response().into_body(), others))
 }

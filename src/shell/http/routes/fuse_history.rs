@@ -62,9 +62,9 @@ pub(super) async fn band(
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (since, until) = times(query.since, query.until, present(&api).await?)?;
     let length = until.millis_after(since).max(0) as u64;
-    let usual = format!("{}ms", handy(length / TIMES));
-    let spans =
-        Spans::parse(query.every.as_deref().unwrap_or(&usual), query.tz.as_deref()).map_err(Failure::bad_request)?;
+    let default_step = format!("{}ms", handy(length / TIMES));
+    let spans = Spans::parse(query.every.as_deref().unwrap_or(&default_step), query.tz.as_deref())
+        .map_err(Failure::bad_request)?;
     let every = spans.millis();
     if length / every > TIMES_MAX {
         let message = format!("every is so short that there are more than {TIMES_MAX} estimates");

@@ -62,14 +62,14 @@ pub(super) async fn history(
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is neither json nor csv"))),
     };
     let here = query.here;
-    let asked = understand(query, present(&api).await?)?;
-    let first = page(&api, asked.clone(), here).await?;
-    if is_csv { csv(api, asked, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
+    let request = understand(query, present(&api).await?)?;
+    let first = page(&api, request.clone(), here).await?;
+    if is_csv { csv(api, request, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
 }
 
 /// All pages, each read when the client has taken the one before. CSV cannot say that a part is missing, so the answer
 /// then breaks off.
-fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
+fn csv(api: Api, request: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
     let lines = |page: HistoryPage, spans: Option<&Spans>, mut text: Vec<u8>| {
         if !page.silent.is_empty() {
             let why = format!("nobody who keeps them gives the readings of {}", page.silent.join(", "));
@@ -78,14 +78,14 @@ fn csv(api: Api, asked: HistoryRequest, here: bool, first: HistoryPage) -> Resul
         history_csv::write_in(&page.rows, spans.map(Spans::zone).as_ref(), &mut text);
         Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
     };
-    let (text, next) = lines(first, asked.every.as_ref(), history_csv::header(asked.every.is_some()))?;
+    let (text, next) = lines(first, request.every.as_ref(), history_csv::header(request.every.is_some()))?;
     let further = stream::try_unfold(next, move |next| {
         let api = api.clone();
-        let asked = asked.clone();
+        let request = request.clone();
         async move {
             let Some(since) = next else { return Ok(None) };
-            let page = page(&api, HistoryRequest { since, ..asked.clone() }, here).await;
-            page.and_then(|page| lines(page, asked.every.as_ref(), Vec::new()))
+            let page = page(&api, HistoryRequest { since, ..request.clone() }, here).await;
+            page.and_then(|page| lines(page, request.every.as_ref(), Vec::new()))
                 .map(Some)
                 .map_err(|_| io::Error::other("a page is missing"))
         }

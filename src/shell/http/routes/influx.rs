@@ -79,9 +79,9 @@ pub(crate) async fn write(
     match lines.refused_count {
         0 => Ok(StatusCode::NO_CONTENT),
         count => {
-            let named = lines.refused.join("\n");
+            let listed = lines.refused.join("\n");
             // Clients know by the first words that the other lines are there, and do not send all again.
-            let why = if is_any_taken { format!("partial write: {named} dropped={count}") } else { named };
+            let why = if is_any_taken { format!("partial write: {listed} dropped={count}") } else { listed };
             Err(Failure::bad_request(why))
         }
     }
@@ -134,8 +134,8 @@ pub(crate) struct Statements {
 
 /// Answers those who want to be sure that their database is there. Any name is one.
 pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Result<Json<Value>, Failure> {
-    let said = if query.q.is_empty() { form_value(&body, "q") } else { query.q };
-    let statements = said.split(';').map(str::trim).filter(|statement| !statement.is_empty());
+    let given = if query.q.is_empty() { form_value(&body, "q") } else { query.q };
+    let statements = given.split(';').map(str::trim).filter(|statement| !statement.is_empty());
     let results = statements.enumerate().map(|(id, statement)| {
         let words: Vec<String> = statement.split_whitespace().take(2).map(str::to_uppercase).collect();
         match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -185,10 +185,10 @@ pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
         return answer;
     }
     let (mut head, body) = answer.into_parts();
-    let said = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
-    let why = match serde_json::from_slice::<ApiErrorBody>(&said) {
+    let given = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
+    let why = match serde_json::from_slice::<ApiErrorBody>(&given) {
         Ok(ApiErrorBody { error }) => error.hint.iter().fold(error.message, |why, hint| format!("{why}; {hint}")),
-        Err(_) => String::from_utf8_lossy(&said).into_owned(),
+        Err(_) => String::from_utf8_lossy(&given).into_owned(),
     };
     let error = if is_second { json!({"code": code(head.status), "message": why}) } else { json!({"error": why}) };
     head.headers.remove(CONTENT_LENGTH);
@@ -226,8 +226,8 @@ fn token_of(request: &Request) -> Option<String> {
     let in_address = request.uri().query().map(|query| form_value(query.as_bytes(), "p"));
     let is_token = |part: &&str| part.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
     // Version 1 has a user before the password.
-    let said = [in_head, in_address];
-    said.iter().flatten().flat_map(|said| said.split(':')).find(is_token).map(str::to_owned)
+    let given = [in_head, in_address];
+    given.iter().flatten().flat_map(|given| given.split(':')).find(is_token).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -38,14 +38,14 @@ pub(super) async fn metrics(
 ) -> Result<Response, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     api.intake.drop_gone().await;
-    let held = api.node.inspect(move |node, _| held(node, query.readings)).await?;
+    let stored = api.node.inspect(move |node, _| held(node, query.readings)).await?;
     let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
     let estimates: Vec<_> = estimates.into_iter().map(|shown| shown.estimate).collect();
     let (view, rung) =
         api.node.inspect(|node, now| (node.view(now), node.alarms().cloned().unwrap_or_default())).await?;
     let params = api.node.params();
     let own = view.rules_reports.get(&params.node).and_then(|report| report.read().ok()).unwrap_or_default();
-    let text = readings::text(&held)
+    let text = readings::text(&stored)
         + &fusion::text(&estimates, &api.intake.standing_faults())
         + &alarms::text(params.region.as_str(), &rung, &own)
         + &api.node.metrics().text(&view);

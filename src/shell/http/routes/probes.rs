@@ -119,7 +119,7 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
     let only_region = view.top.is_none().then_some(&node.params().region);
     let on_roster = node.roster().lines().filter(|(_, line)| line.holds() && node.roster().is_closed());
     let on_roster = on_roster.filter_map(|(_, line)| line.place());
-    let on_roster = on_roster.map(|place| (&place.node, place.region.as_ref().or(only_region)));
+    let on_roster = on_roster.map(|assignment| (&assignment.node, assignment.region.as_ref().or(only_region)));
     let voters = view.regions.iter().flat_map(|it| it.voters.iter().map(|voter| (&voter.node, Some(&it.id))));
     let unheard = on_roster.chain(voters).map(|(name, region)| (name, region, TargetState::Unknown));
     let members = view.members.iter().map(|member| {

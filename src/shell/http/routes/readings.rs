@@ -51,8 +51,8 @@ pub(crate) async fn list(
         let forwarded = Vec::new();
         return Ok(Json(Readings { schema, answered_by, as_of: Some(index.get()), readings, forwarded }));
     }
-    let held = pattern.clone();
-    let mut readings = api.node.inspect(move |node, now| matching(node, &held, now.wall)).await?;
+    let wanted_pattern = pattern.clone();
+    let mut readings = api.node.inspect(move |node, now| matching(node, &wanted_pattern, now.wall)).await?;
     let mut forwarded = Vec::new();
     if !query.here {
         let mut others = regions::matching(&api, Some(&pattern)).await?;

@@ -30,14 +30,17 @@ pub(super) async fn test(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Result<Json<ReceiverTests>, Failure> {
-    let said = api.node.inspect(|node, _| alarm_configs(node)).await?;
+    let announced = api.node.inspect(|node, _| alarm_configs(node)).await?;
     let me = &api.node.params().node;
-    let others = said.iter().filter(|(node, said)| node != me && said.sends.contains(&name) && caller.asker.is_none());
+    let others = announced
+        .iter()
+        .filter(|(node, announced)| node != me && announced.sends.contains(&name) && caller.asker.is_none());
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);
     let tests: Vec<ReceiverTest> = own.into_iter().chain(others).collect();
     if tests.is_empty() {
-        let known: Vec<&str> = said.iter().flat_map(|(_, said)| &said.sends).map(String::as_str).collect();
+        let known: Vec<&str> =
+            announced.iter().flat_map(|(_, announced)| &announced.sends).map(String::as_str).collect();
         return Err(Failure::not_found(format!(
             "no gateway has a [[send]] called {name:?}{}",
             did_you_mean(&name, &known)

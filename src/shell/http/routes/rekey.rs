@@ -31,7 +31,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     if !api.keyring.is_closed() {
         return Err(refused("this cluster is open: nobody asks for its gateways' keys".to_owned()));
     }
-    let Some(place) = roster.gateway(&api.keyring.key()) else {
+    let Some(assignment) = roster.gateway(&api.keyring.key()) else {
         return Err(refused(format!("{me} was removed from this cluster")));
     };
     let Some(dir) = api.node.storage().dir() else {
@@ -46,20 +46,20 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     }
     let next = Identity::make_next(dir)
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", crate::text::chain(&error)))?;
-    run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(place.clone()) }, TIMEOUT).await
+    run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(assignment.clone()) }, TIMEOUT).await
 }
 
 /// One of those that are `off`, if `me` is the last gateway whose key it knows.
 fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
     let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + REMEMBERED > now);
-    let places = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
+    let gateways_where = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
         let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
         lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
     };
-    let held = places(&Line::holds);
-    let changed = places(&is_recent);
+    let current = gateways_where(&Line::holds);
+    let changed = gateways_where(&is_recent);
     let is_steady = |node: &NodeId| node != me && !off.contains(node) && !changed.contains(node);
-    off.iter().find(|_| !held.iter().any(is_steady)).copied()
+    off.iter().find(|_| !current.iter().any(is_steady)).copied()
 }
 
 #[cfg(test)]

@@ -17,11 +17,11 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
     let roster = api.keyring.roster();
     let on_it = roster.lines().filter(|(_, line)| line.holds());
     let gateways = on_it.filter_map(|(key, line)| {
-        let place = line.place()?;
-        let member = view.members.iter().find(|member| member.node == place.node);
-        let region = place.region.as_ref().or(member.map(|member| &member.region));
+        let assignment = line.place()?;
+        let member = view.members.iter().find(|member| member.node == assignment.node);
+        let region = assignment.region.as_ref().or(member.map(|member| &member.region));
         Some(GatewayKey {
-            id: place.node.to_string(),
+            id: assignment.node.to_string(),
             region: region.map(ToString::to_string),
             key: *key,
             pin: format!("sha256//{}", BASE64_STANDARD.encode(key.as_bytes())),

@@ -60,19 +60,19 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
     let parse = |text: &str, name| rules::parse(text, name).map_err(|error| Failure::bad_request(error.to_string()));
     let file = parse(&wanted.text, "rules")?;
     let base = &change.base.tables;
-    let kept = if wanted.mode == Some(ReplaceMode::Keep) { saved::kept(base, &file) } else { Vec::new() };
+    let retained = if wanted.mode == Some(ReplaceMode::Keep) { saved::kept(base, &file) } else { Vec::new() };
     let tables = match wanted.mode {
         Some(ReplaceMode::Edit) => saved::after_edit(base, &file.tables, change.at),
-        Some(ReplaceMode::Keep) | None => saved::after_apply(base, &file, &kept),
+        Some(ReplaceMode::Keep) | None => saved::after_apply(base, &file, &retained),
     };
-    if !kept.is_empty() {
+    if !retained.is_empty() {
         let checked = parse(&rules::render(&tables), "the file with the saved rules");
         checked.map_err(|failure| failure.hint("--prune removes the rules that commands and the page have saved"))?;
     }
     let same = ReplaceRules { text: saved::render_file(&file.tables, file.complete_at), ..wanted };
     let mut warnings = file.doubts;
     warnings.extend(unknown_names(api, &tables).await?);
-    warnings.extend(saved::superseded(&file.tables, &kept));
+    warnings.extend(saved::superseded(&file.tables, &retained));
     check_regions(api, &file.tables).await?;
     let applied = match agree(change, &tables, &same).await {
         Err(failure) if compat::may_lack_modes(&failure, &same) => {
@@ -80,7 +80,7 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
         }
         outcome => outcome?,
     };
-    Ok(RulesApplied { warnings, kept: saved::names(&kept), ..applied })
+    Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
 }
 
 /// Makes these tables the agreed ones. If another gateway decides, that is sent `request`.
@@ -105,9 +105,9 @@ async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) ->
 /// Receivers and groups that alarms and derived values name, and that neither these rules nor a file has.
 async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failure> {
     let receivers = |node: &Node, now| {
-        let said =
+        let announced =
             node.replica().of_channel(system::ALARMS).filter_map(|(_, entry)| entry.value.read::<AlarmConfig>().ok());
-        (said.flat_map(|said| said.sends).collect::<Vec<_>>(), node.view(now).regions)
+        (announced.flat_map(|announced| announced.sends).collect::<Vec<_>>(), node.view(now).regions)
     };
     let (receivers, regions) = api.node.inspect(receivers).await?;
     let set = RuleSet { tables: tables.to_vec(), ..RuleSet::default() };
@@ -171,12 +171,12 @@ pub(super) async fn edit(
         let wanted = Table { kind: kind.clone(), regions: Default::default(), keys, saved: None };
         let key = wanted.name_key();
         let is_named = |(of, keys): &(&str, Map<String, Value>)| *of == kind && keys.get(key) == wanted.keys.get(key);
-        let place = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
+        let index = all.iter().position(|it| is_named(it) && it.1.get("regions") == wanted.keys.get("regions"));
         let in_effect = in_effect(&api, &wanted).await?;
         if remove {
             let why = format!("there is no agreed {kind} {:?}", wanted.name());
             let hint = "a rule in a gateway's file is removed by editing that file";
-            all.remove(place.ok_or_else(|| Failure::not_found(why).hint(hint))?);
+            all.remove(index.ok_or_else(|| Failure::not_found(why).hint(hint))?);
             continue;
         }
         if create && (in_effect.is_some() || all.iter().any(is_named)) {
@@ -187,11 +187,11 @@ pub(super) async fn edit(
             sensor_edits::edit(&mut all, wanted.keys, &api.node.rules().get().params().sensors);
             continue;
         }
-        let place = place.unwrap_or_else(|| {
+        let index = index.unwrap_or_else(|| {
             all.push((&kind, in_effect.unwrap_or_default()));
             all.len() - 1
         });
-        all[place].1.extend(wanted.keys);
+        all[index].1.extend(wanted.keys);
     }
     let text = all.iter().map(|(kind, keys)| rules::render_keys(kind, keys)).collect();
     let wanted = ReplaceRules { text, base: Some(change.base.number), dry_run: false, mode: Some(ReplaceMode::Edit) };

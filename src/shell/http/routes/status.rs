@@ -148,12 +148,12 @@ pub(super) async fn sensors(State(api): State<Api>) -> Json<Sources> {
 
 /// The own sensors that are faulty.
 fn faults(api: &Api) -> Vec<FaultRow> {
-    let row = |standing: StandingFault| FaultRow {
-        channel: standing.channel.to_string(),
-        fault: standing.verdict.fault.as_str().to_owned(),
-        score: standing.verdict.score,
-        since: rfc3339(standing.verdict.since),
-        why: standing.verdict.why,
+    let row = |fault: StandingFault| FaultRow {
+        channel: fault.channel.to_string(),
+        fault: fault.verdict.fault.as_str().to_owned(),
+        score: fault.verdict.score,
+        since: rfc3339(fault.verdict.since),
+        why: fault.verdict.why,
     };
     api.intake.standing_faults().into_iter().map(row).collect()
 }
@@ -174,17 +174,17 @@ pub(super) async fn readyz(State(api): State<Api>) -> Result<&'static str, Failu
 }
 
 fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope, now: Now) -> RegionStatus {
-    let there = || view.members.iter().filter(|member| member.region == region.id);
+    let in_region = || view.members.iter().filter(|member| member.region == region.id);
     let alive = |member: &&MemberView| member.liveness == Liveness::Alive;
     let votes = |member: &&MemberView| {
         region.voters.iter().any(|voter| voter.node == member.node && voter.store == member.store)
     };
-    let observers = there().filter(alive).filter(|member| !votes(member)).count() as u64;
-    let voters_alive = there().filter(alive).filter(votes).count() as u64;
+    let observers = in_region().filter(alive).filter(|member| !votes(member)).count() as u64;
+    let voters_alive = in_region().filter(alive).filter(votes).count() as u64;
     // With `scope = "region"` we cannot see the observers of other regions: use their leader's count while one of their
     // voters lives.
-    let told = if scope == Scope::Region && voters_alive > 0 { region.observers } else { None };
-    let observers_alive = told.unwrap_or(observers);
+    let reported = if scope == Scope::Region && voters_alive > 0 { region.observers } else { None };
+    let observers_alive = reported.unwrap_or(observers);
     RegionStatus {
         id: region.id.to_string(),
         label: region.label.clone(),
@@ -243,7 +243,7 @@ fn member_status(api: &Api, view: &View, member: &MemberView, now: Now) -> NodeS
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: member.liveness.as_str().to_owned(),
-        last_heard_ms: member.last_heard.map(|heard| heard.as_millis() as u64),
+        last_heard_ms: member.last_heard.map(|last_seen| last_seen.as_millis() as u64),
         clock_offset_ms: member.clock_offset_ms,
         voter: member.voter,
         addr: member.addr.to_string(),

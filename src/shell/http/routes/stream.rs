@@ -226,6 +226,6 @@ fn reading(line: &Line, now: Wall) -> Result<(Channel, Reading), String> {
     Ok((channel, reading))
 }
 
-fn json_line(said: &impl serde::Serialize) -> String {
-    serde_json::to_string(said).expect("an answer is JSON") + "\n"
+fn json_line(content: &impl serde::Serialize) -> String {
+    serde_json::to_string(content).expect("an answer is JSON") + "\n"
 }

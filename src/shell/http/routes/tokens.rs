@@ -207,8 +207,8 @@ fn tokens(roster: &Roster, now: Wall) -> impl Iterator<Item = (Hash, String, &Li
         }
         _ => false,
     };
-    let held = roster.lines().filter(move |(_, line)| line.holds() && counts(line));
-    held.filter_map(|(id, line)| Some((*id, token_name(id, line)?, line)))
+    let current = roster.lines().filter(move |(_, line)| line.holds() && counts(line));
+    current.filter_map(|(id, line)| Some((*id, token_name(id, line)?, line)))
 }
 
 /// `read-1`, `read-2`, ...: the first that no token has.

@@ -65,12 +65,12 @@ pub(super) async fn watch(
             wanted.matches_in_any_region(key.origin.as_str(), &key.channel.written())
         }
     });
-    let held = pattern.clone();
-    let look = move |node: &Node, now: Now| {
-        let initial = if query.initial { matching(node, &held, now.wall) } else { Vec::new() };
+    let wanted_pattern = pattern.clone();
+    let inspect = move |node: &Node, now: Now| {
+        let initial = if query.initial { matching(node, &wanted_pattern, now.wall) } else { Vec::new() };
         (initial, Regions::known_to(node))
     };
-    let (initial, known) = api.node.inspect(look).await?;
+    let (initial, known) = api.node.inspect(inspect).await?;
     let mut buffer = Vec::new();
     for row in &initial {
         append_event(&mut buffer, |buffer| serde_json::to_writer(buffer, row).is_ok());

@@ -30,9 +30,9 @@ use tail::Tail;
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const PIECE_BYTES: usize = 4 * LINE_BYTES_MAX;
 
-pub async fn run(config: FileSource, feed: &Feed, places: Positions) {
+pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
     let path = Path::new(&config.path);
-    let mut tail = Tail::new(&config, feed, places);
+    let mut tail = Tail::new(&config, feed, positions);
     let mut is_failing = false;
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -59,7 +59,7 @@ impl Piece {
     /// The readings of its lines. Those of a channel that say no time are spread evenly over the piece's: a history has
     /// one reading of a channel at a time.
     pub fn read(&self, lines: impl IntoIterator<Item = Line>) -> ParsedLines {
-        let mut said = ParsedLines::default();
+        let mut parsed = ParsedLines::default();
         let mut untimed: HashMap<Channel, Vec<usize>> = HashMap::new();
         for line in lines {
             let pushed = line.text.and_then(|text| parse_line(&text));
@@ -67,23 +67,23 @@ impl Piece {
             match pushed.and_then(|pushed| pushed.check(self.read)) {
                 Ok((channel, reading)) => {
                     // A sensor whose clock is ahead has the time of arrival.
-                    said.is_timed_here |= !has_time || reading.time == self.read;
+                    parsed.is_timed_here |= !has_time || reading.time == self.read;
                     if !has_time {
-                        untimed.entry(channel.clone()).or_default().push(said.readings.len());
+                        untimed.entry(channel.clone()).or_default().push(parsed.readings.len());
                     }
-                    said.readings.push((channel, reading));
+                    parsed.readings.push((channel, reading));
                 }
-                Err(why) => said.refused.push(why),
+                Err(why) => parsed.refused.push(why),
             }
         }
         let length = self.to.millis_after(self.from).max(0) as u64;
-        for places in untimed.into_values() {
-            for (later, place) in places.iter().rev().enumerate() {
-                let before = Duration::from_millis(length * later as u64 / places.len() as u64);
-                said.readings[*place].1.time = self.to - before;
+        for indices in untimed.into_values() {
+            for (later, index) in indices.iter().rev().enumerate() {
+                let before = Duration::from_millis(length * later as u64 / indices.len() as u64);
+                parsed.readings[*index].1.time = self.to - before;
             }
         }
-        said
+        parsed
     }
 }
 

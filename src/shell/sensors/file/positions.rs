@@ -79,13 +79,13 @@ impl Positions {
     /// an `interval`.
     pub fn open(dir: &Path, interval: Duration) -> Self {
         let file = dir.join(FILE);
-        let mut held = State::default();
+        let mut current = State::default();
         // The end may be torn.
         let text = fs::read(&file).unwrap_or_default();
         let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
-        lines.for_each(|line| held.learn(line));
+        lines.for_each(|line| current.learn(line));
         Self(
-            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(held) })),
+            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(current) })),
             Owners::default(),
         )
     }
@@ -107,20 +107,20 @@ impl Positions {
 
     /// Time between two questions whether what was read is on disk.
     pub fn interval(&self) -> Duration {
-        self.0.as_ref().map_or(Duration::MAX, |kept| kept.interval)
+        self.0.as_ref().map_or(Duration::MAX, |saved| saved.interval)
     }
 
     /// When the last life of the gateway read these files last, as far as is known.
-    pub fn last_read(&self, places: &[FilePosition]) -> Wall {
-        let alive = self.0.as_ref().and_then(|kept| kept.alive).map(wall);
-        let lines = places.iter().flat_map(|place| &place.pieces).map(|piece| piece.to);
+    pub fn last_read(&self, positions: &[FilePosition]) -> Wall {
+        let alive = self.0.as_ref().and_then(|saved| saved.alive).map(wall);
+        let lines = positions.iter().flat_map(|position| &position.pieces).map(|piece| piece.to);
         lines.chain(alive).max().unwrap_or_default()
     }
 
     /// The files of the source that reads `path`, the oldest first.
     pub fn of(&self, path: &str) -> Vec<FilePosition> {
-        let places = self.0.as_ref().and_then(|kept| kept.held().places.get(path).cloned());
-        places.unwrap_or_default()
+        let positions = self.0.as_ref().and_then(|saved| saved.held().places.get(path).cloned());
+        positions.unwrap_or_default()
     }
 
     /// The source has read a piece of the file with this number.
@@ -129,29 +129,29 @@ impl Positions {
     }
 
     /// These are the source's files.
-    pub fn set(&self, path: &str, places: Vec<FilePosition>) {
-        self.add(path, Update::Files(places));
+    pub fn set(&self, path: &str, positions: Vec<FilePosition>) {
+        self.add(path, Update::Files(positions));
     }
 
     fn add(&self, path: &str, news: Update) {
-        let Some(kept) = &self.0 else { return };
-        let mut held = kept.held();
+        let Some(saved) = &self.0 else { return };
+        let mut current = saved.held();
         let line = Line { path: path.to_owned(), news };
         let text = written(&line);
-        held.learn(line);
-        let added = match &mut held.journal {
+        current.learn(line);
+        let added = match &mut current.journal {
             Some(journal) => journal.write_all(&text),
-            None => kept.write_all(&mut held),
+            None => saved.write_all(&mut current),
         };
-        held.note(added, &kept.file);
+        current.note(added, &saved.file);
     }
 
     /// Writes everything anew. It is on disk when this returns.
     pub fn save(&self) {
         let Some(kept) = &self.0 else { return };
-        let mut held = kept.held();
-        let saved = kept.write_all(&mut held);
-        held.note(saved, &kept.file);
+        let mut current = kept.held();
+        let saved = kept.write_all(&mut current);
+        current.note(saved, &kept.file);
     }
 }
 
@@ -161,23 +161,25 @@ impl PositionFile {
     }
 
     /// Writes the file anew.
-    fn write_all(&self, held: &mut State) -> io::Result<()> {
-        let lines =
-            held.places.iter().map(|(path, places)| Line { path: path.clone(), news: Update::Files(places.clone()) });
+    fn write_all(&self, current: &mut State) -> io::Result<()> {
+        let lines = current
+            .places
+            .iter()
+            .map(|(path, positions)| Line { path: path.clone(), news: Update::Files(positions.clone()) });
         replace(&self.file, &lines.flat_map(|line| written(&line)).collect::<Vec<u8>>())?;
-        held.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
+        current.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
         Ok(())
     }
 }
 
 impl State {
     fn learn(&mut self, line: Line) {
-        let places = self.places.entry(line.path).or_default();
+        let positions = self.places.entry(line.path).or_default();
         match line.news {
-            Update::Files(all) => *places = all,
+            Update::Files(all) => *positions = all,
             Update::Piece(id, piece) => {
-                let place = places.iter_mut().rfind(|place| place.id == id);
-                place.into_iter().for_each(|place| place.pieces.push(piece));
+                let position = positions.iter_mut().rfind(|position| position.id == id);
+                position.into_iter().for_each(|position| position.pieces.push(piece));
             }
         }
     }

@@ -114,7 +114,13 @@ impl Reading {
     }
 
     /// Sends the readings of the next piece. Returns how many bytes it had.
-    pub async fn read(&mut self, feed: &Feed, places: &Positions, name: &str, interval: Duration) -> io::Result<usize> {
+    pub async fn read(
+        &mut self,
+        feed: &Feed,
+        positions: &Positions,
+        name: &str,
+        interval: Duration,
+    ) -> io::Result<usize> {
         let is_past = self.is_behind();
         let (room, again) = self.room(is_past);
         let mut file = File::open(&self.found.path).await?;
@@ -140,21 +146,21 @@ impl Reading {
         if again.is_none() {
             piece.make_room(lines.len());
         }
-        let said = piece.read(lines);
-        if said.is_timed_here {
+        let parsed = piece.read(lines);
+        if parsed.is_timed_here {
             self.last = self.last.max(piece.to);
-            if again.is_none() && places.are_kept() {
+            if again.is_none() && positions.are_kept() {
                 // Before anybody has the readings: whoever reads them again is to find the same times.
-                let places = places.clone();
+                let positions = positions.clone();
                 let name = name.to_owned();
                 let id = self.found.id;
-                let _ = task::spawn_blocking(move || places.add_piece(&name, id, piece)).await;
+                let _ = task::spawn_blocking(move || positions.add_piece(&name, id, piece)).await;
             }
         }
         if is_past {
-            feed.send_past(said.readings, said.refused).await
+            feed.send_past(parsed.readings, parsed.refused).await
         } else {
-            feed.send_beside(said.readings, said.refused).await
+            feed.send_beside(parsed.readings, parsed.refused).await
         }
         Ok(read)
     }
@@ -190,9 +196,9 @@ impl Reading {
 
 impl Backlog {
     /// When this place was written, if the file grew evenly.
-    fn at(&self, place: u64) -> Wall {
+    fn at(&self, offset: u64) -> Wall {
         let length = self.to.millis_after(self.from).max(0) as u128;
-        let part = u128::from(place.clamp(self.start, self.end) - self.start);
+        let part = u128::from(offset.clamp(self.start, self.end) - self.start);
         self.from + Duration::from_millis((length * part / u128::from(self.end - self.start)) as u64)
     }
 }

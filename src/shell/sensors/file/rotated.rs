@@ -31,9 +31,11 @@ impl Found {
     }
 
     /// Whether this is the file of a place, grown or not.
-    fn is(&self, place: &FilePosition) -> bool {
-        let is_known = place.head.0 > 0 || self.id == place.id;
-        is_known && self.length >= place.offset && head(&self.path, place.head.0).is_ok_and(|head| head == place.head)
+    fn is(&self, position: &FilePosition) -> bool {
+        let is_known = position.head.0 > 0 || self.id == position.id;
+        is_known
+            && self.length >= position.offset
+            && head(&self.path, position.head.0).is_ok_and(|head| head == position.head)
     }
 }
 
@@ -49,17 +51,18 @@ pub fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
 
 /// The files that are to be read in place of these, the oldest first: each with its place if it has one. The last is the one
 /// at `path`, if there is one. With `is_other`, that one is known to be none of them.
-pub fn files_since(path: &Path, places: &[FilePosition], is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
-    let look = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
-    let current = look(path);
+pub fn files_since(path: &Path, positions: &[FilePosition], is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
+    let inspect = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
+    let current = inspect(path);
     let rotated = rotated(path);
     let mut files: Vec<(Found, Option<FilePosition>)> = Vec::new();
-    for place in places {
+    for position in positions {
         let known = current.iter().filter(|_| !is_other).chain(&rotated);
-        let mut known = known.filter(|file| files.iter().all(|(taken, _)| taken.path != file.path) && file.is(place));
+        let mut known =
+            known.filter(|file| files.iter().all(|(taken, _)| taken.path != file.path) && file.is(position));
         // A copy has another number.
-        let same = known.clone().find(|file| file.id == place.id);
-        files.extend(same.or_else(|| known.next()).map(|file| (file.clone(), Some(place.clone()))));
+        let same = known.clone().find(|file| file.id == position.id);
+        files.extend(same.or_else(|| known.next()).map(|file| (file.clone(), Some(position.clone()))));
     }
     let last = files.last().map(|(file, _)| (file.path != path, file.modified));
     if let Some((true, modified)) = last {

@@ -45,13 +45,13 @@ struct SyncRequest {
 }
 
 impl<'a> Tail<'a> {
-    pub fn new(config: &'a FileSource, feed: &'a Feed, places: Positions) -> Self {
+    pub fn new(config: &'a FileSource, feed: &'a Feed, positions: Positions) -> Self {
         Self {
             path: PathBuf::from(&config.path),
             name: &config.path,
             interval: config.interval.0,
             feed,
-            places,
+            places: positions,
             from_start: config.from_start,
             files: VecDeque::new(),
             asked: None,
@@ -107,36 +107,36 @@ impl<'a> Tail<'a> {
 
     /// Begins where an earlier life has ended, or, in the first one, as the configuration says.
     async fn begin(&mut self, found: Found) {
-        let places = self.places.of(self.name);
-        if places.is_empty() {
+        let positions = self.places.of(self.name);
+        if positions.is_empty() {
             let position = if self.from_start { 0 } else { found.length };
             self.files.push_back(Reading::new(found, position).await);
         } else {
-            let mut since = self.places.last_read(&places);
-            for (found, place) in self.files_since(places, false).await {
+            let mut since = self.places.last_read(&positions);
+            for (found, place) in self.files_since(positions, false).await {
                 let mut reading = Reading::new(found, place.as_ref().map_or(0, |place| place.offset)).await;
                 reading.again = place.map(|place| place.pieces.into()).unwrap_or_default();
                 since = reading.was_alone(since, self.feed.now(), self.interval);
                 self.files.push_back(reading);
             }
         }
-        let places = self.files.iter().map(Reading::place).collect();
-        self.keep(places, false).await;
+        let positions = self.files.iter().map(Reading::place).collect();
+        self.keep(positions, false).await;
     }
 
     /// Another file has taken the place of the last one. What that had got before is read first, if it is still there.
     async fn follow(&mut self) {
         self.asked = None;
         let Some(last) = self.files.pop_front() else { return };
-        let mut places = self.places.of(self.name);
-        let former = places.pop();
+        let mut positions = self.places.of(self.name);
+        let former = positions.pop();
         let resumed = FilePosition { offset: last.whole(), ..last.place() };
         let written = last.last;
         let mut last = Some(last);
-        for (found, place) in self.files_since(vec![resumed], true).await {
+        for (found, position) in self.files_since(vec![resumed], true).await {
             let id = found.id;
             // It goes on where it is, under another name.
-            let reading = match last.take_if(|_| place.is_some()) {
+            let reading = match last.take_if(|_| position.is_some()) {
                 Some(mut last) => {
                     last.found = found;
                     last
@@ -144,30 +144,30 @@ impl<'a> Tail<'a> {
                 None => Reading::new(found, 0).await,
             };
             // Of the former file, something may not be on disk yet.
-            let former = if place.is_some() { former.clone() } else { None };
-            places.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
+            let former = if position.is_some() { former.clone() } else { None };
+            positions.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);
         }
         if let Some(next) = self.files.front_mut() {
             next.follow(written);
         }
-        self.keep(places, false).await;
+        self.keep(positions, false).await;
     }
 
-    async fn files_since(&self, places: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
+    async fn files_since(&self, positions: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
         let path = self.path.clone();
         // Nothing comes of a thread that the end of the process has taken away.
-        task::spawn_blocking(move || files_since(&path, &places, is_other)).await.unwrap_or_default()
+        task::spawn_blocking(move || files_since(&path, &positions, is_other)).await.unwrap_or_default()
     }
 
     /// Writes down which files are being read; with `at_once`, until that is on disk.
     async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
-        let places = self.places.clone();
+        let positions = self.places.clone();
         let name = self.name.to_owned();
         let write = move || {
-            places.set(&name, files);
+            positions.set(&name, files);
             if at_once {
-                places.save();
+                positions.save();
             }
         };
         let _ = task::spawn_blocking(write).await;
@@ -176,7 +176,7 @@ impl<'a> Tail<'a> {
     /// Asks now and then whether what was read is on disk: then the next life need not read it again. It is asked just after
     /// something was read. A node that has nothing new to write would not answer.
     async fn poll_disk(&mut self, has_news: bool) {
-        let Some(asked) = &mut self.asked else {
+        let Some(request) = &mut self.asked else {
             if has_news
                 && let Some(reading) = self.files.front()
                 && self.requested_at.elapsed() >= self.places.interval()
@@ -189,23 +189,23 @@ impl<'a> Tail<'a> {
             }
             return;
         };
-        let is_kept = match asked.answer.try_recv() {
+        let is_kept = match request.answer.try_recv() {
             Err(TryRecvError::Empty) => return,
             answer => answer.unwrap_or(false),
         };
         let Some(SyncRequest { id, position, offset, .. }) = self.asked.take() else { return };
-        let mut places = self.places.of(self.name);
+        let mut positions = self.places.of(self.name);
         if !is_kept {
             return;
         }
-        let Some(reached) = places.iter().rposition(|place| place.id == id) else { return };
-        places.drain(..reached);
-        places[0].offset = offset;
-        places[0].pieces.retain(|piece| piece.end > position);
+        let Some(reached) = positions.iter().rposition(|place| place.id == id) else { return };
+        positions.drain(..reached);
+        positions[0].offset = offset;
+        positions[0].pieces.retain(|piece| piece.end > position);
         if let Some(reading) = self.files.iter().find(|reading| reading.found.id == id) {
-            places[0].head = reading.head.clone();
+            positions[0].head = reading.head.clone();
         }
-        self.keep(places, true).await;
+        self.keep(positions, true).await;
     }
 }
 

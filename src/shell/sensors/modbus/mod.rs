@@ -192,8 +192,8 @@ fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall
     if value.is_finite() && !is_none {
         return Reading::new(value, now);
     }
-    let said: String = words.iter().map(|word| format!("{word:04X}")).collect();
-    bad(&format!("the device says that it has no value (0x{said})"), now)
+    let content: String = words.iter().map(|word| format!("{word:04X}")).collect();
+    bad(&format!("the device says that it has no value (0x{content})"), now)
 }
 
 /// The words of an answer; or why there are none, and what may have been meant.

@@ -50,10 +50,10 @@ impl Plan {
         let mut sorted: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
         sorted.sort_by_key(|(_, want)| *want);
         let mut requests: Vec<Request> = Vec::new();
-        for (place, want) in sorted {
+        for (index, want) in sorted {
             match requests.last_mut().filter(|request| request.takes(&want)) {
-                Some(request) => request.0.push((place, want)),
-                None => requests.push(Request(vec![(place, want)])),
+                Some(request) => request.0.push((index, want)),
+                None => requests.push(Request(vec![(index, want)])),
             }
         }
         Self { wants: wants.to_vec(), requests, answered: None, turn: 0, is_silent: false, unanswered: BTreeMap::new() }
@@ -69,7 +69,7 @@ impl Plan {
             self.probe(device, None).await?;
         }
         let mut answers = BTreeMap::new();
-        let mut asked = Vec::new();
+        let mut requested = Vec::new();
         let mut is_any_good = false;
         let mut gone = None;
         let mut open: VecDeque<Request> = self.requests.iter().cloned().collect();
@@ -91,17 +91,17 @@ impl Plan {
                 Err(_) => {}
             }
             let (_, first, _) = request.range();
-            for (place, want) in &request.0 {
+            for (index, want) in &request.0 {
                 let own = |words: &Vec<u16>| words[usize::from(want.first - first)..][..want.count].to_vec();
-                answers.insert(*place, answer.as_ref().map(own).map_err(Clone::clone));
+                answers.insert(*index, answer.as_ref().map(own).map_err(Clone::clone));
             }
-            asked.push(request);
+            requested.push(request);
         }
         self.is_silent = gone.is_some();
         match gone {
             Some(ReadError::Unreachable(why)) if !is_any_good => return Err(why),
             // A device that refuses everything may only be starting.
-            None if is_any_good => self.requests = asked,
+            None if is_any_good => self.requests = requested,
             _ => {}
         }
         Ok(answers.into_values().collect())
@@ -110,24 +110,24 @@ impl Plan {
     /// Sends a request. It counts as unanswered only if the device answers another; else the device is unreachable.
     async fn ask(&mut self, device: &Device, request: &Request) -> Answer {
         let (table, first, count) = request.range();
-        let (place, want) = request.0[0];
+        let (index, want) = request.0[0];
         let mut answer = device.read(table, first, count).await;
         if let Err(ReadError::Unanswered(why)) = &answer {
             let probed = self.probe(device, Some(ReadRange { table, first, count })).await;
             probed.map_err(|_| ReadError::Unreachable(why.clone()))?;
             // One frame that is lost is no reason to ask for less from now on.
-            if !self.unanswered.contains_key(&place) {
+            if !self.unanswered.contains_key(&index) {
                 answer = device.read(table, first, count).await;
             }
         }
         match &answer {
             Ok(_) => {
                 self.answered = Some(want);
-                self.unanswered.remove(&place);
+                self.unanswered.remove(&index);
             }
             Err(why @ ReadError::Unanswered(_)) if request.0.len() == 1 => {
-                let times = self.unanswered.get(&place).map_or(1, |(times, ..)| (2 * times).min(SITS_OUT_MAX));
-                self.unanswered.insert(place, (times, times, why.clone()));
+                let times = self.unanswered.get(&index).map_or(1, |(times, ..)| (2 * times).min(SITS_OUT_MAX));
+                self.unanswered.insert(index, (times, times, why.clone()));
             }
             Err(_) => {}
         }
@@ -136,8 +136,8 @@ impl Plan {
 
     /// Why a request is left out this round, if it is: each time-out delays all others.
     fn sit_out(&mut self, request: &Request) -> Option<ReadError> {
-        let [(place, _)] = request.0[..] else { return None };
-        let (_, left, why) = self.unanswered.get_mut(&place)?;
+        let [(index, _)] = request.0[..] else { return None };
+        let (_, left, why) = self.unanswered.get_mut(&index)?;
         *left = left.checked_sub(1)?;
         Some(why.clone())
     }
@@ -178,13 +178,13 @@ impl Request {
 
     /// Two smaller requests: cut at the widest gap, or else in the middle.
     fn split(mut self) -> (Self, Self) {
-        let gap = |place: usize| {
-            let end = self.0[..place].iter().map(|(_, want)| want.end()).max().unwrap_or_default();
-            usize::from(self.0[place].1.first).saturating_sub(end)
+        let gap = |index: usize| {
+            let end = self.0[..index].iter().map(|(_, want)| want.end()).max().unwrap_or_default();
+            usize::from(self.0[index].1.first).saturating_sub(end)
         };
         let middle = self.0.len() / 2;
-        let place = (1..self.0.len()).max_by_key(|place| (gap(*place), std::cmp::Reverse(place.abs_diff(middle))));
-        let back = self.0.split_off(place.unwrap_or(middle));
+        let index = (1..self.0.len()).max_by_key(|index| (gap(*index), std::cmp::Reverse(index.abs_diff(middle))));
+        let back = self.0.split_off(index.unwrap_or(middle));
         (self, Self(back))
     }
 }

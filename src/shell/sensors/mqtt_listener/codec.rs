@@ -68,8 +68,8 @@ impl Codec {
             _ => return Err(malformed("the first is no CONNECT, or too long")),
         };
         let Some(body) = input.get(start..start + length) else { return Ok(None) };
-        let named = body.strip_prefix(b"\0\x04MQTT").or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
-        let (stated, rest) = named.and_then(<[u8]>::split_first).ok_or(CodecError::Version)?;
+        let matching = body.strip_prefix(b"\0\x04MQTT").or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
+        let (stated, rest) = matching.and_then(<[u8]>::split_first).ok_or(CodecError::Version)?;
         self.is_bridge = stated & BRIDGE != 0;
         let level = match stated & !BRIDGE {
             3 | 4 => 4,

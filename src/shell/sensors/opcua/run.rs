@@ -28,11 +28,16 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let why = match open(&config).await {
-            Ok((link, places)) => {
+            Ok((link, indices)) => {
                 feed.find();
                 backoff.reset();
-                let mut watched =
-                    Watched { config: &config, server: &server, channels: &channels, places, last: BTreeMap::new() };
+                let mut watched = Watched {
+                    config: &config,
+                    server: &server,
+                    channels: &channels,
+                    places: indices,
+                    last: BTreeMap::new(),
+                };
                 watched.follow(link, feed).await
             }
             Err(why) => why,
@@ -57,8 +62,8 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String
     };
     let link = Link::open(&url, (&host, port), login).await?;
     let nodes: Vec<String> = config.read.iter().map(|variable| variable.node.clone()).collect();
-    let places = link.watch(&nodes, config.interval.0).await?;
-    Ok((link, places))
+    let indices = link.watch(&nodes, config.interval.0).await?;
+    Ok((link, indices))
 }
 
 /// What a server watches for this gateway.
@@ -77,8 +82,8 @@ impl Watched<'_> {
     async fn follow(&mut self, mut link: Link, feed: &Feed) -> String {
         let mut failed = Readings::new();
         let mut refused = Vec::new();
-        for (channel, place) in self.channels.iter().zip(&self.places) {
-            if let Some(why) = &place.refused {
+        for (channel, index) in self.channels.iter().zip(&self.places) {
+            if let Some(why) = &index.refused {
                 failed.push((channel.clone(), bad(why, feed.now())));
                 refused.push(format!("{channel}: {why}"));
             }
@@ -89,7 +94,7 @@ impl Watched<'_> {
         loop {
             let readings = tokio::select! {
                 heard = link.hear() => match heard {
-                    Ok(heard) => heard.into_iter().map(|(place, told)| self.changed(place, told, feed.now())).collect(),
+                    Ok(heard) => heard.into_iter().map(|(index, told)| self.changed(index, told, feed.now())).collect(),
                     Err(why) => return why,
                 },
                 _ = ticks.tick() => self.unchanged(feed.now()),
@@ -99,20 +104,20 @@ impl Watched<'_> {
     }
 
     /// The reading of a value that has changed, or is the first of a connection.
-    fn changed(&mut self, place: usize, told: DataChange, now: Wall) -> (Channel, Reading) {
-        let variable = &self.config.read[place];
+    fn changed(&mut self, index: usize, data_change: DataChange, now: Wall) -> (Channel, Reading) {
+        let variable = &self.config.read[index];
         let unit = Some(variable.unit.clone()).filter(|unit| !unit.is_empty());
-        let unit = unit.or_else(|| self.places[place].unit.clone());
+        let unit = unit.or_else(|| self.places[index].unit.clone());
         // The first value may be as it is since yesterday, and is so now. So is one whose server has a wrong clock.
         let is_of_now = |time: &Wall| (0..=self.recent_ms()).contains(&now.millis_after(*time));
-        let time = told.time.filter(|time| self.last.contains_key(&place) && is_of_now(time)).unwrap_or(now);
-        let value = told.value.map(|value| value * variable.scale + variable.offset);
-        let DataChange { quality, note, .. } = told;
+        let time = data_change.time.filter(|time| self.last.contains_key(&index) && is_of_now(time)).unwrap_or(now);
+        let value = data_change.value.map(|value| value * variable.scale + variable.offset);
+        let DataChange { quality, note, .. } = data_change;
         let value = value.filter(|value| value.is_finite() && quality != Quality::Bad);
         let device = Some(self.server.item(&variable.node).id());
         let reading = Reading { value, unit, quality, note, device, ..Reading::new(0.0, time) };
-        self.last.insert(place, (reading.clone(), Instant::now()));
-        (self.channels[place].clone(), reading)
+        self.last.insert(index, (reading.clone(), Instant::now()));
+        (self.channels[index].clone(), reading)
     }
 
     /// The readings of values of which the server says nothing, since they are as they were. A change may be on its way: they are
@@ -120,12 +125,12 @@ impl Watched<'_> {
     fn unchanged(&mut self, now: Wall) -> Readings {
         let every = self.config.interval.0;
         let mut readings = Readings::new();
-        for (place, (reading, sent)) in &mut self.last {
+        for (index, (reading, sent)) in &mut self.last {
             let time = now - 2 * PUBLISHED_EVERY.min(every);
             if sent.elapsed() >= every && time > reading.time {
                 reading.time = time;
                 *sent = Instant::now();
-                readings.push((self.channels[*place].clone(), reading.clone()));
+                readings.push((self.channels[*index].clone(), reading.clone()));
             }
         }
         readings

@@ -42,17 +42,18 @@ impl Cluster {
                 continue;
             }
             let source = sources.iter().find(|source| source.origin == member.id);
-            let (asked, complete_until) = match source {
+            let (requested, complete_until) = match source {
                 Some(source) => self.inquire(m, origin, source),
                 None => (BTreeSet::from([m]), truth(self.queue.now())),
             };
-            let others: Vec<Times> = asked.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
+            let others: Vec<Times> = requested.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
             let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
             // Nobody can know of a recording that a gateway has taken since it was last heard.
             let last_heard = complete_until.as_millis().saturating_sub(EPOCH_MS) * 1000;
             let mut due =
                 self.oracles.history.acknowledged_before(&member.id, last_heard.min(last_run - COPIED_WITHIN));
-            let is_shown = |it| (asked.contains(&m) && own.contains(it)) || others.iter().any(|held| held.contains(it));
+            let is_shown =
+                |it| (requested.contains(&m) && own.contains(it)) || others.iter().any(|stored| stored.contains(it));
             if let Some(((_, channel), time)) = due.find(|it| it.1 < complete_until && !is_shown(*it)) {
                 return Err(format!(
                     "{} lacks {}/{channel} of {time} in an answer that is complete until {complete_until}",
@@ -68,15 +69,15 @@ impl Cluster {
     fn inquire(&self, m: usize, origin: usize, source: &Source) -> (BTreeSet<usize>, Wall) {
         let now = truth(self.queue.now());
         let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..now, false);
-        let mut asked = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         while let Some((name, _)) = inquiry.next_request() {
             let Some(other) = self.member_by_name(name).filter(|other| self.reaches(m, *other)) else { continue };
             let history = self.members[other].node.as_ref().and_then(|node| node.history());
             inquiry.on_answer(name, history.and_then(|it| it.synced().get(&source.origin).copied()), true);
-            asked.insert(other);
+            requested.insert(other);
         }
         if !inquiry.is_copy_superseded() {
-            asked.insert(m);
+            requested.insert(m);
         }
         let is_refusing =
             source.info.is_some() && self.members[origin].node.is_none() && !self.net.is_blocked(m, origin);
@@ -85,7 +86,7 @@ impl Cluster {
             Coverage::MissingIfRunning(_) if is_refusing => now,
             Coverage::MissingSince(time) | Coverage::MissingIfRunning(time) => time,
         };
-        (asked, complete_until)
+        (requested, complete_until)
     }
 
     /// Nothing is sent to a removed gateway once its removal has had the time to spread.

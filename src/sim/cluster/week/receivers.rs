@@ -62,15 +62,15 @@ impl Cluster {
     }
 
     /// A gateway sends to a receiver.
-    pub(in crate::cluster) fn notify_receiver(&mut self, m: usize, letter: Box<Notification>) {
+    pub(in crate::cluster) fn notify_receiver(&mut self, m: usize, notification: Box<Notification>) {
         let now = self.queue.now();
-        let Notification { to, alarm, .. } = &*letter;
+        let Notification { to, alarm, .. } = &*notification;
         if self.is_down(to) {
-            return self.step(m, Event::Told { letter, outcome: Err("no route".to_owned()) });
+            return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
         }
-        let region = letter.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
+        let region = notification.region.clone().unwrap_or_else(|| self.members[m].params.region.clone());
         let Alarm { about, state, sight, ended, number, .. } = alarm;
-        let kind = if letter.unconfirmed { "unconfirmed" } else { "agreed" };
+        let kind = if notification.unconfirmed { "unconfirmed" } else { "agreed" };
         self.trace.remark(
             now,
             self.members[m].id.as_str(),
@@ -97,7 +97,7 @@ impl Cluster {
         if region == self.members[m].params.region {
             self.check("all-clear", self.check_is_back(alarm));
         }
-        self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter });
+        self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter: notification });
     }
 
     /// Fails if the office is woken outside its hours. What was under way when it closed may still arrive.

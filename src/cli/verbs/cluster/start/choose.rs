@@ -8,15 +8,15 @@ use sensorctl_shell::config::{ClusterConfig, ConfigError};
 
 /// The configuration to start with. A cluster that exists keeps the gateways that it has gained and lost since it was made.
 pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
-    let asked = asked_for(cx, args)?;
-    if !cx.home.clusters().contains(&asked.name) {
-        return Ok(asked);
+    let requested = asked_for(cx, args)?;
+    if !cx.home.clusters().contains(&requested.name) {
+        return Ok(requested);
     }
-    let known = cx.home.cluster(&asked.name)?;
-    if known.made_from == asked.to_toml() {
-        Ok(ClusterConfig { folder: asked.folder, ..parse(&known.config, &format!("cluster {}", known.name))? })
+    let known = cx.home.cluster(&requested.name)?;
+    if known.made_from == requested.to_toml() {
+        Ok(ClusterConfig { folder: requested.folder, ..parse(&known.config, &format!("cluster {}", known.name))? })
     } else {
-        Ok(asked)
+        Ok(requested)
     }
 }
 

@@ -109,9 +109,9 @@ async fn acquainted(gateways: &[Gateway]) {
     for gateway in gateways {
         *regions.entry(&gateway.node.params().region).or_default() += 1;
     }
-    let look = async {
+    let poll = async {
         // The time that a look takes grows with the number of members.
-        let mut looks = tokio::time::interval(Duration::from_millis(10 + gateways.len() as u64 / 5));
+        let mut poll_timer = tokio::time::interval(Duration::from_millis(10 + gateways.len() as u64 / 5));
         for gateway in gateways {
             let region = &gateway.node.params().region;
             let known = |view: &View| {
@@ -119,9 +119,9 @@ async fn acquainted(gateways: &[Gateway]) {
                 view.members.iter().filter(alive).count() >= regions[region] && view.group.checkpoint.is_some()
             };
             while gateway.node.view().await.is_ok_and(|view| !known(&view)) {
-                looks.tick().await;
+                poll_timer.tick().await;
             }
         }
     };
-    let _ = tokio::time::timeout(ACQUAINTED_TIMEOUT, look).await;
+    let _ = tokio::time::timeout(ACQUAINTED_TIMEOUT, poll).await;
 }

@@ -78,7 +78,7 @@ pub async fn live(cluster: &LocalCluster) {
     let client = client(cluster);
     let progress = Progress::new();
     let terminal = std::io::stderr().is_terminal();
-    let mut shown = String::new();
+    let mut output = String::new();
     let show = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
@@ -90,9 +90,9 @@ pub async fn live(cluster: &LocalCluster) {
             progress.show(&line);
             // Without a terminal, a line for every checkpoint tells enough.
             let stable = line.split(" (").next().unwrap_or_default().to_owned();
-            if !terminal && stable != shown {
+            if !terminal && stable != output {
                 say(&line);
-                shown = stable;
+                output = stable;
             }
         }
     };

@@ -30,7 +30,7 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
     let progress = Progress::new();
     let client = client(cluster);
     let mut wrong = "no gateway answers yet".to_owned();
-    let look = async {
+    let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL + POLL_PER_GATEWAY * gateways);
         loop {
             ticks.tick().await;
@@ -58,7 +58,7 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
         }
     };
     let timeout = START_TIMEOUT + START_TIMEOUT_PER_GATEWAY * gateways;
-    let outcome = tokio::time::timeout(timeout, look).await;
+    let outcome = tokio::time::timeout(timeout, poll).await;
     progress.clear();
     outcome.unwrap_or_else(|_| {
         let logs = cluster.nodes[0].dir.parent().unwrap_or(Path::new("."));

@@ -91,8 +91,8 @@ impl Tally {
             }
         }
         self.all.add(arrivals.iter());
-        for (region, there) in by_region {
-            self.regions.entry(region.to_owned()).or_default().add(there.into_iter());
+        for (region, in_region) in by_region {
+            self.regions.entry(region.to_owned()).or_default().add(in_region.into_iter());
         }
         self.add_times(arrivals, by_name.get(self.writer.as_str()).map(|writer| &writer.region));
     }

@@ -68,8 +68,8 @@ pub(super) async fn overview(
 ) -> Result<Json<Overview>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let span = span(query.span.as_deref())?;
-    let look = |node: &Node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now);
-    let (mut view, sensors, has_history, now) = api.node.inspect(look).await?;
+    let inspect = |node: &Node, now| (status::members::view(node, now), sensors(node), node.history().is_some(), now);
+    let (mut view, sensors, has_history, now) = api.node.inspect(inspect).await?;
     let at = match &query.at {
         Some(text) => Some(time(text, now.wall, has_history)?),
         None => None,
@@ -77,12 +77,12 @@ pub(super) async fn overview(
     let until = at.unwrap_or(now.wall);
     let is_listed = |event: &Event| query.access != Some(false) || !event.is_about_access();
     let mut missing = BTreeSet::new();
-    let (shown, reasons, saved, events) = match at {
+    let (fused, reasons, saved, events) = match at {
         None => {
             let saved = view.top.as_ref().unwrap_or(&view.group).checkpoint.as_ref().map(|saved| saved.taken_at);
-            let shown = status::rooms::all(&api.fuser).await?;
+            let fused = status::rooms::all(&api.fuser).await?;
             (
-                shown,
+                fused,
                 reasons::all(&api.node, &api.keyring.roster(), &api.health, &view, now),
                 saved,
                 api.events.newest(EVENTS, is_listed),
@@ -101,7 +101,7 @@ pub(super) async fn overview(
         }
     };
     let alarmed = api.node.inspect(|node, _| alarmed_groups(node)).await?;
-    let (rooms, more_rooms) = rooms::fitting(shown, &alarmed);
+    let (rooms, more_rooms) = rooms::fitting(fused, &alarmed);
     let window = Window::new(span, until);
     if has_history {
         let subjects: Vec<&Subject> = rooms.iter().map(|room| &room.estimate.subject).collect();
@@ -155,11 +155,11 @@ async fn add_other_regions(
     let at = at.map(|at| format!("&at={}", rfc3339(at))).unwrap_or_default();
     let path = |_: &RegionId| format!("/v1/overview?here=true&span={}ms{at}", span.as_millis());
     for (region, answer) in remote::regions::ask::<Overview>(api, others, REGION_TIMEOUT, path).await {
-        let is_there = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
+        let is_in_region = |room: &RoomRow| room.region.as_deref() == Some(region.as_str());
         match answer {
             Ok((_, theirs)) => {
-                overview.rooms.retain(|room| !is_there(room));
-                overview.rooms.extend(theirs.rooms.into_iter().filter(is_there));
+                overview.rooms.retain(|room| !is_in_region(room));
+                overview.rooms.extend(theirs.rooms.into_iter().filter(is_in_region));
                 overview.more_rooms += theirs.more_rooms;
                 for gateway in theirs.gateways.into_iter().filter(|gateway| gateway.region == region.as_str()) {
                     match overview.gateways.iter_mut().find(|known| known.id == gateway.id) {
@@ -227,12 +227,12 @@ fn region_row(view: &View, region: &RegionView, is_past: bool) -> RegionRow {
 
 fn gateway_row(api: &Api, member: &MemberView, sensors: &BTreeMap<NodeId, u64>, is_past: bool) -> GatewayRow {
     let is_own = member.node == api.node.params().node && !is_past;
-    let heard = member.last_heard.map(|heard| heard.as_millis() as u64);
+    let last_seen = member.last_heard.map(|last_seen| last_seen.as_millis() as u64);
     GatewayRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: if is_own { Liveness::Alive } else { member.liveness }.as_str().to_owned(),
-        last_heard_ms: if is_own { Some(0) } else { heard },
+        last_heard_ms: if is_own { Some(0) } else { last_seen },
         version: member.version.clone(),
         sensors: sensors.get(&member.node).copied().unwrap_or_default(),
         api: member.api.as_ref().map(ToString::to_string),

@@ -220,8 +220,8 @@ fn bridge(points: &mut [Option<Point>]) {
     let known: Vec<usize> = points.iter().enumerate().filter_map(|(at, point)| point.map(|_| at)).collect();
     let mut gaps: Vec<usize> = known.windows(2).map(|pair| pair[1] - pair[0]).collect();
     gaps.sort_unstable();
-    let Some(usual) = gaps.get(gaps.len() / 2) else { return };
-    for pair in known.windows(2).filter(|pair| pair[1] - pair[0] <= 2 * usual) {
+    let Some(typical) = gaps.get(gaps.len() / 2) else { return };
+    for pair in known.windows(2).filter(|pair| pair[1] - pair[0] <= 2 * typical) {
         let before = points[pair[0]];
         points[pair[0] + 1..pair[1]].fill(before);
     }

@@ -41,14 +41,14 @@ pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) 
 }
 
 /// By region, those of several regions last; then as people read names.
-fn order(shown: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
-    let subject = &shown.estimate.subject;
+fn order(view: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
+    let subject = &view.estimate.subject;
     (subject.region.is_none(), subject.region.as_ref(), &subject.group, &subject.quantity)
 }
 
 /// What is told of an estimate.
-pub(super) fn row(shown: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
-    let EstimateView { estimate, contributions, .. } = shown;
+pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
+    let EstimateView { estimate, contributions, .. } = view;
     let unsure = estimate.sigma;
     let off: BTreeMap<Sensor, Option<f64>> = estimate
         .rejected
@@ -62,7 +62,7 @@ pub(super) fn row(shown: EstimateView, past: Option<Line>, now: Wall) -> RoomRow
     parts.sort_by_key(|part| Reverse((part.weight * 1e9) as u64));
     parts.truncate(SENSORS_MAX);
     parts.sort_by(|a, b| a.sensor.cmp(&b.sensor));
-    let doubted = |part: Contribution| DoubtedRow {
+    let suspect_row = |part: Contribution| DoubtedRow {
         value: part.value.map(|value| rounded(value, unsure)),
         off: off.get(&part.sensor).copied().flatten().map(|off| rounded(off, unsure)),
         reason: part.reason.unwrap_or_default(),
@@ -92,7 +92,7 @@ pub(super) fn row(shown: EstimateView, past: Option<Line>, now: Wall) -> RoomRow
         spare: estimate.tolerates.saturating_sub(estimate.n - estimate.used),
         newest_age_ms: estimate.newest.map(|time| now.millis_after(time).max(0) as u64),
         sensors: parts.into_iter().map(part).collect(),
-        rejected: out.into_iter().take(SENSORS_MAX).map(doubted).collect(),
+        rejected: out.into_iter().take(SENSORS_MAX).map(suspect_row).collect(),
         past,
         limits: Vec::new(),
     }

@@ -43,21 +43,23 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     let (before, after): (Vec<&Event>, Vec<&Event>) =
         events.iter().partition(|event| moment(&event.time, now).is_some_and(|time| time <= at));
     // The next thing that happened to somebody tells how it was until then.
-    let mut lives: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
+    let mut liveness_by_node: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
     for event in after {
-        let (life, gateway) = match event.kind.as_str() {
+        let (liveness, gateway) = match event.kind.as_str() {
             "gateway_lost" => (Liveness::Alive, event.gateway.as_deref()),
             "gateway_back" => (Liveness::Dead, event.gateway.as_deref()),
             "region_lost" => (Liveness::Alive, None),
             "region_back" => (Liveness::Dead, None),
             _ => continue,
         };
-        lives.entry((event.region.as_deref(), gateway)).or_insert(life);
+        liveness_by_node.entry((event.region.as_deref(), gateway)).or_insert(liveness);
     }
     for member in &mut view.members {
         let region = Some(member.region.as_str());
-        let told = lives.get(&(region, Some(member.node.as_str()))).or_else(|| lives.get(&(region, None)));
-        member.liveness = told.copied().unwrap_or(member.liveness);
+        let reported = liveness_by_node
+            .get(&(region, Some(member.node.as_str())))
+            .or_else(|| liveness_by_node.get(&(region, None)));
+        member.liveness = reported.copied().unwrap_or(member.liveness);
         member.last_heard = None;
     }
     let led = before.into_iter().filter(|event| event.kind == "leader");
@@ -91,8 +93,8 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
             _ => low = middle + 1,
         }
     }
-    for place in (0..low).rev() {
-        if let Some(time) = taken(place)?.filter(|time| *time <= at) {
+    for index in (0..low).rev() {
+        if let Some(time) = taken(index)?.filter(|time| *time <= at) {
             return Ok(Some(time));
         }
     }
