@@ -58,6 +58,14 @@ pub struct RawNode {
 }
 
 impl RawNode {
+    /// Parses a file without checking it. `toml::from_str` would compile a second parser of all settings.
+    #[doc(hidden)]
+    pub fn parse(text: &str) -> Result<Self, toml::de::Error> {
+        crate::config::error::typed(text.parse()?).map_err(|(_, why)| serde::de::Error::custom(why))
+    }
+}
+
+impl RawNode {
     /// The file that says all this.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("our own types are TOML")

@@ -175,7 +175,7 @@ impl Edit {
     /// Changes nothing if a source of the file has all these settings.
     fn new(path: PathBuf, mut table: Table, elsewhere: &[ReadingRow]) -> Result<Self, CliError> {
         let before = fs::read_to_string(&path).map_err(|error| file_error(&path, "read", &error))?;
-        let raw: RawNode = toml::from_str(&before).map_err(|error| {
+        let raw = RawNode::parse(&before).map_err(|error| {
             let error = CliError::new(Kind::Config, format!("{}: {}", path.display(), error.message()));
             error.hint(format!("`sensorctl config check {}` says more", path.display()))
         })?;
