@@ -221,7 +221,7 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
         if shared.drop_gone().await.is_err() {
             return;
         }
-        let Some(active) = shared.heard() else { return };
+        let Some(active) = shared.active_sensors() else { return };
         let comparing = shared.clone();
         if offload(async move { comparing.compare(&active).await }).await.is_err() {
             return;
@@ -337,26 +337,37 @@ impl Shared {
         Ok(())
     }
 
-    /// The sensors that have not fallen silent, with their units. Without any, the task that compares ends.
-    fn heard(&self) -> Option<Vec<(partial::Sensor, Option<String>)>> {
+    /// The sensors that have not fallen silent. Without any, the task that compares ends.
+    fn active_sensors(&self) -> Option<Vec<Channel>> {
         let now = self.node.clock().now().mono;
-        let node = &self.node.params().node;
-        let mut sensors = self.sensors();
-        let active = sensors.by_channel.iter().filter(|(_, sensor)| sensor.is_heard(now)).map(|(channel, sensor)| {
-            let unit = sensor.diagnosis.unit().map(str::to_owned);
-            (partial::Sensor { node: node.clone(), channel: channel.clone() }, unit)
-        });
-        let active: Vec<_> = active.collect();
+        let sensors = &mut *self.sensors();
+        let mut active = Vec::with_capacity(sensors.by_channel.len());
+        for (channel, sensor) in sensors.by_channel.iter_mut().filter(|(_, sensor)| sensor.is_heard(now)) {
+            // A sensor without peers can have a lasting fault too.
+            sensors.has_news |= sensor.compare(None);
+            active.push(channel.clone());
+        }
         sensors.are_compared = !active.is_empty();
         sensors.are_compared.then_some(active)
     }
 
-    async fn compare(&self, active: &[(partial::Sensor, Option<String>)]) -> Result<(), AskError> {
+    async fn compare(&self, active: &[Channel]) -> Result<(), AskError> {
         let drift_after_ms = self.config.drift_after.as_millis() as u64;
-        let compared = self.fuser.with_groups(|groups, now| self.levels().compare(groups, active, drift_after_ms, now));
+        let with_unit = |sensor: partial::Sensor| {
+            let unit = self.sensors().by_channel.get(&sensor.channel)?.diagnosis.unit().map(str::to_owned);
+            Some((sensor, unit))
+        };
+        let compared = self.fuser.with_groups(|groups, now| {
+            let node = &self.node.params().node;
+            let sensors = active.iter().map(|channel| partial::Sensor { node: node.clone(), channel: channel.clone() });
+            let with_peers: Vec<_> =
+                sensors.filter(|sensor| Levels::has_peers(groups, sensor)).filter_map(with_unit).collect();
+            let compared = self.levels().compare(groups, &with_peers, drift_after_ms, now);
+            with_peers.into_iter().zip(compared)
+        });
         let compared = compared.await?;
         let sensors = &mut *self.sensors();
-        for ((own, _), comparison) in active.iter().zip(compared) {
+        for ((own, _), comparison) in compared {
             sensors.has_news |=
                 sensors.by_channel.get_mut(&own.channel).is_some_and(|sensor| sensor.compare(comparison));
         }
@@ -568,7 +579,7 @@ mod tests {
             readings.map(|(_, reading)| !reading.quality.is_good())
         };
         (0..40).for_each(|i| assert_eq!(marked(i, [50.0 + 0.1 * f64::from(i % 2); 3]), [false; 3]));
-        diagnoser.0.compare(&diagnoser.0.heard().unwrap()).await.unwrap();
+        diagnoser.0.compare(&diagnoser.0.active_sensors().unwrap()).await.unwrap();
         assert_eq!(marked(40, [70.0, 71.0, 69.5]), [false; 3]);
         assert_eq!(marked(41, [70.1, 71.1, 95.0]), [false, false, true]);
         node.stop().await;

@@ -138,6 +138,11 @@ impl Levels {
         sensors.iter().map(&mut compare).collect()
     }
 
+    /// Whether a sensor has any peer to be compared with.
+    pub fn has_peers(groups: &Groups, sensor: &Sensor) -> bool {
+        group_of(groups, sensor).is_some()
+    }
+
     /// Drops the baseline of a sensor, which learns a new one from its next reading on.
     pub fn reset(&mut self, node: &NodeId, channel: &Channel) {
         let name = format!("{node}:{channel}");
