@@ -8,7 +8,7 @@ pub mod error {
 
 pub mod output {
     pub use crate::print::output::{
-        Column, Format, NONE, duration_ms, duration_us, json_line, number, or_dash, print, print_rows, print_with,
-        printable, range_text, say, table, text, two_digits, value_text, wide,
+        Column, Format, NONE, duration_ms, duration_us, json_line, number, or_dash, print, print_note as say,
+        print_rows, print_with, printable, range_text, table, text, two_digits, value_text, wide,
     };
 }

@@ -208,7 +208,7 @@ impl Access {
         let news = self.take(cx, changes);
         if !news.is_empty() {
             self.write(cx, &news);
-            self.say(cx, news, except);
+            self.publish(cx, news, except);
         }
     }
 
@@ -254,7 +254,7 @@ impl Access {
         let done = self.unsaid.extract_if(.., |unsaid| cx.writes.is_durable(unsaid.write)).collect::<Vec<_>>();
         for Unsaid { changes, request, reply, .. } in done {
             if !changes.is_empty() {
-                self.say(cx, changes, None);
+                self.publish(cx, changes, None);
             }
             self.facts.push(Fact::Answer { request, reply });
         }
@@ -305,7 +305,7 @@ impl Access {
     }
 
     /// Tells the driver and the peers.
-    fn say(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
+    fn publish(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
         cx.fx.push(Effect::Roster { changes: changes.clone() });
         // Only now does the driver connect by keys.
         if changes.iter().any(|(_, line)| matches!(line.grant, Grant::Closed(_))) {

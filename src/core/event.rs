@@ -16,7 +16,7 @@ use crate::reading::Reading;
 use crate::roster::{Closed, Grant, Newcomer, NotAdmitted, Welcome};
 use crate::series::{Sample, Sealed};
 use crate::state::entry::Key;
-use crate::system::{Addr, Serving};
+use crate::system::{Addr, OutputProgress};
 use crate::work::Done;
 
 /// Something that happened.
@@ -58,7 +58,7 @@ pub enum Event {
     /// What is wrong with this node, as its driver sees it: sources, disk and the like. Nothing if it is well.
     Ailing { reasons: Vec<String> },
     /// What this node does for a target that is told what the cluster knows; `channel` is that of the target.
-    Serving { channel: Channel, serving: Serving },
+    Serving { channel: Channel, serving: OutputProgress },
     /// A command of a local client.
     Asked { request: RequestId, command: Command },
     /// The driver asks another gateway, or answers a query that [`crate::effect::Effect::Query`] has brought.

@@ -102,7 +102,7 @@ impl fmt::Display for Stamp {
 pub struct Clock {
     last: Hlc,
     mark: Hlc,
-    asked: Hlc,
+    requested: Hlc,
     issued: Issued,
 }
 
@@ -114,7 +114,7 @@ impl Clock {
     ///
     /// Nothing can be issued before a new mark is durable.
     pub fn recover(mark: Hlc) -> Self {
-        Self { last: mark, mark, asked: mark, issued: Issued::all_up_to(mark) }
+        Self { last: mark, mark, requested: mark, issued: Issued::all_up_to(mark) }
     }
 
     /// Issues a stamp above all earlier ones; `None` if it would be above the mark on disk.
@@ -148,11 +148,11 @@ impl Clock {
     /// The next mark to write to disk, if the present one is half used up. Returns it once.
     pub fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
         let base = Hlc::new(wall, 0).max(self.last);
-        if Hlc::new(base.wall() + MARK_STEP / 2, 0) <= self.asked {
+        if Hlc::new(base.wall() + MARK_STEP / 2, 0) <= self.requested {
             return None;
         }
-        self.asked = Hlc::new(base.wall() + MARK_STEP, 0);
-        Some(self.asked)
+        self.requested = Hlc::new(base.wall() + MARK_STEP, 0);
+        Some(self.requested)
     }
 
     /// Takes note that `mark` is durable.
@@ -166,7 +166,7 @@ impl Clock {
         let floor = self.issued.last_up_to(bound).unwrap_or(Hlc::ZERO).max(Hlc::new(wall, 0));
         self.last = floor;
         self.mark = floor;
-        self.asked = floor;
+        self.requested = floor;
     }
 }
 

@@ -70,7 +70,7 @@ struct MemberState {
     since: Mono,
     /// Stamp of its newest `@node` entry, and when that came.
     known: Hlc,
-    told: Mono,
+    announced_at: Mono,
     /// Milliseconds of silence that it bears on a link to another region; 0 if it has not said.
     bears_ms: u32,
     /// True if it is of another region.
@@ -85,7 +85,7 @@ struct MemberState {
 #[derive(Debug)]
 struct Trouble {
     /// The suspicions of its neighbours.
-    doubts: VecMap<NodeId, Suspicion>,
+    suspicions: VecMap<NodeId, Suspicion>,
     /// When our link to it broke, or a dial failed; `None` after we have acted on that.
     broken: Option<Mono>,
     /// How many times in a row it has objected to our suspicion.
@@ -100,7 +100,7 @@ struct Trouble {
 
 impl Default for Trouble {
     fn default() -> Self {
-        Self { doubts: VecMap::new(), broken: None, refuted: 0, sought: false, kept: None, due: Mono::NEVER }
+        Self { suspicions: VecMap::new(), broken: None, refuted: 0, sought: false, kept: None, due: Mono::NEVER }
     }
 }
 
@@ -120,10 +120,10 @@ impl Trouble {
 struct Watched {
     node: NodeId,
     up: Mono,
-    heard: Mono,
+    last_seen: Mono,
     sent: Mono,
     /// True while its peer does not count as alive. Any message from it changes that.
-    doubted: bool,
+    is_suspected: bool,
     kind: LinkKind,
     timers: Timers,
     /// Until then keepalives are as frequent as within a region, since the peer wants to see that the link lives (T9).
@@ -153,7 +153,7 @@ impl Liveness {
     /// Counts members and suspects.
     pub fn count(&self, footprint: &mut Footprint) {
         let suspected =
-            |member: &&MemberState| member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
+            |member: &&MemberState| member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
         footprint.members = footprint.members.max(self.members.count());
         footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(suspected).count();
     }
@@ -179,7 +179,7 @@ impl Liveness {
                 state: Life::Left,
                 since: now,
                 known: Hlc::ZERO,
-                told: now,
+                announced_at: now,
                 bears_ms: 0,
                 is_foreign: false,
                 is_metered: false,
@@ -203,7 +203,7 @@ impl Liveness {
                 problem.sought = false;
             }
             for watched in self.links.values_mut().filter(|watched| watched.node == *node) {
-                watched.doubted = state != Life::Alive;
+                watched.is_suspected = state != Life::Alive;
             }
             self.facts.push(Fact::Changed { node: node.clone(), state, why });
         }
@@ -216,7 +216,8 @@ impl Liveness {
         let Some(member) = self.members.get_mut(node) else { return };
         let Some(problem) = &mut member.trouble else { return };
         let old = std::mem::replace(&mut problem.due, due);
-        let over = due == Mono::NEVER && problem.doubts.is_empty() && problem.broken.is_none() && problem.refuted == 0;
+        let over =
+            due == Mono::NEVER && problem.suspicions.is_empty() && problem.broken.is_none() && problem.refuted == 0;
         if over {
             member.trouble = None;
         }
@@ -239,13 +240,14 @@ impl Liveness {
         let node = peer.node.clone();
         let timers = self.timers(kind, &peer.node);
         let hurried_until = Mono::ZERO;
-        let watched = Watched { node, up: now, heard: now, sent: now, doubted: false, kind, timers, hurried_until };
+        let watched =
+            Watched { node, up: now, last_seen: now, sent: now, is_suspected: false, kind, timers, hurried_until };
         self.links.insert(peer.link, watched);
         self.first.take();
         if let Some(problem) = &mut self.member(now, &peer.node).trouble {
             problem.broken = None;
             // The `@node` of a new start ends a suspicion of the one before, so nothing needs to be taken back.
-            problem.doubts.retain(|_, suspicion| suspicion.of >= peer.start);
+            problem.suspicions.retain(|_, suspicion| suspicion.of >= peer.start);
         }
         self.believe(now, &peer.node);
     }
@@ -275,14 +277,14 @@ impl Liveness {
     /// Suspects a member that no link leads to (M7).
     pub(crate) fn suspect(&mut self, now: Mono, node: &NodeId) {
         if !self.is_linked(node) {
-            self.doubt(now, &self.params.node.clone(), node, SuspicionCause::Silent);
+            self.raise_suspicion(now, &self.params.node.clone(), node, SuspicionCause::Silent);
         }
     }
 
     /// We have heard from this node ourselves. That overrides what others suspect.
     fn believe(&mut self, now: Mono, node: &NodeId) {
         let own = self.params.node.clone();
-        let suspicions = self.member(now, node).trouble.as_mut().map(|problem| std::mem::take(&mut problem.doubts));
+        let suspicions = self.member(now, node).trouble.as_mut().map(|problem| std::mem::take(&mut problem.suspicions));
         if suspicions.is_some_and(|suspicions| suspicions.contains_key(&own)) {
             let withdrawn = Suspicion { of: Hlc::ZERO, refused: false };
             self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&withdrawn) });
@@ -323,7 +325,7 @@ impl Liveness {
             }
         }
         let member = self.member(now, &watched.node);
-        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
+        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
         if suspected && member.state == Life::Alive {
             self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
         } else {
@@ -336,7 +338,7 @@ impl Liveness {
     /// The dial does not count if the member has published something since then (L8).
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
         let now = cx.now.mono;
-        if !self.is_linked(node) && self.member(now, node).told <= since {
+        if !self.is_linked(node) && self.member(now, node).announced_at <= since {
             let problem = self.trouble(now, node);
             if !refused && problem.refuted > 0 && problem.broken.is_none() {
                 // We were wrong about it before, so it gets more time (L7).
@@ -344,20 +346,20 @@ impl Liveness {
                 return self.schedule(node);
             }
             let why = if refused { SuspicionCause::Refused } else { SuspicionCause::Broken };
-            self.doubt(now, own, node, why);
+            self.raise_suspicion(now, own, node, why);
         }
     }
 
     /// The same for a member whose own neighbours are to speak first (L10). It is suspected later, unless they have done so.
     pub(crate) fn on_remote_dial_failed(&mut self, now: Mono, node: &NodeId, since: Mono) {
-        if !self.is_linked(node) && self.member(now, node).told <= since {
+        if !self.is_linked(node) && self.member(now, node).announced_at <= since {
             self.trouble(now, node).broken.get_or_insert(now);
             self.schedule(node);
         }
     }
 
     /// Publishes a suspicion, unless we have already, or were wrong a short time ago.
-    fn doubt(&mut self, now: Mono, own: &NodeId, node: &NodeId, why: SuspicionCause) {
+    fn raise_suspicion(&mut self, now: Mono, own: &NodeId, node: &NodeId, why: SuspicionCause) {
         let member = self.member(now, node);
         if member.known == Hlc::ZERO || matches!(member.state, Life::Dead | Life::Left) {
             return;
@@ -368,7 +370,7 @@ impl Liveness {
         // The machine of a living process does not refuse connections, so there is no need to wait.
         let wait = if refused || problem.refuted == 0 { Duration::ZERO } else { suspicion_delay(problem.refuted) };
         let waited = problem.broken.is_none_or(|at| at + wait <= now);
-        let news = problem.doubts.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
+        let news = problem.suspicions.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
         if !waited || !news {
             return self.schedule(node);
         }
@@ -388,8 +390,8 @@ impl Liveness {
         (why, at_once): (SuspicionCause, bool),
     ) {
         let problem = self.trouble(now, node);
-        problem.doubts.insert(doubter.clone(), suspicion);
-        let agreed = problem.doubts.len() > 1 && problem.doubts.values().any(|doubt| doubt.refused);
+        problem.suspicions.insert(doubter.clone(), suspicion);
+        let agreed = problem.suspicions.len() > 1 && problem.suspicions.values().any(|doubt| doubt.refused);
         if self.state_of(node) == Some(Life::Alive) {
             self.set(now, node, Life::Suspect, why);
         }
@@ -426,7 +428,7 @@ impl Liveness {
         if self.is_linked(node) {
             // Our link works, but it may only be the last one to break. So the suspicion is kept (L5).
             let problem = self.trouble(cx.now.mono, node);
-            problem.doubts.insert(doubter.clone(), suspicion);
+            problem.suspicions.insert(doubter.clone(), suspicion);
             problem.kept = Some(cx.now.mono);
             self.schedule(node);
         } else {
@@ -438,7 +440,7 @@ impl Liveness {
     /// A node has reached its suspect after all, and takes back the suspicion.
     fn on_withdrawn(&mut self, now: Mono, doubter: &NodeId, node: &NodeId) {
         let Some(problem) = self.members.get_mut(node).and_then(|member| member.trouble.as_mut()) else { return };
-        let was_last = problem.doubts.remove(doubter).is_some() && problem.doubts.is_empty();
+        let was_last = problem.suspicions.remove(doubter).is_some() && problem.suspicions.is_empty();
         if was_last && self.state_of(node) != Some(Life::Left) {
             self.set(now, node, Life::Alive, SuspicionCause::Broken);
         } else {
@@ -450,8 +452,8 @@ impl Liveness {
     pub fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let now = cx.now.mono;
         let Some(watched) = self.links.get_mut(&link) else { return };
-        watched.heard = now;
-        let suspected = watched.doubted.then(|| watched.node.clone());
+        watched.last_seen = now;
+        let suspected = watched.is_suspected.then(|| watched.node.clone());
         self.on_moved(link);
         if let Some(node) = suspected
             && self.state_of(&node) != Some(Life::Left)
@@ -468,7 +470,7 @@ impl Liveness {
         let newborn = info.start > member.known;
         if stamp > member.known {
             member.known = stamp;
-            member.told = now;
+            member.announced_at = now;
         }
         let known = member.known;
         member.is_foreign = is_foreign;
@@ -478,14 +480,14 @@ impl Liveness {
             if newborn {
                 // It was dead and has started again, so nobody was wrong (L8).
                 problem.refuted = 0;
-            } else if problem.doubts.get(own).is_some_and(|suspicion| suspicion.of < known) {
+            } else if problem.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
                 problem.refuted += 1;
             }
             // It lives, whether we have a link to it or not.
             problem.broken = None;
-            problem.doubts.retain(|_, suspicion| suspicion.of >= known);
+            problem.suspicions.retain(|_, suspicion| suspicion.of >= known);
         }
-        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.doubts.is_empty());
+        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
         if is_foreign {
             let timers = self.timers(LinkKind::Cross, node);
             for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
@@ -515,7 +517,7 @@ impl Liveness {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
                 // A site may be changing its hub just when the objection comes, and has no link to another site (M7).
-                let is_indirect = member.is_metered || !problem.doubts.contains_key(&self.params.node);
+                let is_indirect = member.is_metered || !problem.suspicions.contains_key(&self.params.node);
                 let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
                 member.since + if problem.sought { timeout + longer } else { timeout / 2 }
@@ -539,14 +541,14 @@ impl Liveness {
         if let Some(problem) = problem.filter(|problem| problem.outlived_at(timeout) <= now) {
             problem.kept = None;
             if is_linked {
-                problem.doubts.clear();
+                problem.suspicions.clear();
             }
         }
     }
 
     /// When liveness next wants attention.
     pub fn deadline(&self) -> Mono {
-        let idle = |w: &Watched| w.keepalive_due(&self.params).min(w.heard + w.timers.silence);
+        let idle = |w: &Watched| w.keepalive_due(&self.params).min(w.last_seen + w.timers.silence);
         let first = || self.links.iter().map(|(link, watched)| (idle(watched), *link)).min();
         self.first.set(self.first.get().or_else(first));
         let links = self.first.get().map_or(Mono::NEVER, |(due, _)| due);
@@ -563,7 +565,7 @@ impl Liveness {
             } else {
                 self.drop_outlived(now, &node);
                 if self.is_overdue(now, &node) {
-                    self.doubt(now, own, &node, SuspicionCause::Broken);
+                    self.raise_suspicion(now, own, &node, SuspicionCause::Broken);
                     // If the member is not suspected, the next failed dial starts this anew.
                     let alive = self.members.get_mut(&node).filter(|member| member.state == Life::Alive);
                     if let Some(problem) = alive.and_then(|member| member.trouble.as_mut()) {
@@ -598,15 +600,15 @@ impl Liveness {
                 watched.sent = now;
                 cx.send(*link, SessionMessage::Keepalive(Keepalive {}));
             }
-            if watched.heard + watched.timers.silence <= now {
-                watched.heard = now;
+            if watched.last_seen + watched.timers.silence <= now {
+                watched.last_seen = now;
                 silent.push((*link, watched.node.clone()));
             }
         }
         for (link, node) in silent {
             // The link may be half open, or the process stands still. Closing it makes the overlay dial again.
             cx.fx.push(Effect::Hangup { link });
-            self.doubt(now, own, &node, SuspicionCause::Silent);
+            self.raise_suspicion(now, own, &node, SuspicionCause::Silent);
         }
     }
 }

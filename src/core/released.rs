@@ -1,10 +1,15 @@
 //! `sensorctl::core`: this crate, with aliases for the items that moved or were renamed since a release.
 
+use std::time::Duration;
+
 use crate::consensus::{Encoder, Group, Names};
+use crate::cx::Cx;
 use crate::fusion::params::Rules;
+use crate::id::NodeId;
 use crate::node::Node;
 use crate::replica::{Replica, Share};
 use crate::state::entry::{Entry, Key};
+use crate::view::Liveness;
 use crate::writes::Writes;
 
 pub use crate::*;
@@ -72,7 +77,7 @@ pub mod state {
 }
 
 pub mod system {
-    pub use crate::system::{ChainProgress as Passed, *};
+    pub use crate::system::{ChainProgress as Passed, OutputProgress as Serving, SystemValue as Meaning, *};
 }
 
 pub mod view {
@@ -80,6 +85,16 @@ pub mod view {
 }
 
 impl Group {
+    /// Another name for [`Group::checkpoint_now`].
+    pub fn hasten(&mut self, cx: &Cx<'_>) {
+        self.checkpoint_now(cx);
+    }
+
+    /// Another name for [`Group::checkpoint_within`].
+    pub fn quicken(&mut self, interval: Duration) {
+        self.checkpoint_within(interval);
+    }
+
     /// Another name for [`Group::encode_state`].
     pub fn portray<N: Names>(&self, writes: &Writes, pen: &mut Encoder<'_, N>) {
         self.encode_state(writes, pen);
@@ -94,6 +109,11 @@ impl Rules {
 }
 
 impl Node {
+    /// Another name for [`Node::liveness_of`].
+    pub fn life_of(&self, node: &NodeId) -> Option<Liveness> {
+        self.liveness_of(node)
+    }
+
     /// Another name for [`Node::replica`].
     pub fn store(&self) -> &Replica {
         self.replica()

@@ -100,7 +100,7 @@ pub struct Sessions {
     params: Params,
     store: StoreId,
     start: Option<Hlc>,
-    life: u32,
+    incarnation: u32,
     cluster: Option<ClusterId>,
     /// True if something is committed in it.
     committed: bool,
@@ -125,7 +125,7 @@ pub struct Sessions {
 struct Link {
     dialed: Option<Addr>,
     opened: Mono,
-    heard: Mono,
+    last_seen: Mono,
     /// When we last said HELLO.
     greeted: Mono,
     /// True if one of the two ends belonged to no cluster when they met.
@@ -150,7 +150,7 @@ enum State {
     Ready,
     /// There is an older link to a node of the same name, `rival`. Waits for two frames on that one, which prove that
     /// two living nodes share the name. The first frame came at `heard`.
-    Trial { rival: LinkId, since: Mono, heard: Option<Mono> },
+    Trial { rival: LinkId, since: Mono, last_seen: Option<Mono> },
     /// It is being closed.
     Closing,
 }
@@ -162,7 +162,7 @@ impl Sessions {
             params: params.clone(),
             store,
             start: None,
-            life: incarnation,
+            incarnation,
             cluster,
             committed: false,
             links: VecMap::new(),
@@ -261,7 +261,7 @@ impl Sessions {
 
     /// When the last frame came from `node` on a link in use.
     pub fn heard(&self, node: &NodeId) -> Option<Mono> {
-        self.links.get(self.in_use.get(node)?).map(|link| link.heard)
+        self.links.get(self.in_use.get(node)?).map(|link| link.last_seen)
     }
 
     /// First voters that have not been met yet; none once this store belongs to a cluster.
@@ -303,7 +303,7 @@ impl Sessions {
         let current = Link {
             dialed,
             opened,
-            heard: last_seen,
+            last_seen,
             greeted,
             founding,
             peer: None,
@@ -336,7 +336,7 @@ impl Sessions {
             store: self.store,
             region: self.params.region.clone(),
             start,
-            life: self.life,
+            life: self.incarnation,
             addr: self.params.addr.clone(),
             software: self.params.software.clone(),
             wall: cx.raw_wall,
@@ -384,7 +384,7 @@ impl Sessions {
     /// A frame came on this link. Returns true if the link is in use.
     pub fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
         let Some(state) = self.links.get_mut(&link) else { return false };
-        state.heard = cx.now.mono;
+        state.last_seen = cx.now.mono;
         let ready = state.state == State::Ready;
         if ready {
             self.evaluate_trials(cx, link);
@@ -398,7 +398,9 @@ impl Sessions {
         let now = cx.now.mono;
         let mut losers = Vec::new();
         for on_trial in &self.trials {
-            let Some(Link { state: State::Trial { rival, since, heard }, .. }) = self.links.get_mut(on_trial) else {
+            let Some(Link { state: State::Trial { rival, since, last_seen: heard }, .. }) =
+                self.links.get_mut(on_trial)
+            else {
                 continue;
             };
             if *rival != older || now.since(*since) < TRIAL_GRACE {
@@ -433,7 +435,7 @@ impl Sessions {
             return;
         }
         let again = state.peer.is_some();
-        if again && state.peer.as_ref().is_some_and(|p| p.node != hello.node || life(p) != life(&hello)) {
+        if again && state.peer.as_ref().is_some_and(|p| p.node != hello.node || incarnation(p) != incarnation(&hello)) {
             return self.refuse(cx, link, ErrorCode::Protocol, "a link does not change its owner".to_owned());
         }
         let dialed = state.dialed.clone();
@@ -503,13 +505,14 @@ impl Sessions {
     /// A peer has our own name: it is ourselves, or another node with the same name, or a copy of our data directory.
     fn on_namesake(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>, hello: &Hello) {
         let Some(start) = self.start else { return };
-        let ours = Hello { start, life: self.life, store: self.store, addr: self.params.addr.clone(), ..hello.clone() };
-        if life(hello) == life(&ours) {
+        let ours =
+            Hello { start, life: self.incarnation, store: self.store, addr: self.params.addr.clone(), ..hello.clone() };
+        if incarnation(hello) == incarnation(&ours) {
             self.facts.extend(dialed.map(Fact::SelfDialed));
             return self.close(cx, link);
         }
         // The one that started later is refused. After equal starts the random number of each start decides.
-        if (hello.start, hello.life) > (start, self.life) {
+        if (hello.start, hello.life) > (start, self.incarnation) {
             return self.refuse(cx, link, ErrorCode::Duplicate, duplicate_message(&ours, hello));
         }
         cx.fx.push(Effect::Stop { why: StopReason::Clone(duplicate_message(hello, &ours)) });
@@ -534,12 +537,12 @@ impl Sessions {
         if let Some((other_link, older)) =
             other_link.and_then(|other_link| Some((other_link, self.links.get(&other_link)?.peer.clone()?)))
         {
-            if life(&older) != life(&hello) {
+            if incarnation(&older) != incarnation(&hello) {
                 if older.region != self.params.region {
                     // Keepalives are rare between regions. A repeated HELLO asks for more.
                     self.greet(cx, other_link);
                 }
-                return self.set_state(link, State::Trial { rival: other_link, since: now, heard: None });
+                return self.set_state(link, State::Trial { rival: other_link, since: now, last_seen: None });
             }
             if !self.prefers(link, other_link, &hello.node) {
                 return self.close(cx, link);
@@ -714,7 +717,7 @@ impl Sessions {
             let Some(current) = self.links.get(&link) else { continue };
             match current.state {
                 _ if due(current) > now => {}
-                State::Known if current.heard + KNOWN_SILENCE_MAX > now => self.greet(cx, link),
+                State::Known if current.last_seen + KNOWN_SILENCE_MAX > now => self.greet(cx, link),
                 State::Known | State::Greeting => self.close(cx, link),
                 State::Trial { rival, .. } => {
                     self.dismiss(cx, rival);
@@ -732,13 +735,13 @@ fn due(link: &Link) -> Mono {
     match link.state {
         State::Greeting => link.opened + GREETING_TIMEOUT,
         State::Trial { since, .. } => since + TRIAL_TIMEOUT,
-        State::Known => (link.greeted + GREET_AGAIN).min(link.heard + KNOWN_SILENCE_MAX),
+        State::Known => (link.greeted + GREET_AGAIN).min(link.last_seen + KNOWN_SILENCE_MAX),
         State::Ready | State::Closing => Mono::NEVER,
     }
 }
 
 /// Identifies one run of a node: it differs after a restart, and for a copy of the data directory (T9).
-fn life(hello: &Hello) -> (StoreId, Hlc, u32) {
+fn incarnation(hello: &Hello) -> (StoreId, Hlc, u32) {
     (hello.store, hello.start, hello.life)
 }
 

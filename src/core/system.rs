@@ -22,7 +22,7 @@ use crate::time::Wall;
 
 #[doc(hidden)]
 pub use compat::{Feature, LEVEL};
-pub use output::{ChainProgress, Serving};
+pub use output::{ChainProgress, OutputProgress};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
 
@@ -362,7 +362,7 @@ pub const WAITING: &str = "@waiting";
 /// Channel of [`SharedTree`].
 #[doc(hidden)]
 pub const SHARED_TREE: &str = "@shared-tree";
-/// Channels of [`Serving`] begin with this, and end with a digest of the target.
+/// Channels of [`OutputProgress`] begin with this, and end with a digest of the target.
 pub const OUTPUT: &str = "@output/";
 /// Channels of [`Suspicion`] begin with this, and end with the suspect's name.
 pub const SUSPECT: &str = "@suspect/";
@@ -406,7 +406,7 @@ pub fn channel(name: &str) -> Channel {
 
 /// A value, read as what its channel contains. Large ones are boxed, since one is passed along with every reading.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Meaning {
+pub enum SystemValue {
     /// A sensor's reading of this time.
     Reading(Wall),
     /// `@node`.
@@ -446,7 +446,7 @@ pub enum Meaning {
     #[doc(hidden)]
     Probe(Probe),
     /// `@output/<target>`.
-    Serving(Serving),
+    Serving(OutputProgress),
     /// `@forget/<node>`.
     Forget(NodeId, Forget),
     /// `@forget-channel/<digest>`.
@@ -460,50 +460,52 @@ pub enum Meaning {
 /// # Errors
 /// [`ValueError`] if it is too long, or something else.
 #[inline]
-pub fn understand(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
+pub fn understand(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
     match RawReading::of(value.as_str()) {
-        Some(raw) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => Ok(Meaning::Reading(raw.time)),
+        Some(raw) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
+            Ok(SystemValue::Reading(raw.time))
+        }
         _ => understand_any(channel, value),
     }
 }
 
 #[inline(never)]
-fn understand_any(channel: &Channel, value: &Value) -> Result<Meaning, ValueError> {
+fn understand_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
     value.check()?;
     let malformed = |why: String| ValueError::Malformed { channel: channel.to_string(), why };
     let json = |error: serde_json::Error| malformed(error.to_string());
     let name = |text: &str| NodeId::new(text).map_err(|error| malformed(error.to_string()));
     Ok(match channel.as_str() {
-        NODE => Meaning::Node(value.read().map_err(json)?),
-        LEADER => Meaning::Leader(value.read().map_err(json)?),
-        CHECKPOINT => Meaning::Checkpoint(value.read().map_err(json)?),
+        NODE => SystemValue::Node(value.read().map_err(json)?),
+        LEADER => SystemValue::Leader(value.read().map_err(json)?),
+        CHECKPOINT => SystemValue::Checkpoint(value.read().map_err(json)?),
         SUMMARY => {
             let summary: Box<Summary> = value.read().map_err(json)?;
             summary.check().map_err(|why| malformed(why.to_owned()))?;
-            Meaning::Summary(summary)
+            SystemValue::Summary(summary)
         }
-        VOTERS => Meaning::Voters(value.read().map_err(json)?),
-        TOP => Meaning::Top(value.read().map_err(json)?),
-        HEALTH => Meaning::Health(value.read().map_err(json)?),
-        HISTORY => Meaning::History(value.read().map_err(json)?),
-        ALARMS => Meaning::Alarms(value.read().map_err(json)?),
-        TOLD => Meaning::Told(value.read().map_err(json)?),
-        TELL => Meaning::Tell(value.read().map_err(json)?),
-        WAITING => Meaning::Waiting(value.read().map_err(json)?),
-        SHARED_TREE => Meaning::SharedTree(value.read().map_err(json)?),
-        TURN => Meaning::Turn(value.read().map_err(json)?),
-        PROBE => Meaning::Probe(value.read().map_err(json)?),
-        UPGRADE => Meaning::Upgrade(value.read().map_err(json)?),
+        VOTERS => SystemValue::Voters(value.read().map_err(json)?),
+        TOP => SystemValue::Top(value.read().map_err(json)?),
+        HEALTH => SystemValue::Health(value.read().map_err(json)?),
+        HISTORY => SystemValue::History(value.read().map_err(json)?),
+        ALARMS => SystemValue::Alarms(value.read().map_err(json)?),
+        TOLD => SystemValue::Told(value.read().map_err(json)?),
+        TELL => SystemValue::Tell(value.read().map_err(json)?),
+        WAITING => SystemValue::Waiting(value.read().map_err(json)?),
+        SHARED_TREE => SystemValue::SharedTree(value.read().map_err(json)?),
+        TURN => SystemValue::Turn(value.read().map_err(json)?),
+        PROBE => SystemValue::Probe(value.read().map_err(json)?),
+        UPGRADE => SystemValue::Upgrade(value.read().map_err(json)?),
         other => match (other.strip_prefix(SUSPECT), other.strip_prefix(FORGET)) {
-            (Some(node), _) => Meaning::Suspect(name(node)?, value.read().map_err(json)?),
-            (_, Some(node)) => Meaning::Forget(name(node)?, value.read().map_err(json)?),
-            _ if other.starts_with(OUTPUT) => Meaning::Serving(value.read().map_err(json)?),
-            _ if other.starts_with(FORGET_CHANNEL) => Meaning::ForgetChannel(value.read().map_err(json)?),
-            _ if channel.is_system() => Meaning::Unknown,
+            (Some(node), _) => SystemValue::Suspect(name(node)?, value.read().map_err(json)?),
+            (_, Some(node)) => SystemValue::Forget(name(node)?, value.read().map_err(json)?),
+            _ if other.starts_with(OUTPUT) => SystemValue::Serving(value.read().map_err(json)?),
+            _ if other.starts_with(FORGET_CHANNEL) => SystemValue::ForgetChannel(value.read().map_err(json)?),
+            _ if channel.is_system() => SystemValue::Unknown,
             _ => {
                 let reading: Reading = value.read().map_err(json)?;
                 reading.check().map_err(|error| malformed(error.to_string()))?;
-                Meaning::Reading(reading.time)
+                SystemValue::Reading(reading.time)
             }
         },
     })

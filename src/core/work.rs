@@ -167,7 +167,7 @@ impl Work {
             Self::SealRetained { pieces, rules, region } => {
                 seal(&pieces, |(node, channel)| rules.keep_ms(&region, node, channel))
             }
-            Self::Look(observations) => Done::Looked(observations.look()),
+            Self::Look(observations) => Done::Looked(observations.evaluate()),
         }
     }
 
@@ -207,7 +207,7 @@ impl fmt::Debug for Sights {
 }
 
 impl Sights {
-    fn look(self) -> Looked {
+    fn evaluate(self) -> Looked {
         let read = |entries: &[(Key, Entry)]| -> Vec<_> {
             entries.iter().filter_map(|(key, entry)| Some((key.clone(), entry.value.reading()?))).collect()
         };

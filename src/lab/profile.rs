@@ -1,6 +1,6 @@
 //! The cargo profile with which this program was built.
 
-use sensorctl_cli::print::output::say;
+use sensorctl_cli::print::output::print_note;
 
 /// Whether this is the `dev` profile, which does not optimize.
 pub const IS_DEBUG: bool = cfg!(debug_assertions);
@@ -8,6 +8,8 @@ pub const IS_DEBUG: bool = cfg!(debug_assertions);
 /// Warns before a measurement that would not describe an installed program.
 pub fn warn_if_unoptimized() {
     if IS_DEBUG {
-        say("warning: this build is not optimized and is several times slower; measure with `cargo run --release`");
+        print_note(
+            "warning: this build is not optimized and is several times slower; measure with `cargo run --release`",
+        );
     }
 }

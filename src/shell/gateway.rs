@@ -28,8 +28,8 @@ use crate::process::Program;
 use crate::reload::{Receivers, Tasks, Wiring};
 use crate::sensors::Positions;
 use crate::status::health::{Health, SourcesStatus};
+use crate::status::problems::Problems;
 use crate::status::reasons;
-use crate::status::troubles::Troubles;
 use crate::text::chain;
 use crate::{events, new_regions, ports, rekey};
 use sensorctl_core::effect::StopReason;
@@ -224,11 +224,11 @@ impl Gateway {
         let intake = Intake::new(node.clone(), diagnoser).with_units(config.units);
         let (out, sensed) = mpsc::channel(SENSED_MAX);
         let (admit, admission) = tokio::sync::watch::channel(None);
-        let problems = Troubles::default();
+        let problems = Problems::default();
         let wiring = Wiring {
             node: node.clone(),
             fuser: fuser.clone(),
-            troubles: problems.clone(),
+            problems: problems.clone(),
             receivers,
             admission,
             positions,

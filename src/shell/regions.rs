@@ -6,7 +6,7 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::node::Node;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
-use sensorctl_core::system::Meaning;
+use sensorctl_core::system::SystemValue;
 
 /// The regions of all gateways that have said theirs.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ impl Regions {
 
 fn region_in(entry: &Entry) -> Option<RegionId> {
     match system::understand(&system::node_channel(), &entry.value) {
-        Ok(Meaning::Node(info)) => Some(info.region),
+        Ok(SystemValue::Node(info)) => Some(info.region),
         _ => None,
     }
 }

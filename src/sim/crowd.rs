@@ -153,7 +153,7 @@ pub type Onlooker = Box<dyn FnMut(u64, usize, Activity<'_>)>;
 pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
 
 /// A running crowd.
-pub struct Crowd {
+pub struct ScaleSim {
     plan: Plan,
     members: Vec<Gateway>,
     conns: Vec<Conn>,
@@ -163,16 +163,16 @@ pub struct Crowd {
     channel: Channel,
     /// For each gateway, the updates that reached it: number, writer, and time of arrival in µs.
     held: Vec<Vec<(u64, usize, u64)>>,
-    /// What was sent since the last [`Crowd::take_traffic`].
+    /// What was sent since the last [`ScaleSim::take_traffic`].
     traffic: Traffic,
-    /// Answers to commands since the last [`Crowd::take_replies`].
+    /// Answers to commands since the last [`ScaleSim::take_replies`].
     replies: Vec<(RequestId, Reply)>,
     onlooker: Option<Onlooker>,
     scratch: Vec<u8>,
     steps: u64,
 }
 
-impl Crowd {
+impl ScaleSim {
     /// A crowd whose gateways start one after another, voters first, with `apart_us` between them.
     pub fn new(plan: Plan, apart_us: u64) -> Self {
         let member = || Gateway {
@@ -267,7 +267,7 @@ impl Crowd {
         first.is_some_and(|count| count >= self.plan.nodes) && self.members.iter().all(|m| entries(m) == first)
     }
 
-    /// True if this update has reached every gateway since the last [`Crowd::take_held`].
+    /// True if this update has reached every gateway since the last [`ScaleSim::take_held`].
     pub fn all_hold(&self, update: u64) -> bool {
         self.held.iter().all(|stored| stored.iter().rev().any(|(noted, _, _)| *noted == update))
     }
@@ -482,14 +482,14 @@ mod tests {
     }
 
     /// Lets a gateway write an update after `after_us`.
-    fn write(crowd: &mut Crowd, after_us: u64, node: usize, update: u64) {
+    fn write(crowd: &mut ScaleSim, after_us: u64, node: usize, update: u64) {
         let due = crowd.now() + after_us;
-        crowd.write_at(due, node, Reading::new(update as f64, Crowd::wall_at(due)));
+        crowd.write_at(due, node, Reading::new(update as f64, ScaleSim::wall_at(due)));
     }
 
     /// A crowd in which every gateway has joined and written three updates.
-    pub(super) fn taught(plan: Plan) -> Crowd {
-        let mut crowd = Crowd::new(plan, 1000);
+    pub(super) fn taught(plan: Plan) -> ScaleSim {
+        let mut crowd = ScaleSim::new(plan, 1000);
         while !crowd.is_whole() {
             assert!(crowd.now() < 60_000_000, "the gateways never hold the same");
             crowd.run_until(crowd.now() + 500_000);
@@ -526,7 +526,7 @@ mod tests {
     #[test]
     fn a_crowd_repeats_itself() {
         let run = || {
-            let mut crowd = Crowd::new(Plan { links: Links { loss: 0.01, ..plan(1).links }, ..plan(12) }, 1000);
+            let mut crowd = ScaleSim::new(Plan { links: Links { loss: 0.01, ..plan(1).links }, ..plan(12) }, 1000);
             crowd.run_until(3_000_000);
             (crowd.steps(), crowd.take_traffic())
         };

@@ -160,7 +160,7 @@ pub struct Disk {
     /// Until then nothing of the past can be written.
     pub full_until: u64,
     /// What of the past is not durable yet, with the number of each write.
-    keeping: VecDeque<(u64, Vec<Keep>)>,
+    pending_history: VecDeque<(u64, Vec<Keep>)>,
 }
 
 impl Disk {
@@ -175,7 +175,7 @@ impl Disk {
             rotten: BTreeSet::new(),
             past: MemoryHistory::default(),
             full_until: 0,
-            keeping: VecDeque::new(),
+            pending_history: VecDeque::new(),
         }
     }
 
@@ -217,15 +217,15 @@ impl Disk {
 
     /// Begins to keep something of the past. Returns when it will be durable.
     pub fn keep(&mut self, seq: u64, items: Vec<Keep>, now: u64, latency: u64) -> u64 {
-        self.keeping.push_back((seq, items));
+        self.pending_history.push_back((seq, items));
         self.read_at(now, latency)
     }
 
     /// Makes the next write of the past durable, if its number is not above `up_to`, and shows what it holds to `each`.
     /// Returns its number.
     pub fn keep_next(&mut self, me: &Voter, up_to: u64, each: impl FnOnce(&MemoryHistory, &[Keep])) -> Option<u64> {
-        self.keeping.front().filter(|(seq, _)| *seq <= up_to)?;
-        let (seq, items) = self.keeping.pop_front()?;
+        self.pending_history.front().filter(|(seq, _)| *seq <= up_to)?;
+        let (seq, items) = self.pending_history.pop_front()?;
         each(&self.past, &items);
         self.past.keep(me, items);
         Some(seq)
@@ -233,17 +233,17 @@ impl Disk {
 
     /// Drops the next write of the past, if its number is not above `up_to`. Returns its number.
     pub fn fail_next(&mut self, up_to: u64) -> Option<u64> {
-        self.keeping.pop_front_if(|(seq, _)| *seq <= up_to).map(|(seq, _)| seq)
+        self.pending_history.pop_front_if(|(seq, _)| *seq <= up_to).map(|(seq, _)| seq)
     }
 
     /// Number of writes of the past that are not durable yet.
     pub fn unkept(&self) -> usize {
-        self.keeping.len()
+        self.pending_history.len()
     }
 
     /// Writes of the past that are not durable are lost.
     pub fn forget_unkept(&mut self) {
-        self.keeping.clear();
+        self.pending_history.clear();
     }
 
     /// Begins a read. Returns when it will be finished, which is after all earlier work.
@@ -306,7 +306,7 @@ impl Disk {
         if let Some(hash) = rng.pick(&stored)
             && rng.chance(0.5)
         {
-            drop(self.rotten.insert(*hash))
+            self.rotten.insert(*hash);
         } else {
             self.flipped = true
         }

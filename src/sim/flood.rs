@@ -175,7 +175,7 @@ impl Flood {
 mod tests {
     use super::*;
     use crate::crowd;
-    use crate::crowd::Crowd;
+    use crate::crowd::ScaleSim;
     use sensorctl_core::reading::Reading;
 
     const LINKS: Links = Links { near_us: 1000, far_us: 1000, jitter: 0.1, loss: 0.0 };
@@ -211,13 +211,13 @@ mod tests {
         let of_model = median(of_model.collect());
         let plan =
             crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links: LINKS, disk_us: crowd::DISK_US, seed: 3 };
-        let mut crowd = Crowd::new(plan, 1000);
+        let mut crowd = ScaleSim::new(plan, 1000);
         while !crowd.is_whole() {
             crowd.run_until(crowd.now() + 500_000);
         }
         for update in 0..2 * nodes as u64 {
             let due = crowd.now() + 30_000;
-            crowd.write_at(due, update as usize % nodes, Reading::new(update as f64, Crowd::wall_at(due)));
+            crowd.write_at(due, update as usize % nodes, Reading::new(update as f64, ScaleSim::wall_at(due)));
             crowd.run_until(crowd.now() + 30_000);
             if update < nodes as u64 {
                 crowd.take_held();

@@ -107,7 +107,7 @@ pub struct Network {
     /// For each blocked path, as (from, to), the number of faults that block it.
     blocked: BTreeMap<(usize, usize), u32>,
     /// For each member, the number of its region, and the distance between gateways of that region.
-    places: Vec<(usize, Distance)>,
+    locations: Vec<(usize, Distance)>,
     /// For each member, a factor for all latencies.
     slowness: Vec<u64>,
     /// Shortest and longest one-way latency between regions, in microseconds.
@@ -124,7 +124,7 @@ impl Network {
             conns: Vec::new(),
             links: Vec::new(),
             blocked: BTreeMap::new(),
-            places: Vec::new(),
+            locations: Vec::new(),
             slowness: Vec::new(),
             wan_us: (15_000, 55_000),
             mangling: Mangling::default(),
@@ -137,7 +137,7 @@ impl Network {
     pub fn add(&mut self, region: usize, near: Distance) {
         self.links.push(BTreeMap::new());
         self.slowness.push(1);
-        self.places.push((region, near));
+        self.locations.push((region, near));
     }
 
     /// True if nothing gets from `from` to `to`.
@@ -170,8 +170,8 @@ impl Network {
     }
 
     fn distance(&self, from: usize, to: usize) -> Distance {
-        let (region, near) = self.places[from];
-        let (other, _) = self.places[to];
+        let (region, near) = self.locations[from];
+        let (other, _) = self.locations[to];
         if region == other { near } else { Distance::Wan }
     }
 

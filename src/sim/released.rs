@@ -6,6 +6,10 @@ pub mod cluster {
     pub use crate::cluster::{Progress as Reached, RunReport as Report, *};
 }
 
+pub mod crowd {
+    pub use crate::crowd::{ScaleSim as Crowd, *};
+}
+
 pub mod model {
     pub use crate::model::{ModelReport as Report, *};
 }

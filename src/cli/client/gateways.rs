@@ -75,7 +75,7 @@ impl Client {
                     continue;
                 }
             };
-            return match self.direct_addr(&status, named(&status, name)?).await {
+            return match self.direct_addr(&status, by_name(&status, name)?).await {
                 Some(direct) => Ok(direct),
                 None if status.forwards => Ok(format!("{addr}/via/{name}")),
                 None => Err(CliError::unreachable(format!("the API of {name} cannot be reached from here"))),
@@ -85,7 +85,7 @@ impl Client {
     }
 }
 
-fn named<'a>(status: &'a Status, name: &str) -> Result<&'a NodeStatus, CliError> {
+fn by_name<'a>(status: &'a Status, name: &str) -> Result<&'a NodeStatus, CliError> {
     status.nodes.iter().find(|node| node.id == name).ok_or_else(|| {
         let names: Vec<&str> = status.nodes.iter().map(|node| node.id.as_str()).collect();
         CliError::usage(format!("cluster {} has no gateway {name}", status.cluster.name))
@@ -106,8 +106,8 @@ mod tests {
                 {"id":"gw-4","region":"main","liveness":"alive","voter":true,"addr":"a","version":"1","api":"h4:7501"}]}"#,
         )
         .unwrap();
-        assert_eq!(named(&status, "gw-4").unwrap().api.as_deref(), Some("h4:7501"));
-        let unknown = named(&status, "gw-9").unwrap_err();
+        assert_eq!(by_name(&status, "gw-4").unwrap().api.as_deref(), Some("h4:7501"));
+        let unknown = by_name(&status, "gw-9").unwrap_err();
         assert_eq!(unknown.hint.as_deref(), Some("gateways: gw-1, gw-4"), "{}", unknown.message);
     }
 }

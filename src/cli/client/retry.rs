@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use crate::error::{CliError, Kind};
-use crate::print::output::say;
+use crate::print::output::print_note;
 
 /// How long a gateway may be away.
 const AWAY_MAX: Duration = Duration::from_secs(60);
@@ -44,7 +44,7 @@ impl Patience {
     ) -> Result<T, CliError> {
         let seconds = self.limit.as_secs_f64();
         if self.waiting.replace(self.waiting.get() + 1) == 0 {
-            say(&format!("{}; waiting up to {seconds} s for it to come back", why.message));
+            print_note(&format!("{}; waiting up to {seconds} s for it to come back", why.message));
         }
         let mut last = None;
         let attempts = async {

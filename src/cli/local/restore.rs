@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::backup_file::read_file;
 use crate::error::CliError;
-use crate::print::output::{say, size};
+use crate::print::output::{print_note, size};
 use sensorctl_core::id::{RegionId, StoreId, Voter};
 use sensorctl_core::keeping::Keep;
 use sensorctl_runtime::history::{self, History};
@@ -29,7 +29,7 @@ impl Part<'_> {
     pub fn restore(&self, config: &NodeConfig, store: StoreId) -> Result<u64, CliError> {
         let node = &config.params.node;
         let Some(bytes_max) = config.history_bytes_max else {
-            say(&format!("{node} has history.keep = false, so the history in the backup is not restored"));
+            print_note(&format!("{node} has history.keep = false, so the history in the backup is not restored"));
             return Ok(0);
         };
         let dir = config.data_dir.as_deref();

@@ -168,7 +168,7 @@ fn csv_error(error: csv::Error) -> io::Error {
 }
 
 /// Tells the user something besides the result. A terminal that has been closed is no failure.
-pub fn say(line: &str) {
+pub fn print_note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escape::lines(line));
 }
 

@@ -7,7 +7,7 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-use crate::print::output::say;
+use crate::print::output::print_note;
 use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 use sensorctl_shell::config::Span;
@@ -27,12 +27,12 @@ fn zone() -> &'static TimeZone {
 
 /// Date and time of what a gateway writes as RFC 3339.
 pub fn date_time(time: &str) -> String {
-    shown(time, zone(), "%Y-%m-%dT%H:%M:%S%.3f")
+    format_time(time, zone(), "%Y-%m-%dT%H:%M:%S%.3f")
 }
 
 /// The time of day alone.
 pub fn clock(time: &str) -> String {
-    shown(time, zone(), "%H:%M:%S%.3f")
+    format_time(time, zone(), "%H:%M:%S%.3f")
 }
 
 /// The time of day, to the second, so many milliseconds after 1970 began.
@@ -92,7 +92,7 @@ impl Since {
     pub(crate) fn warn_if_empty(&self, until: Option<Timestamp>) {
         if self.time >= until.unwrap_or_else(Timestamp::now) {
             let end = if until.is_some() { "--until" } else { "now" };
-            say(&format!(
+            print_note(&format!(
                 "warning: the period is empty: --since is {}, which is not before {end}",
                 date_time(&self.time.to_string())
             ));
@@ -158,7 +158,7 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
         .or_else(|| at(text.parse().ok()?))
 }
 
-fn shown(text: &str, zone: &TimeZone, format: &str) -> String {
+fn format_time(text: &str, zone: &TimeZone, format: &str) -> String {
     text.parse().map_or_else(|_| text.to_owned(), |time| written(time, zone, format))
 }
 
@@ -211,10 +211,10 @@ mod tests {
     #[test]
     fn a_time_is_that_of_the_clock_on_the_wall() {
         let zone = |hours| TimeZone::fixed(jiff::tz::offset(hours));
-        let date = |hours| shown("2026-01-09T15:29:00.5Z", &zone(hours), "%Y-%m-%dT%H:%M:%S%.3f");
+        let date = |hours| format_time("2026-01-09T15:29:00.5Z", &zone(hours), "%Y-%m-%dT%H:%M:%S%.3f");
         assert_eq!(date(-5), "2026-01-09T10:29:00.500-05:00");
         assert_eq!(date(0), "2026-01-09T15:29:00.500Z");
-        assert_eq!(shown("2026-01-09T15:29:00Z", &zone(9), "%H:%M:%S"), "00:29:00+09:00");
-        assert_eq!(shown("long ago", &zone(9), "%H:%M:%S"), "long ago");
+        assert_eq!(format_time("2026-01-09T15:29:00Z", &zone(9), "%H:%M:%S"), "00:29:00+09:00");
+        assert_eq!(format_time("long ago", &zone(9), "%H:%M:%S"), "long ago");
     }
 }

@@ -15,7 +15,7 @@ use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
-use crate::print::output::{Column, number, say, text};
+use crate::print::output::{Column, number, print_note, text};
 use crate::values;
 use crate::verbs::history::tails::tails;
 use crate::verbs::history::verify::{headers, path};
@@ -147,7 +147,7 @@ fn replace_keeping_complete(new: &Path, file: &Path, is_complete: bool) -> std::
     if is_complete {
         return std::fs::remove_file(backup_path);
     }
-    say(&format!("the backup from before a part was missing is kept as {}", backup_path.display()));
+    print_note(&format!("the backup from before a part was missing is kept as {}", backup_path.display()));
     Ok(())
 }
 
@@ -156,12 +156,12 @@ async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
     match client.try_command(Method::GET, "/v1/roster/backup", None::<&()>, TIMEOUT).await {
         Ok(roster) => Ok(Some(roster)),
         Err(error) if error.is("not_found") => {
-            say("this gateway's version gives no roster: a cluster that is restored from this file may be open");
+            print_note("this gateway's version gives no roster: a cluster that is restored from this file may be open");
             Ok(None)
         }
         Err(RequestError::Refused(_)) => {
             let roster = client.get("/v1/roster/gateways", TIMEOUT).await?;
-            say("only the role admin can back up tokens: after a restore from this file, make new ones");
+            print_note("only the role admin can back up tokens: after a restore from this file, make new ones");
             Ok(Some(roster))
         }
         Err(error) => Err(error.into()),

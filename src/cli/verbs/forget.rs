@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::{calibrate, status};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::calibrations::Calibrations;
@@ -41,20 +41,22 @@ pub async fn run(cx: &Context, args: ForgetArgs) -> Result<(), CliError> {
                 CliError::failed(format!("no channel matches {what}")).hint("`sensorctl get` lists all channels")
             );
         }
-        say(&format!(
+        print_note(&format!(
             "{count} of the channels match, and are being forgotten everywhere; a new reading brings one back"
         ));
         if records.is_ok_and(|records| !records.is_empty()) {
-            say("their calibration records still apply. For a new sensor: `sensorctl calibrate SENSOR --replaced`");
+            print_note(
+                "their calibration records still apply. For a new sensor: `sensorctl calibrate SENSOR --replaced`",
+            );
         }
         return Ok(());
     }
     forget(&client, &what).await?;
     if what.contains(':') {
-        say(&format!("{what} is being forgotten everywhere; it comes back if somebody writes it again"));
+        print_note(&format!("{what} is being forgotten everywhere; it comes back if somebody writes it again"));
         calibrate::note_record(&client, &what).await;
     } else {
-        say(&format!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"));
+        print_note(&format!("{what} is being forgotten everywhere; what it wrote before now is refused from here on"));
     }
     Ok(())
 }

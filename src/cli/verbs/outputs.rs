@@ -14,7 +14,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, say, text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{output, time};
 use sensorctl_shell::api::model::{NodeStatus, Status};
 use sensorctl_shell::api::outputs::{
@@ -84,7 +84,7 @@ pub async fn run(cx: &Context, args: OutputsArgs) -> Result<(), CliError> {
         return result;
     }
     let incomplete = format!("incomplete: no answer from {}", survey.silent.join(", "));
-    result.inspect_err(|_| say(&incomplete))?;
+    result.inspect_err(|_| print_note(&incomplete))?;
     Err(CliError::unreachable(incomplete))
 }
 
@@ -134,14 +134,14 @@ impl Survey {
 fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
     let rows: Vec<OutputStatus> = survey.outputs.iter().map(|(_, output)| output.clone()).collect();
     if rows.is_empty() && survey.silent.is_empty() && cx.format.is_for_people() {
-        say("no gateway has an output; add [[outputs]] or [mqtt] to their files");
+        print_note("no gateway has an output; add [[outputs]] or [mqtt] to their files");
         return Ok(());
     }
     let whole = json!({ "schema": "sensorctl/outputs/v1", "outputs": rows, "silent": survey.silent });
     output::print(cx.format, &whole, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
-            row.problems.iter().for_each(|problem| say(&format!("{}: {problem}", row.gateway)));
+            row.problems.iter().for_each(|problem| print_note(&format!("{}: {problem}", row.gateway)));
         }
     }
     let is_unhealthy = rows.iter().any(|row| row.state == OutputState::Failing || !row.problems.is_empty());
@@ -201,7 +201,7 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
     let whole = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
     output::print(cx.format, &whole, &rows, RESEND_COLUMNS)?;
     if outputs.iter().any(|(_, output)| output.kind == "parquet") {
-        say(
+        print_note(
             "readings that arrived in the current hour are not included: their files are written when the hour is over",
         );
     }

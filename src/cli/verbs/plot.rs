@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{printable, say, value_text};
+use crate::print::output::{print_note, printable, value_text};
 use crate::print::{output, time};
 use crate::values::seconds;
 use crate::verbs::fuse::history;
@@ -114,7 +114,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
         }
     }
     if lines.is_empty() && cx.format.is_for_people() {
-        say(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &selection.pattern).await));
+        print_note(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &selection.pattern).await));
         return Ok(());
     }
     if cx.format.is_for_people() {
@@ -173,7 +173,7 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
 /// What the newest checkpoints hold, oldest first, and what is held now.
 async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines: &mut Lines) -> Result<(), CliError> {
     let pattern = encode(&selection.pattern);
-    let stored = kept(client, args.history).await?;
+    let stored = stored_checkpoints(client, args.history).await?;
     for CheckpointRow { index, .. } in stored.iter().rev() {
         let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
         // Retention may drop a body between the listing and the question.
@@ -189,7 +189,7 @@ async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines:
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
             match past(client, args, selection, &pattern.for_region(region), since, lines).await {
                 Err(error) if error.kind == Kind::Failed => {
-                    say(&format!("only the present of {region}: {}", error.message))
+                    print_note(&format!("only the present of {region}: {}", error.message))
                 }
                 outcome => outcome?,
             }
@@ -206,7 +206,7 @@ const FIRST: u64 = 200;
 const PAGE: u64 = 10_000;
 
 /// Up to `count` of the newest checkpoints whose readings are still kept, newest first.
-async fn kept(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliError> {
+async fn stored_checkpoints(client: &Client, count: usize) -> Result<Vec<CheckpointRow>, CliError> {
     let mut retained = Vec::new();
     let mut query_text = format!("limit={FIRST}");
     while retained.len() < count {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, duration_ms, number, or_dash, say, text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, wide};
 use crate::print::{fields, output};
 use crate::verbs::membership::join::until;
 use crate::verbs::status;
@@ -72,12 +72,14 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
         Some(RegionsVerb::Close { region }) => {
             set(&client, &region, RegionSettings { closed: Some(true), votes: None }).await?;
             until_vote(&client, &region, false).await?;
-            say(&format!("region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"));
+            print_note(&format!(
+                "region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"
+            ));
             Ok(())
         }
         Some(RegionsVerb::Open { region }) => {
             set(&client, &region, RegionSettings { closed: Some(false), votes: None }).await?;
-            say(&format!("region {region} is open"));
+            print_note(&format!("region {region} is open"));
             Ok(())
         }
         Some(RegionsVerb::Recover { region }) => recover(&client, &region).await,
@@ -94,7 +96,7 @@ async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Re
 async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
     set(client, region, RegionSettings { votes: Some(votes), closed: None }).await?;
     until_vote(client, region, votes).await?;
-    say(&format!("region {region} {}", if votes { "votes" } else { "has no vote" }));
+    print_note(&format!("region {region} {}", if votes { "votes" } else { "has no vote" }));
     Ok(())
 }
 
@@ -111,7 +113,7 @@ async fn recover(client: &Client, region: &RegionId) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await?;
     until(client, TIMEOUT, |status| status.regions.iter().any(|it| it.id == region.as_str() && it.leader.is_some()))
         .await?;
-    say(&format!("region {region} has a leader again; replace or remove its lost gateways"));
+    print_note(&format!("region {region} has a leader again; replace or remove its lost gateways"));
     Ok(())
 }
 

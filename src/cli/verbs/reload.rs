@@ -8,7 +8,7 @@ use reqwest::Method;
 use crate::client::refusal::RequestError;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{self, say};
+use crate::print::output::{self, print_note};
 use sensorctl_shell::api::fleet::Reloaded;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ pub async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
             Ok(reloaded) => print(cx, &reloaded)?,
             Err(error) => {
                 if let Some(earlier) = failure.replace(with_exit_code(error)) {
-                    say(&earlier.message);
+                    print_note(&earlier.message);
                 }
             }
         }
@@ -46,14 +46,17 @@ fn print(cx: &Context, reloaded: &Reloaded) -> Result<(), CliError> {
         return output::print(cx.format, reloaded, std::slice::from_ref(reloaded), &[]);
     }
     let Reloaded { node, applied, needs_restart, warnings, .. } = reloaded;
-    warnings.iter().for_each(|warning| say(warning));
+    warnings.iter().for_each(|warning| print_note(warning));
     if !applied.is_empty() {
-        say(&format!("{node} has applied: {}", applied.join(", ")));
+        print_note(&format!("{node} has applied: {}", applied.join(", ")));
     }
     if !needs_restart.is_empty() {
-        say(&format!("{node} needs a restart for {}: `sensorctl restart --node {node}`", needs_restart.join(", ")));
+        print_note(&format!(
+            "{node} needs a restart for {}: `sensorctl restart --node {node}`",
+            needs_restart.join(", ")
+        ));
     } else if applied.is_empty() {
-        say(&format!("{node}: nothing has changed"));
+        print_note(&format!("{node}: nothing has changed"));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use reqwest::Method;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::print::progress::Progress;
 use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_ready;
@@ -49,6 +49,6 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     }
     drop(progress);
     let own: NodeStatus = client.get("/v1/node", TIMEOUT).await?;
-    say(&format!("{} runs again, with sensorctl {}", own.id, own.version));
+    print_note(&format!("{} runs again, with sensorctl {}", own.id, own.version));
     Ok(())
 }

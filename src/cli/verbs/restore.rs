@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
 use crate::local::restore::Part;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::print::time;
 use crate::signals::wait_for;
 use crate::values;
@@ -77,11 +77,11 @@ async fn add_history(
         let opened = Storage::open(dir)?;
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         part.restore(config, opened.identity.id)?;
-        say(&format!("{} has the history of region {region} from the backup", config.params.node));
+        print_note(&format!("{} has the history of region {region} from the backup", config.params.node));
         lost::on_restored(dir, backed_up)?;
         if let Some(period) = lost::period(dir) {
             let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
-            say(&format!("readings from {from} to {to} may have been on the lost disk alone; answers say so"));
+            print_note(&format!("readings from {from} to {to} may have been on the lost disk alone; answers say so"));
         }
         Ok(())
     };

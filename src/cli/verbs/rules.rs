@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, number, say, text};
+use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::ledger::rules::{GROUP, SENSOR, Table};
@@ -148,11 +148,13 @@ async fn show(cx: &Context) -> Result<(), CliError> {
     }
     std::io::stdout().write_all(agreed.text.as_bytes())?;
     match agreed.history.first() {
-        None => say("the cluster has no agreed rules: `sensorctl rules apply FILE` gives it some"),
-        Some(last) => say(&format!("rules {}, since {}, by {}", agreed.number, time::date_time(&last.time), last.by)),
+        None => print_note("the cluster has no agreed rules: `sensorctl rules apply FILE` gives it some"),
+        Some(last) => {
+            print_note(&format!("rules {}, since {}, by {}", agreed.number, time::date_time(&last.time), last.by))
+        }
     }
     if !agreed.behind.is_empty() {
-        say(&format!("not in use yet on {}", agreed.behind.join(", ")));
+        print_note(&format!("not in use yet on {}", agreed.behind.join(", ")));
     }
     Ok(())
 }
@@ -167,14 +169,14 @@ async fn history(cx: &Context) -> Result<(), CliError> {
     let agreed = agreed(&cx.client()?).await?;
     output::print(cx.format, &agreed, &agreed.history, COLUMNS)?;
     if agreed.history.last().is_some_and(|oldest| oldest.number > 1) {
-        say("`sensorctl events` has earlier changes");
+        print_note("`sensorctl events` has earlier changes");
     }
     Ok(())
 }
 
 async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), CliError> {
     let read = rules::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
-    read.doubts.iter().for_each(|doubt| say(doubt));
+    read.doubts.iter().for_each(|doubt| print_note(doubt));
     let client = cx.client()?;
     let before = agreed(&client).await?;
     let applied = if args.prune || before.has_modes {
@@ -187,7 +189,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     print_differences(cx, &applied)?;
     print_kept(&applied.kept);
     // The doubts that are said above have their lines in the file.
-    applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| say(warning));
+    applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| print_note(warning));
     if dry_run { Ok(()) } else { wait_until_in_use(&client, &applied).await }
 }
 
@@ -203,12 +205,16 @@ fn print_kept(retained: &[String]) {
     }
     let (listed, others) = retained.split_at(retained.len().min(LISTED_MAX));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    say(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", listed.join(", ")));
+    print_note(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", listed.join(", ")));
 }
 
 fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {
     if cx.format.is_for_people() && applied.differences.is_empty() {
-        say(if applied.changed { "only the order or the source of the rules differs" } else { "no rule differs" });
+        print_note(if applied.changed {
+            "only the order or the source of the rules differs"
+        } else {
+            "no rule differs"
+        });
         return Ok(());
     }
     let people = |_| applied.differences.iter().map(lines).collect::<Vec<_>>().join("\n\n");
@@ -234,9 +240,9 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
             now.behind.push(now.answered_by);
         }
         if now.behind.is_empty() {
-            say(&format!("rules {number} are in use on all running gateways"));
+            print_note(&format!("rules {number} are in use on all running gateways"));
             if !now.offline.is_empty() {
-                say(&format!("offline, and catching up when they are back: {}", now.offline.join(", ")));
+                print_note(&format!("offline, and catching up when they are back: {}", now.offline.join(", ")));
             }
             return Ok(());
         }

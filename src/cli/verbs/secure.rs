@@ -11,7 +11,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output;
-use crate::print::output::{Column, say, text};
+use crate::print::output::{Column, print_note, text};
 use crate::verbs::status;
 use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, WantedAdmin};
 
@@ -89,7 +89,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
                 gateways: gateways.into_values().collect(),
             };
             output::print(cx.format, &secured, &secured.gateways, COLUMNS)?;
-            say("links are closed: only these gateways talk to each other. Next: sensorctl secure api");
+            print_note("links are closed: only these gateways talk to each other. Next: sensorctl secure api");
             return Ok(());
         }
         SecureVerb::Links { undo: true } if now.api_closed => {
@@ -111,7 +111,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
         SecureVerb::Api { undo: true, .. } => WantedAccess { links_closed: now.links_closed, api_closed: false },
     };
     set(&client, &status, wanted).await?;
-    say(match (wanted.links_closed, wanted.api_closed) {
+    print_note(match (wanted.links_closed, wanted.api_closed) {
         (true, true) => "the API is closed: clients on other machines need a token, see sensorctl token read",
         (true, false) => "the API is open: whoever reaches it can read and write",
         (false, _) => "the cluster is open: whoever reaches it belongs to it",
@@ -185,7 +185,7 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
         client.command::<serde_json::Value>(Method::PUT, "/v1/access/admin", Some(&wanted), TIMEOUT).await?;
     }
     everywhere(client, status, |now| now.admin_closed == admin_closed).await;
-    say(if admin_closed {
+    print_note(if admin_closed {
         "administration needs root, the gateway's own user, or an admin token"
     } else {
         "every program on a gateway's machine may administer, as `access.local` says"
@@ -213,6 +213,6 @@ async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessStat
     }
     if !missing.is_empty() {
         let names: Vec<&str> = missing.into_keys().collect();
-        say(&format!("not heard from yet, they follow when they are reached or upgraded: {}", names.join(", ")));
+        print_note(&format!("not heard from yet, they follow when they are reached or upgraded: {}", names.join(", ")));
     }
 }

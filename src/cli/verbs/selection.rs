@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use sensorctl_core::fusion::params::{FusionParams, GroupRule, Rules};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::pattern::Pattern;
@@ -41,8 +41,8 @@ impl Selection {
             Ok(Some(found)) => found,
         };
         match &found.room {
-            Some((name, _)) => say(&format!("showing the sensors of the room {name}")),
-            None => say(&format!("showing '{}'", found.pattern)),
+            Some((name, _)) => print_note(&format!("showing the sensors of the room {name}")),
+            None => print_note(&format!("showing '{}'", found.pattern)),
         }
         Ok(found)
     }

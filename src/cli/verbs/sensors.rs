@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, printable, say, text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, print_note, printable, text, wide};
 use crate::print::{fields, output, skipped, time};
 use crate::verbs::calibrate;
 use sensorctl_shell::api::model::{NodeStatus, SourceStatus, Sources, Status};
@@ -112,7 +112,9 @@ fn table(gateways: &[Sources], wide: bool) -> String {
 /// Prints what the sources of a gateway skip, and its faulty sensors.
 fn print_notes(of: &Sources) {
     for source in &of.sources {
-        skipped::lines(&format!("{} of {}", source.name, of.node), &source.skipped).iter().for_each(|line| say(line));
+        skipped::lines(&format!("{} of {}", source.name, of.node), &source.skipped)
+            .iter()
+            .for_each(|line| print_note(line));
     }
     for fault in &of.faults {
         let since = time::date_time(&fault.since);

@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::client::tokens::{made_by, make, wanted};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, or_dash, say, text};
+use crate::print::output::{Column, or_dash, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -111,7 +111,7 @@ pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
             let names: BTreeSet<String> =
                 made_by(&client, gateway.as_str()).await?.into_iter().map(|row| row.name).collect();
             if names.is_empty() {
-                say(&format!("{gateway} has made no token that still counts"));
+                print_note(&format!("{gateway} has made no token that still counts"));
             }
             for name in names {
                 remove(&client, &name).await?;
@@ -153,7 +153,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
 async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
     let path = format!("/v1/tokens/{}", encode(name));
     client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
-    say(&format!("{name} counts no more"));
+    print_note(&format!("{name} counts no more"));
     Ok(())
 }
 
@@ -178,10 +178,10 @@ pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliE
     if let Some(path) = &args.file {
         file::replace_with(path, made.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
-        say(&format!("{} has a token for {who}, until {until}", path.display()));
+        print_note(&format!("{} has a token for {who}, until {until}", path.display()));
         return Ok(());
     }
-    say(&format!("on the next machine, for {who}, until {until}:"));
+    print_note(&format!("on the next machine, for {who}, until {until}:"));
     println!("sensorctl join {}", made.token);
     Ok(())
 }
@@ -196,6 +196,6 @@ async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), 
             .hint("upgrade it, or leave out --for"));
     }
     println!("{}", made.token);
-    say(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` ends it"));
+    print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` ends it"));
     Ok(())
 }

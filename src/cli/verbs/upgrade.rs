@@ -7,7 +7,7 @@ use reqwest::Method;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -27,6 +27,6 @@ pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
     let Verb::Finish = args.verb;
     let client = cx.client()?;
     client.command::<serde_json::Value>(Method::POST, "/v1/upgrade/finish", None::<&()>, TIMEOUT).await?;
-    say("the upgrade is finished: all gateways write the newest layout, also those that come back later");
+    print_note("the upgrade is finished: all gateways write the newest layout, also those that come back later");
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::client::retry::{Patience, is_away};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Format, json_line, or_dash, printable, say, value_text};
+use crate::print::output::{Format, json_line, or_dash, print_note, printable, value_text};
 use crate::print::{flat, time};
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::spelling::encode;
@@ -45,10 +45,10 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     let mut events = Events::open(&client, &selection.pattern, args.initial).await?;
     let mut printed = SeenStamps::default();
     // Asked only once the stream is open, so that nothing changes unseen between the two.
-    let current = held(&client, &selection.pattern).await?;
+    let current = current_readings(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && current.is_empty() {
         // A pattern that is wrong would be silent for ever.
-        say(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
+        print_note(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     for row in &current {
         printed.note(row);
@@ -70,7 +70,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             }
             Ok(WatchEvent::Missed(missed)) => eprintln!("{missed} changes came too fast to be shown"),
             Ok(WatchEvent::Unreachable(region)) => {
-                say(&format!("region {region} cannot be reached: its readings are missing until it is back"));
+                print_note(&format!("region {region} cannot be reached: its readings are missing until it is back"));
                 is_whole = false;
                 printed.is_again = true;
             }
@@ -87,7 +87,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
 }
 
 /// What the gateway holds itself: `watch` shows no more.
-async fn held(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
+async fn current_readings(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
     let current: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
     Ok(current.readings)
 }

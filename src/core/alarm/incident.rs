@@ -50,10 +50,10 @@ impl Alarms {
                 if firing.rang < incident.alarm.rang
                     && firing.seen.take_if(|seen| Some(*seen) < incident.alarm.rang).is_some()
                 {
-                    firing.tell(now);
+                    firing.notify(now);
                 }
             } else if delivery.news == firing.news {
-                firing.tell(now);
+                firing.notify(now);
             }
             return;
         }

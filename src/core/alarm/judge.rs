@@ -238,8 +238,8 @@ impl Alarm {
             || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 
-    pub(super) fn tell(&mut self, now: Wall) {
-        self.news = self.news + 1;
+    pub(super) fn notify(&mut self, now: Wall) {
+        self.news += 1;
         self.news_at = Some(now);
     }
 }
@@ -322,8 +322,8 @@ impl Alarms {
                 omitted[at] += 1;
                 continue;
             }
-            total = total + 1;
-            *own = *own + 1;
+            total += 1;
+            *own += 1;
             let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
             step(&mut alarm, &rules[at], finding, now, &mut self.last);
             self.alarms.push(alarm);
@@ -381,7 +381,7 @@ impl Alarms {
         for mut summary in summaries.into_values() {
             self.last += 1;
             summary.number = Some(self.last);
-            summary.tell(now);
+            summary.notify(now);
             self.alarms.insert(0, summary);
         }
     }
@@ -446,7 +446,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             if alarm.is_provisional() {
                 alarm.since = finding.since.unwrap_or(now).min(now);
                 alarm.rang = Some(now);
-                alarm.tell(now);
+                alarm.notify(now);
                 return true;
             }
         }
@@ -459,18 +459,18 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         alarm.state = State::Ringing;
         alarm.number = Some(*last);
         alarm.rang = Some(now);
-        alarm.tell(now);
+        alarm.notify(now);
     }
     if let Some(valid) = rule.rule().seen_for_ms.map(Duration::from_millis)
         && alarm.seen.is_some_and(|seen| seen + valid <= now)
     {
         alarm.seen = None;
-        alarm.tell(now);
+        alarm.notify(now);
     }
     let repeat =
         if is_ringing && alarm.seen.is_none() { rule.rule().repeat_ms.map(Duration::from_millis) } else { None };
     if repeat.is_some_and(|repeat| alarm.news_at.is_none_or(|at| at + repeat <= now)) {
-        alarm.tell(now);
+        alarm.notify(now);
     }
     true
 }
@@ -488,7 +488,7 @@ fn note_cause(alarm: &mut Alarm, notified_cause: Option<Cause>, rule: &Checked, 
         return;
     }
     alarm.seen = None;
-    alarm.tell(now);
+    alarm.notify(now);
 }
 
 /// Ends an alarm. One that has never rung leaves nothing.
@@ -506,7 +506,7 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     } else {
         alarm.last_wrong = Some(alarm.sight.clone());
     }
-    alarm.tell(now);
+    alarm.notify(now);
     true
 }
 

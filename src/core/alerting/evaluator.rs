@@ -142,7 +142,7 @@ impl Evaluator {
         self.unconfirmed.as_ref()
     }
 
-    pub fn flaws(&self) -> Option<&RuleWarnings> {
+    pub fn warnings(&self) -> Option<&RuleWarnings> {
         self.flaws.as_ref().or_else(|| self.unconfirmed.as_ref()?.flaws.as_ref())
     }
 
@@ -309,7 +309,7 @@ impl Evaluator {
             step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, evaluation.clone());
         }
         let Some(alarms) = &mut self.leading else { return };
-        let mut warnings = flaws(inputs, alarms, &evaluation);
+        let mut warnings = warnings(inputs, alarms, &evaluation);
         let rules = evaluation.rules.clone();
         alarms.mark_all(&receipts(inputs).marks);
         step(alarms, inputs, &self.presence, evaluation);
@@ -508,7 +508,7 @@ fn receipts(inputs: &Inputs<'_>) -> Marks {
 }
 
 /// The rules that match nothing, and those with a receiver that no living gateway has.
-fn flaws(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
+fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
     let matched: BTreeSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
     let reached: BTreeSet<&String> = senders(inputs, alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();
     let mut warnings = RuleWarnings::default();

@@ -211,7 +211,7 @@ impl Alerting {
 
     /// Rules that cannot do their work, while this gateway leads. While nobody does, only undelivered alarms.
     pub fn flaws(&self) -> Option<&RuleWarnings> {
-        self.evaluator.flaws()
+        self.evaluator.warnings()
     }
 
     /// Publishes the rules and receivers of our configuration, unless the others know them (W1).

@@ -26,7 +26,7 @@ const YOUNG_MS: i64 = 500;
 #[derive(Debug, Default)]
 pub(super) struct Differences {
     /// The newest checkpoints of each region that gossip has told of, the newest last.
-    heard: VecMap<RegionId, VecDeque<CheckpointRef>>,
+    announced: VecMap<RegionId, VecDeque<CheckpointRef>>,
     /// The last difference between two documents and the last between two bodies, with the hashes of both. Most peers
     /// ask for the same one.
     made: VecMap<Content, (Hash, Hash, Vec<u8>)>,
@@ -35,7 +35,7 @@ pub(super) struct Differences {
 impl Differences {
     /// Remembers a region's checkpoint that gossip has told of.
     pub(super) fn hear(&mut self, checkpoint: &CheckpointRef) {
-        let announced = self.heard.entry(checkpoint.region.clone()).or_default();
+        let announced = self.announced.entry(checkpoint.region.clone()).or_default();
         if announced.back().is_none_or(|newest| newest.index < checkpoint.index) {
             announced.push_back(checkpoint.clone());
             if announced.len() > HEARD_EACH {
@@ -96,7 +96,7 @@ impl Differences {
 
     fn heard_at(&self, region: &RegionId, index: Index) -> Option<RegionCheckpoint> {
         let CheckpointRef { index, hash, taken_at, counts, .. } =
-            self.heard.get(region)?.iter().find(|announced| announced.index == index)?.clone();
+            self.announced.get(region)?.iter().find(|announced| announced.index == index)?.clone();
         Some(RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })
     }
 }

@@ -489,7 +489,7 @@ impl Group {
     }
 
     /// Makes the next checkpoint due at once.
-    pub fn hasten(&mut self, cx: &Cx<'_>) {
+    pub fn checkpoint_now(&mut self, cx: &Cx<'_>) {
         if let Part::Leader(leading) = &mut self.part {
             leading.checkpoint_due = cx.now.mono;
         }
@@ -509,7 +509,7 @@ impl Group {
     }
 
     /// Makes the next checkpoint due this long after the last one, unless it is due sooner.
-    pub fn quicken(&mut self, interval: Duration) {
+    pub fn checkpoint_within(&mut self, interval: Duration) {
         if let Part::Leader(leading) = &mut self.part {
             leading.checkpoint_due = leading.checkpoint_due.min(leading.checkpoint_made + interval);
         }

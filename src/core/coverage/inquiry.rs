@@ -84,7 +84,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
                 keepers.push(keeper);
             }
         }
-        let liveness = node.life_of(&origin);
+        let liveness = node.liveness_of(&origin);
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
         let info = info_of(node, &origin);
         Source {

@@ -168,7 +168,7 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
     *gateway != node.params().node
         && match table.entries.get(gateway) {
             Some(entry) => entry.state != SenderState::Running,
-            None => node.life_of(gateway) != Some(Liveness::Alive),
+            None => node.liveness_of(gateway) != Some(Liveness::Alive),
         }
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use crate::id::{Channel, Index, NodeId, Voter};
 use crate::node::Node;
-use crate::system::{ChainProgress, OutputSettings, SenderState, Serving};
+use crate::system::{ChainProgress, OutputProgress, OutputSettings, SenderState};
 use crate::time::{Mono, Now, Wall};
 use chains::Chains;
 
@@ -49,13 +49,13 @@ pub struct Delivery {
     down_until: Mono,
     acknowledges: bool,
     /// The entry that was published last, and when.
-    published: Option<(Serving, Mono)>,
+    published: Option<(OutputProgress, Mono)>,
     /// The last checkpoint that the target has accepted from this gateway.
     taken: Option<Index>,
     /// How far the target has the chains that this gateway holds.
     progress: BTreeMap<Voter, ChainProgress>,
     chains: Chains,
-    /// See [`Serving::lacks_after`].
+    /// See [`OutputProgress::lacks_after`].
     lacks_after: Option<Index>,
     last_skip: Option<(Wall, String)>,
     /// Since when this gateway claims the estimates.
@@ -66,7 +66,7 @@ pub struct Delivery {
 #[derive(Debug, Default)]
 pub struct Plan {
     /// Give these to the node first, by [`Event::Serving`](crate::event::Event::Serving).
-    pub publish: Vec<(Channel, Serving)>,
+    pub publish: Vec<(Channel, OutputProgress)>,
     /// Send the estimates of all checkpoints after this one.
     pub estimates_after: Option<Index>,
     /// Send these readings.
@@ -99,11 +99,12 @@ impl Delivery {
     /// Continues from the position that an output of the same name had at another address, if there is one. `configured` are
     /// the channels of all outputs of this gateway.
     pub fn follow_name(&mut self, node: &Node, configured: &BTreeSet<Channel>) {
-        let has_own_position = |stored: &Serving| matches!(stored.state, SenderState::Running | SenderState::Stopped);
+        let has_own_position =
+            |stored: &OutputProgress| matches!(stored.state, SenderState::Running | SenderState::Stopped);
         if node.serving(&self.channel).is_some_and(has_own_position) {
             return;
         }
-        let is_same_output = |stored: &Serving| match &stored.settings {
+        let is_same_output = |stored: &OutputProgress| match &stored.settings {
             Some(settings) => settings.name == self.settings.name,
             // An entry without a name is unambiguous if there was one output and is one.
             None => configured.len() == 1 && node.deliveries().filter(|(_, it)| it.settings.is_none()).count() == 1,
@@ -141,7 +142,7 @@ impl Delivery {
             && let Some(channel) = self.predecessor.take()
             && let Some(stored) = node.serving(&channel)
         {
-            publish.push((channel, Serving { reaches: false, state: SenderState::Replaced, ..stored.clone() }));
+            publish.push((channel, OutputProgress { reaches: false, state: SenderState::Replaced, ..stored.clone() }));
         }
         let estimates_after = if sends_estimates { table.position() } else { None };
         Plan { publish, estimates_after, chains, table }
@@ -171,9 +172,15 @@ impl Delivery {
         Some(table)
     }
 
-    fn entry_if_due(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Option<(Channel, Serving)> {
+    fn entry_if_due(
+        &mut self,
+        node: &Node,
+        table: &Table,
+        reaches: bool,
+        now: Mono,
+    ) -> Option<(Channel, OutputProgress)> {
         let committed = node.group().and_then(|group| group.committed()?.index_in(group.id()));
-        let output_progress = Serving {
+        let output_progress = OutputProgress {
             reaches,
             cluster: node.cluster(),
             began: table.began.or(committed).unwrap_or(Index(0)),

@@ -10,7 +10,7 @@ use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
 use crate::node::Node;
 use crate::state::entry::{Key, KeyRef};
 use crate::system;
-use crate::system::{ChainProgress, NodeInfo, OutputSettings, SenderState, Serving};
+use crate::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
 use crate::view::Liveness;
 
 /// Hexadecimal digits of a target's digest.
@@ -32,7 +32,7 @@ pub struct Table {
     /// The newest checkpoint when the first of them began.
     pub began: Option<Index>,
     /// The entry of each gateway that has the output.
-    pub entries: BTreeMap<NodeId, Serving>,
+    pub entries: BTreeMap<NodeId, OutputProgress>,
     /// The gateways that reach the target.
     pub reaching: BTreeSet<NodeId>,
     /// How far the target has the readings of each chain.
@@ -50,8 +50,9 @@ pub fn channel(region: &RegionId, target: &str) -> Channel {
 }
 
 /// Whether `current` is to be published, if the last entry has this age.
-pub(super) fn is_due(published: &Serving, current: &Serving, age: Duration) -> bool {
-    let urgent = |it: &Serving| (it.reaches, it.since, it.acknowledges, it.cluster, it.state, it.claims_estimates);
+pub(super) fn is_due(published: &OutputProgress, current: &OutputProgress, age: Duration) -> bool {
+    let urgent =
+        |it: &OutputProgress| (it.reaches, it.since, it.acknowledges, it.cluster, it.state, it.claims_estimates);
     let mut chains = published.readings.iter().zip(&current.readings);
     let has_sent_readings = chains.any(|(before, now)| before != now && current.claims.contains(&now.node));
     urgent(published) != urgent(current)
@@ -69,7 +70,7 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
     let entries = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(system::OUTPUT));
     let differing = entries.filter_map(|(key, entry)| {
         let info = node_info(node, key.origin).filter(|info| info.region == node.params().region)?;
-        let output_progress: Serving = entry.value.read().ok()?;
+        let output_progress: OutputProgress = entry.value.read().ok()?;
         if output_progress.state != SenderState::Running
             || !is_current(node, key.origin, &info, &output_progress, entry.stamp)
         {
@@ -94,9 +95,9 @@ fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
 }
 
 /// Whether the writer of an entry is alive, and has written the entry since its last start.
-fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, output_progress: &Serving, stamp: Hlc) -> bool {
+fn is_current(node: &Node, writer: &NodeId, info: &NodeInfo, output_progress: &OutputProgress, stamp: Hlc) -> bool {
     let is_of_this_start = output_progress.start.map_or(stamp >= info.start, |start| start == info.start);
-    (*writer == node.params().node || node.life_of(writer) == Some(Liveness::Alive)) && is_of_this_start
+    (*writer == node.params().node || node.liveness_of(writer) == Some(Liveness::Alive)) && is_of_this_start
 }
 
 impl Table {
@@ -114,12 +115,12 @@ impl Table {
     pub(super) fn inherit(&mut self, node: &Node, channel: &Channel) {
         let published = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
         for output_progress in published.chain(node.serving(channel).cloned()) {
-            self.add(&Serving { acknowledges: false, ..output_progress }, node.cluster());
+            self.add(&OutputProgress { acknowledges: false, ..output_progress }, node.cluster());
         }
     }
 
     /// The entries of the other gateways that reach the target.
-    pub(super) fn other_senders<'a>(&'a self, me: &'a NodeId) -> impl Iterator<Item = &'a Serving> {
+    pub(super) fn other_senders<'a>(&'a self, me: &'a NodeId) -> impl Iterator<Item = &'a OutputProgress> {
         self.reaching.iter().filter(move |node| *node != me).filter_map(|node| self.entries.get(node))
     }
 
@@ -136,7 +137,7 @@ impl Table {
     fn from_entries<'a>(
         channel: &Channel,
         cluster: Option<ClusterId>,
-        entries: impl Iterator<Item = (&'a NodeId, Serving, bool)>,
+        entries: impl Iterator<Item = (&'a NodeId, OutputProgress, bool)>,
     ) -> Self {
         let mut table = Self::default();
         for (origin, output_progress, is_current) in entries {
@@ -169,7 +170,7 @@ impl Table {
     }
 
     /// Adds the progress of one gateway.
-    pub(super) fn add(&mut self, output_progress: &Serving, cluster: Option<ClusterId>) {
+    pub(super) fn add(&mut self, output_progress: &OutputProgress, cluster: Option<ClusterId>) {
         // A cluster that was recovered from an old checkpoint counts on from there.
         if output_progress.cluster == cluster || (output_progress.cluster.is_none() && output_progress.reaches) {
             self.taken = self.taken.max(output_progress.taken);
@@ -199,8 +200,8 @@ mod tests {
     use super::*;
     use crate::id::StoreId;
 
-    fn idle() -> Serving {
-        Serving { reaches: true, began: Index(5), ..Serving::default() }
+    fn idle() -> OutputProgress {
+        OutputProgress { reaches: true, began: Index(5), ..OutputProgress::default() }
     }
 
     fn passed(piece: u64) -> ChainProgress {
@@ -211,7 +212,8 @@ mod tests {
         let entries: Vec<_> = entries
             .iter()
             .map(|(node, reaches, began, taken, is_current)| {
-                let serving = Serving { reaches: *reaches, began: Index(*began), taken: taken.map(Index), ..idle() };
+                let serving =
+                    OutputProgress { reaches: *reaches, began: Index(*began), taken: taken.map(Index), ..idle() };
                 (NodeId::new(node).unwrap(), serving, *is_current)
             })
             .collect();
@@ -245,7 +247,7 @@ mod tests {
         let table = |lacking: [Option<u64>; 2]| {
             let settings = Some(Box::<OutputSettings>::default());
             let entries =
-                lacking.map(|it| Serving { lacks_after: it.map(Index), settings: settings.clone(), ..idle() });
+                lacking.map(|it| OutputProgress { lacks_after: it.map(Index), settings: settings.clone(), ..idle() });
             Table::from_entries(&channel, None, nodes.iter().zip(entries).map(|(node, entry)| (node, entry, true)))
         };
         assert_eq!(table([Some(5), None]).sender.as_ref(), Some(&nodes[1]));
@@ -262,7 +264,7 @@ mod tests {
     }
     #[test]
     fn the_others_hear_at_once_where_a_chain_begins_and_later_how_far_it_is() {
-        let serving = |readings| Serving { readings, claims: [passed(0).node].into(), ..idle() };
+        let serving = |readings| OutputProgress { readings, claims: [passed(0).node].into(), ..idle() };
         let due = |told, now, seconds| is_due(&serving(told), &serving(now), Duration::from_secs(seconds));
         assert!(due(vec![], vec![passed(1)], 0));
         assert!(!due(vec![passed(1)], vec![passed(2)], 9));
@@ -273,7 +275,8 @@ mod tests {
     #[test]
     fn a_recovered_cluster_begins_anew_and_has_its_history() {
         let [old, new] = ["old", "new"].map(|text| Hash::of(text.as_bytes()));
-        let serving = Serving { cluster: Some(old), taken: Some(Index(70)), readings: vec![passed(3)], ..idle() };
+        let serving =
+            OutputProgress { cluster: Some(old), taken: Some(Index(70)), readings: vec![passed(3)], ..idle() };
         let (channel, node) = (channel(&RegionId::new("main").unwrap(), "http://h"), NodeId::new("gw-1").unwrap());
         let table =
             |cluster| Table::from_entries(&channel, Some(cluster), [(&node, serving.clone(), true)].into_iter());

@@ -120,7 +120,7 @@ pub struct Chosen {
     omitted: u64,
     /// Those that a summary tells, lone sensors among them: another region may have more of them. Only groups that span
     /// regions.
-    told: Vec<GroupKey>,
+    listed: Vec<GroupKey>,
 }
 
 impl Chosen {
@@ -159,7 +159,7 @@ impl Chosen {
             rules: rules.clone(),
             estimated: keys(estimated),
             omitted,
-            told: keys(listed),
+            listed: keys(listed),
             groups: groups.into_iter().map(|(group_ref, members)| (group_ref.to_key(), members)).collect(),
         }
     }
@@ -200,7 +200,7 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
 
 /// What a region's leader publishes of the checkpoint `index`, taken `at`.
 pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
-    let Chosen { region, told, .. } = chosen;
+    let Chosen { region, listed: told, .. } = chosen;
     let parts = |exact_max: usize| told.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
     let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
     let mut retained = parts(SUMMARY_EXACT_MAX);

@@ -22,13 +22,13 @@ pub struct Groups {
     rules: Rules,
     groups: BTreeMap<GroupKey, VecMap<RegionId, Members>>,
     /// Which groups a sensor is in.
-    places: BTreeMap<Sensor, Vec<(GroupKey, RegionId)>>,
+    memberships: BTreeMap<Sensor, Vec<(GroupKey, RegionId)>>,
 }
 
 impl Groups {
     /// None yet.
     pub fn new(rules: Rules) -> Self {
-        Self { rules, groups: BTreeMap::new(), places: BTreeMap::new() }
+        Self { rules, groups: BTreeMap::new(), memberships: BTreeMap::new() }
     }
 
     /// The rules that make them.
@@ -52,14 +52,14 @@ impl Groups {
                 members.push((derived.key().clone(), held(&own, unit, None, edition)));
             }
         }
-        let same = self.places.get(&sensor).is_some_and(|memberships| {
+        let same = self.memberships.get(&sensor).is_some_and(|memberships| {
             memberships.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
                 && memberships.len() == members.len()
         });
         if !same {
             self.remove(&sensor);
             let memberships = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
-            self.places.insert(sensor.clone(), memberships);
+            self.memberships.insert(sensor.clone(), memberships);
         }
         for (key, member) in members {
             let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
@@ -69,7 +69,7 @@ impl Groups {
 
     /// Takes a sensor out.
     pub fn remove(&mut self, sensor: &Sensor) {
-        for (key, region) in self.places.remove(sensor).unwrap_or_default() {
+        for (key, region) in self.memberships.remove(sensor).unwrap_or_default() {
             let Some(regions) = self.groups.get_mut(&key) else { continue };
             if let Some(group) = regions.get_mut(&region) {
                 group.remove(sensor);
@@ -83,12 +83,12 @@ impl Groups {
 
     /// The groups that a sensor is in.
     pub fn of(&self, sensor: &Sensor) -> &[(GroupKey, RegionId)] {
-        self.places.get(sensor).map_or(&[], Vec::as_slice)
+        self.memberships.get(sensor).map_or(&[], Vec::as_slice)
     }
 
     /// All sensors with the time of their newest reading.
     pub fn sensors(&self) -> impl Iterator<Item = (&Sensor, Wall)> {
-        self.places.iter().filter_map(|(sensor, memberships)| {
+        self.memberships.iter().filter_map(|(sensor, memberships)| {
             let (key, region) = memberships.first()?;
             Some((sensor, self.groups.get(key)?.get(region)?.get(sensor)?.member.time))
         })
@@ -97,7 +97,7 @@ impl Groups {
     /// All sensors that were put and not removed, also those that are in no group.
     #[doc(hidden)]
     pub fn known(&self) -> impl ExactSizeIterator<Item = &Sensor> {
-        self.places.keys()
+        self.memberships.keys()
     }
 
     /// How many sensors a group has: in one region, or in all.

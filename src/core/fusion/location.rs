@@ -62,13 +62,13 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     let all = &weighed.data;
     let (part, gate, scale) = match weighed.student {
         Some(_) => {
-            let retained = kept(all, &weighed.part);
+            let retained = retained_data(all, &weighed.part);
             let (gate, scale) = gate(&retained, robust::number(all))?;
             (weighed.part.clone(), gate, scale)
         }
         None => sift(all)?,
     };
-    let mut rest = kept(all, &part);
+    let mut rest = retained_data(all, &part);
     let used = robust::number(&rest);
     if used < 2 && weighed.student.is_some() {
         return None;
@@ -116,7 +116,7 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
 fn sift(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
     let mut part = vec![true; all.len()];
     loop {
-        let rest = kept(all, &part);
+        let rest = retained_data(all, &part);
         let (gate, scale) = gate(&rest, robust::number(all))?;
         for (d, part) in all.iter().zip(&mut part) {
             *part &= gate.takes(d.value, d.sigma);
@@ -127,7 +127,7 @@ fn sift(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
     }
 }
 
-fn kept(all: &[Datum], part: &[bool]) -> Vec<Datum> {
+fn retained_data(all: &[Datum], part: &[bool]) -> Vec<Datum> {
     all.iter().zip(part).filter(|(_, part)| **part).map(|(d, _)| *d).collect()
 }
 

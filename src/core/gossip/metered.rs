@@ -116,6 +116,6 @@ impl Gossip {
 
     /// Makes the next batch of an uplink due at once.
     pub(crate) fn flush_uplink_soon(&mut self, link: LinkId) {
-        self.uplinks.hasten(link);
+        self.uplinks.flush_soon(link);
     }
 }

@@ -32,7 +32,7 @@ use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::signature::is_batch;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Meaning, Metering, NodeInfo, SUSPECT, has_priority};
+use crate::system::{Addr, Metering, NodeInfo, SUSPECT, SystemValue, has_priority};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -43,7 +43,7 @@ pub(crate) use push::SharedTreeState;
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
     /// A new entry of another node was merged.
-    Accepted { from: NodeId, key: Key, entry: Entry, meaning: Meaning },
+    Accepted { from: NodeId, key: Key, entry: Entry, meaning: SystemValue },
     /// An entry was refused.
     Refused { from: NodeId, key: Key, why: EntryRefusal },
     /// A direct neighbour holds these entries of ours.
@@ -356,7 +356,7 @@ impl Gossip {
                         self.push.on_missed(cx.now.mono, link, &origin, lag);
                     }
                     let mut is_suitable = marked.is_some() || suits_shared_tree(&key.channel);
-                    if let Meaning::Node(info) = &meaning {
+                    if let SystemValue::Node(info) = &meaning {
                         is_suitable |= self.push.is_newcomer(&origin);
                         self.push.on_start(&origin, info.start);
                     }
@@ -371,7 +371,7 @@ impl Gossip {
                     }
                     let is_off_the_tree = repaired || marked.is_some() || (!own && !self.push.is_parent(link, &origin));
                     let is_foreign = || match &meaning {
-                        Meaning::Node(info) => info.region != self.params.region,
+                        SystemValue::Node(info) => info.region != self.params.region,
                         _ => self.overlay.is_foreign(&origin),
                     };
                     let passing = Passing { key: &key, stamp: entry.stamp, lag, marked_on };

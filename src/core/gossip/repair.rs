@@ -106,12 +106,12 @@ struct Open {
     /// Number and sum of our fingerprints, as long as the peer has not said that its own differ.
     summary: Option<(u64, u64)>,
     /// Symbols asked for after the first answer.
-    asked: usize,
+    requested: usize,
     /// Fingerprints of the entries that only we hold. They are sent last.
     mine: Vec<u64>,
     /// Entries stamped before this have expired at the other.
     horizon: Wall,
-    heard: Mono,
+    last_seen: Mono,
 }
 
 /// Entries that a peer is to be sent, in chunks.
@@ -220,7 +220,7 @@ impl Repair {
         let horizon = Wall::default();
         let session = self.session;
         let summary = Some(replica.summary_of(partner.share));
-        partner.open = Some(Open { session, young, summary, asked: 0, mine, horizon, heard: cx.now.mono });
+        partner.open = Some(Open { session, young, summary, requested: 0, mine, horizon, last_seen: cx.now.mono });
         partner.missed = false;
         let digest = digest(cx, replica, partner.share, self.session, &Run::default());
         cx.send(link, GossipMessage::StateDigest(digest));
@@ -269,7 +269,7 @@ impl Repair {
     fn on_symbols(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: &StateDigest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = partner.open.as_mut().filter(|open| open.session == theirs.session) else { return };
-        open.heard = cx.now.mono;
+        open.last_seen = cx.now.mono;
         open.summary = None;
         let run = match Run::decode(theirs.count, &theirs.symbols, &theirs.counts) {
             Ok(run) => run,
@@ -286,14 +286,14 @@ impl Repair {
             return self.mend(cx, replica, link, theirs.horizon, difference);
         }
         let guess = sketch::distance(&ours, &run.all_counts()).saturating_mul(GUESS_MARGIN.0) / GUESS_MARGIN.1;
-        let wanted = sketch::symbols_for(guess).max(if open.asked == 0 { 0 } else { run.symbols.len() * 2 });
+        let wanted = sketch::symbols_for(guess).max(if open.requested == 0 { 0 } else { run.symbols.len() * 2 });
         let filters = (theirs.count + replica.summary_of(partner.share).0).saturating_mul(FILTER_BYTES);
         let too_many = wanted as u64 * SYMBOL_BYTES > filters.max(SYMBOLS_WORTH);
         // A peer that sends fewer symbols than were asked for has no more.
-        if too_many || wanted > in_all || run.symbols.len() < open.asked {
+        if too_many || wanted > in_all || run.symbols.len() < open.requested {
             return self.exchange_filters(cx, replica, link, theirs);
         }
-        open.asked = wanted;
+        open.requested = wanted;
         let more = u32::try_from(wanted).ok();
         let request = StateRequest { symbols: more, ..request(cx, replica, partner.share, theirs.session) };
         cx.send(link, GossipMessage::StateRequest(request));
@@ -387,7 +387,7 @@ impl Repair {
         if update.more {
             partner.filling = partner.filling.map(|_| now);
             if let Some(open) = &mut partner.open {
-                open.heard = now;
+                open.last_seen = now;
             }
             return;
         }
@@ -494,7 +494,7 @@ impl Repair {
     /// True while an exchange that we have opened is under way with this peer, or the peer fills our replica.
     fn is_busy(&self, now: Mono, link: LinkId) -> bool {
         let open = self.partners.get(&link).and_then(|partner| partner.open.as_ref());
-        open.is_some_and(|open| self.is_recent(now, open.heard)) || self.is_filled(now, link)
+        open.is_some_and(|open| self.is_recent(now, open.last_seen)) || self.is_filled(now, link)
     }
 
     fn is_filled(&self, now: Mono, link: LinkId) -> bool {

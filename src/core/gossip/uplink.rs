@@ -273,7 +273,7 @@ impl Uplinks {
         }
     }
 
-    pub fn hasten(&mut self, link: LinkId) {
+    pub fn flush_soon(&mut self, link: LinkId) {
         if let Some(uplink) = self.0.get_mut(&link) {
             uplink.due = Mono::ZERO;
         }

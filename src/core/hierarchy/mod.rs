@@ -144,7 +144,7 @@ impl Hierarchy {
 
     /// The top group, to change it. `lead` is applied first (H1).
     pub fn group_mut(&mut self, cx: &mut Cx<'_>, lead: Lead) -> &mut Group {
-        self.judge(cx, lead);
+        self.evaluate(cx, lead);
         &mut self.group
     }
 
@@ -173,7 +173,7 @@ impl Hierarchy {
 
     /// Lets this node campaign at the top only while it leads a region that takes part (H1). It may not be a voter of
     /// the top yet. Then it can lead without counting itself (H9).
-    fn judge(&mut self, cx: &mut Cx<'_>, lead: Lead) {
+    fn evaluate(&mut self, cx: &mut Cx<'_>, lead: Lead) {
         self.region_term = lead.term;
         let takes_part = || self.group.newest().header().voters.regions().contains_key(&self.region);
         let eligible = lead.leads && takes_part();
@@ -192,7 +192,7 @@ impl Hierarchy {
 
     /// Takes the facts since the last call, in order. `reaches` says whether there is a direct link to a node.
     pub fn take_facts(&mut self, cx: &mut Cx<'_>, lead: Lead, reaches: &impl Fn(&NodeId) -> bool) -> Vec<Fact> {
-        self.judge(cx, lead);
+        self.evaluate(cx, lead);
         for fact in self.group.take_facts() {
             match fact {
                 consensus::Fact::Send { to, message } => self.answer(to, message.into()),
@@ -237,7 +237,7 @@ impl Hierarchy {
 
     /// Acts on whatever is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, lead: Lead) {
-        self.judge(cx, lead);
+        self.evaluate(cx, lead);
         if self.group.deadline() <= cx.now.mono {
             self.group.on_deadline(cx);
         }

@@ -30,7 +30,7 @@ pub(super) struct Relays {
 /// A question under way.
 #[derive(Clone, Debug)]
 struct Passing {
-    asked: Mono,
+    requested_at: Mono,
     /// When the answers so far are sent back.
     due: Mono,
     /// Number of voters that were asked.
@@ -47,12 +47,14 @@ impl Relays {
             return;
         }
         while self.passing.len() >= PASSING_MAX {
-            let oldest = self.passing.iter().min_by_key(|(_, passing)| passing.asked).map(|(key, _)| key.clone());
+            let oldest =
+                self.passing.iter().min_by_key(|(_, passing)| passing.requested_at).map(|(key, _)| key.clone());
             oldest.map(|key| self.passing.remove(&key));
         }
         let total = waiting.len();
         let due = now + MAJORITY_TIMEOUT;
-        self.passing.insert((asker.clone(), seq), Passing { asked: now, due, total, waiting, answers: Vec::new() });
+        self.passing
+            .insert((asker.clone(), seq), Passing { requested_at: now, due, total, waiting, answers: Vec::new() });
     }
 
     /// Adds the answer of a node. It is dropped if the node was not asked, or has answered already.
@@ -67,7 +69,7 @@ impl Relays {
             let answers = self.passing.remove(&key).map(|passing| passing.answers).unwrap_or_default();
             self.ready.push((key.0, seq, answers));
         } else if 2 * (passing.total - passing.waiting.len()) > passing.total {
-            passing.due = passing.due.min(now.max(passing.asked) + GRACE);
+            passing.due = passing.due.min(now.max(passing.requested_at) + GRACE);
         }
     }
 
@@ -89,13 +91,13 @@ impl Relays {
     pub(super) fn on_deadline(&mut self, now: Mono) {
         for ((asker, seq), passing) in &mut self.passing {
             if passing.due <= now {
-                passing.due = (now + MAJORITY_TIMEOUT).min(passing.asked + LIFETIME);
+                passing.due = (now + MAJORITY_TIMEOUT).min(passing.requested_at + LIFETIME);
                 if !passing.answers.is_empty() {
                     self.ready.push((asker.clone(), *seq, std::mem::take(&mut passing.answers)));
                 }
             }
         }
-        self.passing.retain(|_, passing| now < passing.asked + LIFETIME);
+        self.passing.retain(|_, passing| now < passing.requested_at + LIFETIME);
     }
 }
 

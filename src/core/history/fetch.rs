@@ -39,7 +39,7 @@ pub(super) struct Fetching {
     /// Blocks whose payload only a gateway may have that has just died.
     postponed: BTreeSet<(Voter, u64)>,
     /// Questions that wait for our disk: who, which block, from which byte on.
-    asked: Vec<(NodeId, Voter, u64, u64)>,
+    requested: Vec<(NodeId, Voter, u64, u64)>,
     /// The block that was last read for others.
     served: Option<(Voter, u64, Option<Arc<Block>>)>,
 }
@@ -54,7 +54,7 @@ impl Default for Fetching {
             due: Mono::NEVER,
             damaged,
             postponed: BTreeSet::new(),
-            asked: Vec::new(),
+            requested: Vec::new(),
             served: None,
         }
     }
@@ -289,9 +289,9 @@ impl History {
             let message = chunk(&chain, number, offset, block.as_deref());
             return self.facts.push(Fact::Send { to: from.clone(), message });
         }
-        if self.fetching.asked.len() < REQUESTS_MAX {
-            let is_read = self.fetching.asked.iter().any(|(_, other, of, _)| (other, *of) == (&chain, number));
-            self.fetching.asked.push((from.clone(), chain.clone(), number, offset));
+        if self.fetching.requested.len() < REQUESTS_MAX {
+            let is_read = self.fetching.requested.iter().any(|(_, other, of, _)| (other, *of) == (&chain, number));
+            self.fetching.requested.push((from.clone(), chain.clone(), number, offset));
             if !is_read {
                 cx.fx.push(Effect::ReadBlock { chain, number });
             }
@@ -300,7 +300,7 @@ impl History {
 
     /// The driver has read a block for those that asked.
     pub fn on_block_read(&mut self, chain: Voter, number: u64, block: Option<Arc<Block>>) {
-        let requested = self.fetching.asked.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
+        let requested = self.fetching.requested.extract_if(.., |(_, other, of, _)| (&*other, *of) == (&chain, number));
         for (to, _, _, offset) in requested {
             self.facts.push(Fact::Send { to, message: chunk(&chain, number, offset, block.as_deref()) });
         }

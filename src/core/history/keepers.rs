@@ -16,7 +16,7 @@ pub struct Ring(Vec<(u64, NodeId)>);
 impl Ring {
     /// A ring of these gateways.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
-        let mut nodes: Vec<_> = nodes.into_iter().map(|node| (place(&node), node)).collect();
+        let mut nodes: Vec<_> = nodes.into_iter().map(|node| (ring_position(&node), node)).collect();
         nodes.sort_unstable();
         nodes.dedup();
         Self(nodes)
@@ -24,7 +24,7 @@ impl Ring {
 
     /// True if this gateway is on the ring.
     pub fn has(&self, node: &NodeId) -> bool {
-        self.0.binary_search(&(place(node), node.clone())).is_ok()
+        self.0.binary_search(&(ring_position(node), node.clone())).is_ok()
     }
 
     /// All gateways on the ring.
@@ -39,7 +39,7 @@ impl Ring {
 
     /// All other gateways, beginning with the one after `node`.
     pub fn successors(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
-        let here = (place(node), node.clone());
+        let here = (ring_position(node), node.clone());
         let after = self.0.partition_point(|other| *other <= here);
         let (before, after) = self.0.split_at(after);
         after.iter().chain(before).map(|(_, other)| other).filter(move |other| **other != here.1)
@@ -52,7 +52,7 @@ pub fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeI
     origins.iter().map(|origin| ring.keepers_of(origin).cloned().collect()).collect()
 }
 
-fn place(node: &NodeId) -> u64 {
+fn ring_position(node: &NodeId) -> u64 {
     xxh3_64(node.as_str().as_bytes())
 }
 

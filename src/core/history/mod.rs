@@ -123,7 +123,7 @@ pub struct History {
     /// Whether a part of our chain is being summed up.
     sums_up: bool,
     /// The last block of each write that the driver has not answered.
-    keeping: VecMap<u64, Arc<Block>>,
+    pending_blocks: VecMap<u64, Arc<Block>>,
     seq: u64,
     /// The heads of all chains that are durable here.
     heads: BTreeMap<Voter, Head>,
@@ -195,7 +195,7 @@ impl History {
             sealing: None,
             is_seal_waiting: false,
             sums_up: false,
-            keeping: VecMap::new(),
+            pending_blocks: VecMap::new(),
             seq: 0,
             heads: found.heads,
             copies,

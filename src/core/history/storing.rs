@@ -22,7 +22,7 @@ pub(super) struct Storing {
     /// The newest own piece that is on disk.
     pub durable: TailPosition,
     /// The newest own piece that the driver was asked to keep.
-    pub asked: TailPosition,
+    pub requested: TailPosition,
     /// When everything is written that is not on disk yet.
     pub due: Mono,
     in_flight: VecDeque<Write>,
@@ -49,7 +49,7 @@ struct Release {
 
 impl Storing {
     pub fn new(durable: TailPosition) -> Self {
-        Self { durable, asked: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
+        Self { durable, requested: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
     }
 }
 
@@ -112,10 +112,10 @@ impl History {
         if !self.fresh.is_empty() {
             self.cut(cx);
         }
-        let first = self.tail.partition_point(|piece| piece.place <= self.storing.asked);
+        let first = self.tail.partition_point(|piece| piece.place <= self.storing.requested);
         let new: Vec<_> = self.tail.range(first..).cloned().collect();
         let Some(last) = new.last() else { return Vec::new() };
-        self.storing.asked = last.place;
+        self.storing.requested = last.place;
         vec![Keep::Tail(new)]
     }
 
@@ -126,7 +126,7 @@ impl History {
 
     fn write(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {
         self.seq += 1;
-        self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.asked, confirm });
+        self.storing.in_flight.push_back(Write { seq: self.seq, tail: self.storing.requested, confirm });
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
@@ -135,14 +135,14 @@ impl History {
         self.seq += 1;
         let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
         if let Some(last) = blocks.last() {
-            self.keeping.insert(self.seq, Arc::clone(last));
+            self.pending_blocks.insert(self.seq, Arc::clone(last));
         }
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
     /// The driver has kept something, or could not.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
-        let block = self.keeping.remove(&seq);
+        let block = self.pending_blocks.remove(&seq);
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
             self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
         }
@@ -166,11 +166,11 @@ impl History {
         self.refuse_writers(&why);
         self.trouble = Some(why);
         self.storing.in_flight.clear();
-        self.storing.asked = self.storing.durable;
+        self.storing.requested = self.storing.durable;
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.try_again);
         self.copies.iter_mut().for_each(|(_, copy)| copy.mark_unwritten());
         if let Some(block) = block {
-            self.keeping.retain(|_, other| other.chain() != block.chain());
+            self.pending_blocks.retain(|_, other| other.chain() != block.chain());
             if block.chain() == self.me {
                 self.sealing = None;
                 self.sums_up = false;

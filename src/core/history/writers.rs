@@ -160,7 +160,7 @@ impl History {
         if self.writers.waiting.is_empty() {
             self.writers.due = Mono::NEVER;
         }
-        if wanted > self.storing.asked {
+        if wanted > self.storing.requested {
             self.keep_own(cx, None);
         }
     }

@@ -48,8 +48,8 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
         let mut from = found;
         let mut begin = at;
         while begin > done && from > 0 && base[from - 1] == text[begin - 1] {
-            from = from - 1;
-            begin = begin - 1;
+            from -= 1;
+            begin -= 1;
         }
         let length = common(&base[from..], &text[begin..]);
         put_varint(&mut out, (begin - done) as u64);

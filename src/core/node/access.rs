@@ -237,7 +237,8 @@ impl Node {
             if !unheard.is_empty() {
                 return refuse(cx, request, RefusedCommand::Unheard(unheard.join(", ")));
             }
-            let is_alive = |node: &NodeId| *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
+            let is_alive =
+                |node: &NodeId| *node == self.me.node || self.replication.liveness_of(node) == Some(Life::Alive);
             let keyless =
                 self.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && is_alive(node));
             let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();

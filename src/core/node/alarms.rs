@@ -184,7 +184,7 @@ impl Node {
     }
 
     fn is_running(&self, node: &NodeId) -> bool {
-        matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect))
+        matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect))
     }
 
     /// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
@@ -211,10 +211,12 @@ impl Node {
                 (Fact::ShareCheckpoint, _) => self.share_checkpoint(cx),
                 (Fact::Challenge(node), _) => self.replication.suspect(cx.now.mono, &node),
                 (Fact::CheckpointNow, Some(group)) => {
-                    group.hasten(cx);
+                    group.checkpoint_now(cx);
                     self.flush_uplink_soon();
                 }
-                (Fact::CheckpointSoon, Some(group)) => group.quicken(self.params.consensus.checkpoint_interval_min()),
+                (Fact::CheckpointSoon, Some(group)) => {
+                    group.checkpoint_within(self.params.consensus.checkpoint_interval_min())
+                }
                 (Fact::CheckpointNow | Fact::CheckpointSoon, None) => {}
             }
         }
@@ -238,7 +240,7 @@ impl Node {
 
 impl Cluster for Node {
     fn liveness(&self, node: &NodeId) -> Option<Liveness> {
-        self.replication.life_of(node)
+        self.replication.liveness_of(node)
     }
 
     fn is_remote(&self, node: &NodeId) -> bool {
@@ -246,7 +248,7 @@ impl Cluster for Node {
             return true;
         }
         let Some(top) = self.top() else { return false };
-        if *node == self.me.node || self.replication.life_of(node).is_some() {
+        if *node == self.me.node || self.replication.liveness_of(node).is_some() {
             return false;
         }
         // The `@node` of a dead gateway expires before its readings do.

@@ -148,7 +148,7 @@ impl Node {
     fn on_forget(&mut self, cx: &mut Cx<'_>, request: RequestId, node: &NodeId) {
         let is_known = self.replica().of_origin(node).next().is_some();
         let votes = self.group().is_some_and(|group| group.voters().of_node(node).is_some());
-        let is_alive = *node == self.me.node || self.replication.life_of(node) == Some(Life::Alive);
+        let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Life::Alive);
         if !is_known {
             return refuse(cx, request, RefusedCommand::UnknownNode(node.clone()));
         }
@@ -223,7 +223,7 @@ impl Node {
         self.clients.await_voting(request, node, may, after);
         self.plan_voters(cx);
         if let Some(group) = self.region.group_mut() {
-            group.hasten(cx);
+            group.checkpoint_now(cx);
         }
     }
 
@@ -248,7 +248,7 @@ impl Node {
         match self.region.group_mut() {
             Some(group) if !group.is_leader() => redirect(cx, request, leader),
             Some(group) => {
-                group.hasten(cx);
+                group.checkpoint_now(cx);
                 self.clients.await_top(request);
             }
             None => {

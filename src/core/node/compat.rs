@@ -37,7 +37,7 @@ impl Node {
     /// Needed for the first and second 0.1.0, which wait for a checkpoint that gossip announces.
     pub(super) fn checkpoint_for_outdated_region(&mut self, cx: &mut Cx<'_>) {
         if let Some(group) = self.region.group_mut() {
-            group.hasten(cx);
+            group.checkpoint_now(cx);
         }
     }
 

@@ -5,7 +5,7 @@ use crate::id::Channel;
 use crate::node::Node;
 use crate::state::entry::{KeyedEntry, Value};
 use crate::system;
-use crate::system::{SenderState, Serving};
+use crate::system::{OutputProgress, SenderState};
 
 impl Node {
     /// Takes up the progress that was stored before this start.
@@ -19,8 +19,8 @@ impl Node {
 
     /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
     /// written at once: to lose that would cost readings.
-    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, output_progress: Serving) {
-        let beginning = |output_progress: &Serving| {
+    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, output_progress: OutputProgress) {
+        let beginning = |output_progress: &OutputProgress| {
             (
                 output_progress.since,
                 output_progress.readings.len(),
@@ -37,12 +37,12 @@ impl Node {
     }
 
     /// What this node has last published of each target, also of those that are no longer configured.
-    pub(crate) fn deliveries(&self) -> impl Iterator<Item = (&Channel, &Serving)> {
+    pub(crate) fn deliveries(&self) -> impl Iterator<Item = (&Channel, &OutputProgress)> {
         self.deliveries.iter()
     }
 
     /// What this node has last published of a target, also before its start.
-    pub(crate) fn serving(&self, channel: &Channel) -> Option<&Serving> {
+    pub(crate) fn serving(&self, channel: &Channel) -> Option<&OutputProgress> {
         self.deliveries.get(channel)
     }
 }

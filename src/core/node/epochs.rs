@@ -74,7 +74,7 @@ impl Node {
 
     pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
         let is_running = gateway.node == self.me.node
-            || matches!(self.replication.life_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
+            || matches!(self.replication.liveness_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
         is_running
             && self
                 .replication

@@ -178,7 +178,7 @@ impl Node {
                 confirming.remove(&member.voter.node);
             }
             if with_history.contains(&member.voter.node) {
-                if member.alive && replication.life_of(&member.voter.node) != Some(Liveness::Dead) {
+                if member.alive && replication.liveness_of(&member.voter.node) != Some(Liveness::Dead) {
                     alive.insert(member.voter.node.clone());
                 }
                 if is_present {

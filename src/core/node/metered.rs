@@ -122,7 +122,7 @@ impl Node {
 
     /// The hub that a living gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
-        let is_alive = *node == self.me.node || self.replication.life_of(node) == Some(Liveness::Alive);
+        let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
         if !is_alive {
             return None;
         }
@@ -169,7 +169,7 @@ impl Node {
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
     pub(super) fn uplinks(&self, now: Mono) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
         let is_alive = |(hub, start): (NodeId, _)| {
-            let lives = hub == self.me.node || self.replication.life_of(&hub) == Some(Liveness::Alive);
+            let lives = hub == self.me.node || self.replication.liveness_of(&hub) == Some(Liveness::Alive);
             self.replication.is_metered()
                 || (lives && self.replication.info_of(&hub).is_some_and(|info| info.start == start))
         };

@@ -70,7 +70,7 @@ use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::system::Serving;
+use crate::system::OutputProgress;
 use crate::time::{Mono, Now};
 use crate::vec_map::VecMap;
 use crate::writes::Writes;
@@ -116,7 +116,7 @@ pub struct Node {
     queries: Queries,
     probes: Probes,
     /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
-    deliveries: VecMap<Channel, Serving>,
+    deliveries: VecMap<Channel, OutputProgress>,
     /// `None` if the driver keeps no history.
     history: Option<History>,
     /// When the node stops, once it leaves.

@@ -66,7 +66,7 @@ impl Node {
         let is_metered = self.replication.is_metered();
         let sends = self.is_leader() && (is_metered || self.is_quiet());
         let is_gone =
-            |node: &NodeId| self.replication.life_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
+            |node: &NodeId| self.replication.liveness_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
         let Some(leader) = sends.then(|| self.top_claim()).flatten().filter(|leader| !is_gone(&leader.node)) else {
             return;
         };
@@ -130,9 +130,9 @@ impl Node {
         hierarchy.regions_mut().committed(news.checkpoint.clone());
         let top = hierarchy.group_mut(cx, lead);
         if is_first && top.leads_since().is_some_and(|since| cx.now.mono < since + GATHER) {
-            top.hasten(cx);
+            top.checkpoint_now(cx);
         } else if is_missed {
-            top.quicken(GATHER);
+            top.checkpoint_within(GATHER);
         }
         let ack = self.quiet.inbox.on_news(news);
         self.route_ack(cx, ack);
@@ -156,7 +156,7 @@ impl Node {
 
     fn has_living_leader(&self, region: &RegionId) -> bool {
         let leader = self.hierarchy.as_ref().and_then(|hierarchy| hierarchy.regions().leader(region));
-        let is_alive = |node| matches!(self.replication.life_of(node), Some(Liveness::Alive | Liveness::Suspect));
+        let is_alive = |node| matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect));
         leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
     }
 

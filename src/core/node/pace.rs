@@ -29,7 +29,7 @@ impl Node {
         if waiting.region == self.params.region
             && let Some(group) = self.region.group_mut()
         {
-            group.quicken(interval);
+            group.checkpoint_within(interval);
         }
     }
 
@@ -49,7 +49,7 @@ impl Node {
         if let Some(group) = self.region.group_mut()
             && std::mem::take(&mut self.quiet.awaits_change)
         {
-            group.quicken(interval);
+            group.checkpoint_within(interval);
         }
     }
 
@@ -64,7 +64,7 @@ impl Node {
         if let Some(interval) = patience.into_iter().chain(others).min()
             && let Some(group) = self.region.group_mut()
         {
-            group.quicken(interval);
+            group.checkpoint_within(interval);
         }
     }
 }

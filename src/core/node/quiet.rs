@@ -71,7 +71,7 @@ impl Node {
         let is_quiet = self.is_quiet();
         let lead = self.region.lead();
         let leader = if is_quiet && !self.quiet.is_leader_deposed { self.top().and_then(Group::leader) } else { None };
-        let trusted = leader.filter(|leader| self.replication.life_of(leader) == Some(Liveness::Alive));
+        let trusted = leader.filter(|leader| self.replication.liveness_of(leader) == Some(Liveness::Alive));
         let theirs = trusted.and_then(|leader| self.replication.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
         let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };

@@ -41,7 +41,7 @@ pub(super) struct Region {
     /// The newest claim to lead each region.
     claims: VecMap<RegionId, (Term, NodeId)>,
     /// What operators have asked since this node leads, until a document says it.
-    asked: VecMap<NodeId, Wish>,
+    requested: VecMap<NodeId, Wish>,
     /// Nodes that never vote.
     non_voters: BTreeSet<NodeId>,
     plan_due: Mono,
@@ -83,7 +83,7 @@ impl Region {
         Self {
             group: None,
             claims: VecMap::new(),
-            asked: VecMap::new(),
+            requested: VecMap::new(),
             non_voters: BTreeSet::new(),
             plan_due: Mono::ZERO,
             making: Making::default(),
@@ -195,12 +195,12 @@ impl Region {
 
     /// An operator removes a voter, or a node that could become one. The next document says so.
     pub fn take_out(&mut self, voter: Voter) {
-        self.asked.insert(voter.node.clone(), Wish::Out(voter));
+        self.requested.insert(voter.node.clone(), Wish::Out(voter));
     }
 
     /// An operator lets a removed node vote again. The next document says so.
     pub fn ask_back(&mut self, node: NodeId) {
-        self.asked.insert(node, Wish::Back);
+        self.requested.insert(node, Wish::Back);
     }
 
     /// The voters that operators have removed, by the accepted document and by what was asked since. A node that is back
@@ -208,8 +208,8 @@ impl Region {
     fn removed(&self, replication: &Replication) -> BTreeSet<Voter> {
         let committed = self.group.as_ref().map(|group| group.accepted().header().removed.clone()).unwrap_or_default();
         let mut removed: BTreeSet<Voter> =
-            committed.into_iter().filter(|voter| !self.asked.contains_key(&voter.node)).collect();
-        removed.extend(self.asked.values().filter_map(|wish| match wish {
+            committed.into_iter().filter(|voter| !self.requested.contains_key(&voter.node)).collect();
+        removed.extend(self.requested.values().filter_map(|wish| match wish {
             Wish::Out(voter) => Some(voter.clone()),
             Wish::Back => None,
         }));
@@ -223,7 +223,7 @@ impl Region {
         self.published_voters = None;
         self.named = Named::default();
         if !group.is_leader() {
-            return self.asked.clear();
+            return self.requested.clear();
         }
         self.claims.insert(self.params.region.clone(), (group.hard().term, self.me.node.clone()));
         self.plan_due = now + PLAN_INTERVAL;

@@ -209,10 +209,10 @@ impl Node {
         let wanted = rule_state.pending.as_ref().map_or(rule_state.newest.number, |(_, set)| set.number);
         let of_region = if self.hierarchy.is_some() { rule_state.newest.number } else { wanted };
         if let Some(group) = self.region.group_mut().filter(|group| is_behind(group, of_region)) {
-            group.hasten(cx);
+            group.checkpoint_now(cx);
         }
         if let Some(hierarchy) = self.hierarchy.as_mut().filter(|hierarchy| is_behind(hierarchy.group(), wanted)) {
-            hierarchy.group_mut(cx, self.region.lead()).hasten(cx);
+            hierarchy.group_mut(cx, self.region.lead()).checkpoint_now(cx);
         }
         self.report_rules(cx);
     }

@@ -253,7 +253,7 @@ impl Node {
     }
 
     fn is_alive_in_region(&self, node: &NodeId, info: &NodeInfo) -> bool {
-        info.region == self.params.region && !info.left && self.replication.life_of(node) != Some(Liveness::Dead)
+        info.region == self.params.region && !info.left && self.replication.liveness_of(node) != Some(Liveness::Dead)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::node::Node;
 use crate::node::upgrade::finish_upgrade;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
-use crate::system::{Meaning, NodeInfo};
+use crate::system::{NodeInfo, SystemValue};
 use crate::{gossip, liveness, system};
 
 impl Node {
@@ -110,20 +110,20 @@ impl Node {
     }
 
     /// A new entry of another node was merged.
-    fn on_accepted(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: Key, entry: Entry, system_value: Meaning) {
+    fn on_accepted(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: Key, entry: Entry, system_value: SystemValue) {
         match system_value {
-            Meaning::Reading(_) if self.replica().hides(key.borrowed(), &entry) => return,
-            Meaning::Reading(_) => {}
+            SystemValue::Reading(_) if self.replica().hides(key.borrowed(), &entry) => return,
+            SystemValue::Reading(_) => {}
             _ => self.on_system_entry(cx, from, &key, &entry, system_value),
         }
         cx.fx.push(Effect::Changed { key, entry });
     }
 
     #[inline(never)]
-    fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, system_value: Meaning) {
+    fn on_system_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, key: &Key, entry: &Entry, system_value: SystemValue) {
         match &system_value {
-            Meaning::Node(info) => self.on_member(cx, &key.origin, info, entry.stamp),
-            Meaning::Leader(claim) => {
+            SystemValue::Node(info) => self.on_member(cx, &key.origin, info, entry.stamp),
+            SystemValue::Leader(claim) => {
                 self.region.on_claim(&key.origin, claim.clone());
                 self.on_region_entry(cx, from, &key.origin, &system_value);
                 if self.is_leader() {
@@ -131,34 +131,34 @@ impl Node {
                 }
             }
             // The neighbour that sent the entry is asked for the document, and not the leader (H10).
-            Meaning::Checkpoint(checkpoint) => {
+            SystemValue::Checkpoint(checkpoint) => {
                 self.on_checkpoint_ref(cx, from, checkpoint);
                 self.on_region_entry(cx, from, &key.origin, &system_value);
             }
-            Meaning::Voters(_) | Meaning::Top(_) => self.on_region_entry(cx, from, &key.origin, &system_value),
-            Meaning::Waiting(waiting) => self.on_waiting(waiting),
-            Meaning::SharedTree(tree) => self.replication.on_shared_tree(cx, &key.origin, entry.stamp, tree),
-            Meaning::History(chains) => {
+            SystemValue::Voters(_) | SystemValue::Top(_) => self.on_region_entry(cx, from, &key.origin, &system_value),
+            SystemValue::Waiting(waiting) => self.on_waiting(waiting),
+            SystemValue::SharedTree(tree) => self.replication.on_shared_tree(cx, &key.origin, entry.stamp, tree),
+            SystemValue::History(chains) => {
                 if !self.replication.is_remote(&key.origin)
                     && let Some(history) = self.history.as_mut()
                 {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }
-            Meaning::Probe(probe) => self.on_probe(cx, from, &key.origin, entry.stamp, probe),
-            Meaning::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
-            Meaning::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
-            Meaning::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
-            Meaning::Suspect(node, suspicion) => {
+            SystemValue::Probe(probe) => self.on_probe(cx, from, &key.origin, entry.stamp, probe),
+            SystemValue::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
+            SystemValue::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
+            SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),
+            SystemValue::Suspect(node, suspicion) => {
                 self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
             }
-            Meaning::Reading(_) | Meaning::Summary(_) | Meaning::Health(_) => {}
+            SystemValue::Reading(_) | SystemValue::Summary(_) | SystemValue::Health(_) => {}
             // The leader looks for them when it judges.
-            Meaning::Alarms(_) | Meaning::Told(_) | Meaning::Tell(_) | Meaning::Unknown => {}
+            SystemValue::Alarms(_) | SystemValue::Told(_) | SystemValue::Tell(_) | SystemValue::Unknown => {}
             // Outputs look for them when they send.
-            Meaning::Serving(_) => {}
+            SystemValue::Serving(_) => {}
             // So do those who wait for one, and who give them.
-            Meaning::Turn(_) => {}
+            SystemValue::Turn(_) => {}
         }
     }
 

@@ -204,7 +204,7 @@ fn what_a_forgotten_node_said_is_gone_everywhere_and_said_anew_when_it_comes_bac
     let knows = |w: &World, node: &str| w.nodes[node].replica().of_origin(&name("gw-0")).next().is_some();
     world.run_until(SECONDS(20), |w| w.committed("gw-1").is_some() && THREE.iter().all(|node| knows(w, node)));
     world.kill("gw-0");
-    let life = |w: &World, node: &str| w.nodes[node].life_of(&name("gw-0"));
+    let life = |w: &World, node: &str| w.nodes[node].liveness_of(&name("gw-0"));
     world.run_until(SECONDS(20), |w| life(w, "gw-1") == Some(Liveness::Dead));
     let request = world.ask("gw-1", Command::Forget { node: name("gw-0") });
     world.run_until(SECONDS(5), |w| w.reply(request).is_some());

@@ -13,7 +13,7 @@ use crate::node::Node;
 use crate::node::agreement::hear;
 use crate::node::clients::{refuse, reply};
 use crate::state::entry::Value;
-use crate::system::{CheckpointRef, Meaning, Outline, TopClaim};
+use crate::system::{CheckpointRef, Outline, SystemValue, TopClaim};
 use crate::view::Liveness;
 use crate::{consensus, hierarchy, system};
 
@@ -172,8 +172,16 @@ impl Node {
 
     /// The leader of a region, or of the top, has published something. Documents are fetched from the neighbour that
     /// sent the entry, so that not every node asks the leader (H10).
-    pub(super) fn on_region_entry(&mut self, cx: &mut Cx<'_>, from: &NodeId, origin: &NodeId, system_value: &Meaning) {
-        if let (Meaning::Top(TopClaim { committed: Some((index, hash)), .. }), None) = (system_value, &self.hierarchy) {
+    pub(super) fn on_region_entry(
+        &mut self,
+        cx: &mut Cx<'_>,
+        from: &NodeId,
+        origin: &NodeId,
+        system_value: &SystemValue,
+    ) {
+        if let (SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }), None) =
+            (system_value, &self.hierarchy)
+        {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
             // versions do not start on a store that has such a one without its body.
             if *index > Index(0) {
@@ -184,12 +192,12 @@ impl Node {
         let is_quiet = self.is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match system_value {
-            Meaning::Leader(claim) => self.on_leader_claim(cx, origin, claim),
+            SystemValue::Leader(claim) => self.on_leader_claim(cx, origin, claim),
             // In a quiet cluster, only the region itself has heard of it.
-            Meaning::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
-            Meaning::Checkpoint(checkpoint) => self.note_checkpoint(checkpoint),
-            Meaning::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),
-            Meaning::Top(claim) => {
+            SystemValue::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
+            SystemValue::Checkpoint(checkpoint) => self.note_checkpoint(checkpoint),
+            SystemValue::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),
+            SystemValue::Top(claim) => {
                 hierarchy.regions_mut().claim_top(claim.term, origin);
                 let index = |claim: &TopClaim| claim.committed.map(|(index, _)| index);
                 if self.quiet.top.as_ref().is_none_or(|known| index(known) <= index(claim)) {
@@ -216,7 +224,7 @@ impl Node {
         let replication = &self.replication;
         let sessions = &self.sessions;
         let is_unreachable =
-            |node: &NodeId| replication.life_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
+            |node: &NodeId| replication.liveness_of(node) == Some(Liveness::Alive) && sessions.link_of(node).is_none();
         hierarchy.yield_if_unreachable(cx, is_unreachable);
         if hierarchy.group().is_leader() {
             let may_vote = |region: &RegionId| {
@@ -231,7 +239,7 @@ impl Node {
 
     /// Gives a new top level everything that the leaders of regions have published.
     pub(super) fn replay_region_entries(&mut self, cx: &mut Cx<'_>) {
-        let announced: Vec<(NodeId, Meaning)> = self
+        let announced: Vec<(NodeId, SystemValue)> = self
             .replication
             .replica()
             .iter()
@@ -246,7 +254,7 @@ impl Node {
         }
         self.tick_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).
-        self.region.group_mut().into_iter().for_each(|group| group.hasten(cx));
+        self.region.group_mut().into_iter().for_each(|group| group.checkpoint_now(cx));
     }
 
     /// The leader of the top, as far as this node knows.

@@ -36,7 +36,7 @@ pub(super) struct Turns {
     /// The clients that wait for ours, and since when.
     waiting: Vec<(RequestId, Mono)>,
     /// The numbers under which we asked for it lately, and when.
-    asked: Vec<(u32, Mono)>,
+    requests: Vec<(u32, Mono)>,
     /// Who had it when we looked last.
     last: Option<(NodeId, u32)>,
     /// When we got it, until others know that we are back, or have not used it.
@@ -109,7 +109,7 @@ impl Node {
         let now = cx.now.mono;
         let own = self.turn_of(&self.me.node);
         let valid = self.timeouts(VALID);
-        self.turns.asked.retain(|(_, at)| now < *at + valid);
+        self.turns.requests.retain(|(_, at)| now < *at + valid);
         let given = self.region.leader().and_then(|leader| self.turn_of(leader).given);
         if given.is_some() && given != self.turns.last {
             self.turns.waiting.iter_mut().for_each(|(_, since)| *since = now);
@@ -131,18 +131,18 @@ impl Node {
             return;
         }
         let is_ours = |(to, number): &(NodeId, u32)| {
-            *to == self.me.node && self.turns.asked.iter().any(|(requested, _)| requested == number)
+            *to == self.me.node && self.turns.requests.iter().any(|(requested, _)| requested == number)
         };
         if let Some((_, number)) = given.filter(is_ours) {
-            self.turns.asked.clear();
+            self.turns.requests.clear();
             self.turns.took = Some(now);
             // A newer number may be under way by now, and this one is what counts.
             self.publish_restart_lease(cx, &Turn { asks: Some(number), ..own });
             return self.turns.waiting.drain(..).for_each(|(request, _)| reply(cx, request, Reply::Done));
         }
-        if self.turns.asked.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEWED)) {
+        if self.turns.requests.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEWED)) {
             let number = cx.rng.bits() as u32;
-            self.turns.asked.push((number, now));
+            self.turns.requests.push((number, now));
             self.publish_restart_lease(cx, &Turn { asks: Some(number), ..own });
         }
     }

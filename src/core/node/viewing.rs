@@ -59,8 +59,8 @@ impl Node {
     }
 
     /// The state of another node; `None` if it is not known.
-    pub fn life_of(&self, node: &NodeId) -> Option<Liveness> {
-        self.replication.life_of(node)
+    pub fn liveness_of(&self, node: &NodeId) -> Option<Liveness> {
+        self.replication.liveness_of(node)
     }
 
     /// Number of keys that wait to be sent, on all links.
@@ -84,7 +84,7 @@ impl Node {
     }
 
     fn is_down(&self, node: &NodeId) -> bool {
-        *node != self.me.node && matches!(self.replication.life_of(node), Some(Liveness::Dead | Liveness::Left))
+        *node != self.me.node && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
     }
 
     /// False if a claim to lead another region cannot be true any more.
@@ -220,7 +220,7 @@ impl Node {
             .into_iter()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
-                let state = self.replication.life_of(node).unwrap_or(Liveness::Dead);
+                let state = self.replication.liveness_of(node).unwrap_or(Liveness::Dead);
                 MemberView {
                     voter: votes(node, &info),
                     queries: info.supports(Feature::Queries),

@@ -22,14 +22,14 @@ use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::state::sketch;
 use crate::state::sketch::{Sketch, Symbol};
 use crate::system;
-use crate::system::{ForgetChannel, Meaning};
+use crate::system::{ForgetChannel, SystemValue};
 use crate::time::Wall;
 
 /// The result of merging an entry that a peer sent.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
     /// It was merged: it is the newest of its key.
-    New { key: Key, entry: Entry, meaning: Meaning },
+    New { key: Key, entry: Entry, meaning: SystemValue },
     /// The replica has it already, or a newer one.
     Duplicate,
     /// It was not merged.
@@ -78,7 +78,7 @@ struct Hidden {
     /// Later ones as well, if they repeat the reading of this time.
     time: Option<Wall>,
     /// This is known until `retain` after this time, and so at least as long as the entry is held.
-    said: Wall,
+    published_at: Wall,
 }
 
 impl Hidden {
@@ -388,7 +388,7 @@ impl Replica {
         }
         self.expired_to = horizon;
         for channels in self.hidden.values_mut() {
-            channels.retain(|_, hidden| hidden.said >= horizon);
+            channels.retain(|_, hidden| hidden.published_at >= horizon);
         }
         self.hidden.retain(|_, channels| !channels.is_empty());
         self.drop_where(|_, entry| entry.stamp.wall() < horizon)
@@ -412,12 +412,12 @@ impl Replica {
         let ForgetChannel { origin, channel, up_to, time } = forget;
         let published_at = published_at.max(up_to.wall());
         let hidden =
-            self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, said: published_at });
+            self.hidden.entry(origin).or_default().entry(channel).or_insert(Hidden { up_to, time, published_at });
         if up_to > hidden.up_to {
             hidden.up_to = up_to;
             hidden.time = time;
         }
-        hidden.said = published_at.max(hidden.said);
+        hidden.published_at = published_at.max(hidden.published_at);
     }
 
     /// Drops entries of all origins except `own` that are stamped after `bound`. Returns their number.
@@ -489,7 +489,7 @@ impl Replica {
     /// Adds an entry at the place that was found for it.
     fn put(&mut self, key: Key, entry: Entry, slot: Slot) {
         if key.channel.as_str().starts_with(system::FORGET_CHANNEL)
-            && let Ok(Meaning::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
+            && let Ok(SystemValue::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
         {
             self.hide(*forget, entry.stamp.wall());
         }

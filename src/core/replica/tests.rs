@@ -282,7 +282,7 @@ fn a_newer_versions_channel_is_kept_and_what_is_no_reading_is_refused() {
         ..entry(1, b'a', 0, 0, Scope::Global)
     };
     let later = replica().admit(odd("@later/x", r#"{"a":1}"#), WALL);
-    assert!(matches!(later, Outcome::New { meaning: Meaning::Unknown, .. }), "{later:?}");
+    assert!(matches!(later, Outcome::New { meaning: SystemValue::Unknown, .. }), "{later:?}");
     let long = format!("\"{}\"", "x".repeat(crate::state::entry::VALUE_BYTES_MAX - 1));
     for (channel, text) in [
         ("temp", r#"{"time":1}"#),

@@ -7,7 +7,7 @@ use super::SeriesError;
 pub struct Writer {
     bytes: Vec<u8>,
     /// Bits that do not fill a word yet, in its lowest places. What stands above them is shifted out later.
-    held: u64,
+    buffered: u64,
     count: u32,
 }
 
@@ -17,14 +17,14 @@ impl Writer {
         debug_assert!(width >= 64 || value >> width == 0, "{value} is wider than {width} bits");
         let room = 64 - self.count;
         if width < room {
-            self.held = self.held << width | value;
+            self.buffered = self.buffered << width | value;
             self.count += width;
             return;
         }
         let over = width - room;
-        let word = self.held.checked_shl(room).unwrap_or(0) | value >> over;
+        let word = self.buffered.checked_shl(room).unwrap_or(0) | value >> over;
         self.bytes.extend_from_slice(&word.to_be_bytes());
-        self.held = value;
+        self.buffered = value;
         self.count = over;
     }
 
@@ -40,7 +40,7 @@ impl Writer {
 
     /// The bytes; the last is filled up with zeros.
     pub fn finish(mut self) -> Vec<u8> {
-        let rest = self.held.checked_shl(64 - self.count).unwrap_or(0).to_be_bytes();
+        let rest = self.buffered.checked_shl(64 - self.count).unwrap_or(0).to_be_bytes();
         self.bytes.extend_from_slice(&rest[..self.count.div_ceil(8) as usize]);
         self.bytes
     }

@@ -200,7 +200,7 @@ fn ascending<R: Record>(records: &[R]) -> Cow<'_, [R]> {
 struct Times {
     columns: Vec<Vec<i64>>,
     /// Columns by their lengths and sums: equal ones are found without comparing all.
-    places: BTreeMap<(usize, i64), Vec<usize>>,
+    indices: BTreeMap<(usize, i64), Vec<usize>>,
 }
 
 impl Times {
@@ -209,7 +209,7 @@ impl Times {
         // Weighted, for two columns that differ in two times may well have the same plain sum.
         let sum =
             times().zip((1i64..).step_by(2)).fold(0i64, |sum, (t, weight)| sum.wrapping_add(t.wrapping_mul(weight)));
-        let alike = self.places.entry((records.len(), sum)).or_default();
+        let alike = self.indices.entry((records.len(), sum)).or_default();
         if let Some(index) = alike.iter().find(|index| times().eq(self.columns[**index].iter().copied())) {
             return *index;
         }

@@ -51,7 +51,7 @@ impl Symbol {
 #[derive(Clone, Copy)]
 struct Hashed {
     symbol: Symbol,
-    places: SymbolIndices,
+    indices: SymbolIndices,
 }
 
 impl Hashed {
@@ -63,7 +63,7 @@ impl Hashed {
         bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         bits ^= bits >> 31;
         let symbol = Symbol { sum: fingerprint, check: bits as u32, count: 1 };
-        Self { symbol, places: SymbolIndices { state: bits | 1, next: 0 } }
+        Self { symbol, indices: SymbolIndices { state: bits | 1, next: 0 } }
     }
 }
 
@@ -219,8 +219,8 @@ impl Change {
         match self {
             Self::Added(fingerprint) => Hashed::of(fingerprint),
             Self::Removed(fingerprint) => {
-                let Hashed { symbol, places } = Hashed::of(fingerprint);
-                Hashed { symbol: symbol.negated(), places }
+                let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
+                Hashed { symbol: symbol.negated(), indices: places }
             }
         }
     }
@@ -242,7 +242,7 @@ fn apply(symbols: &mut [Symbol], changes: &[Change]) {
     let mut drawn = [0.0; PENDING_MAX];
     for (at, hashed) in changes.iter().map(|change| change.hashed()).enumerate() {
         added[at] = hashed.symbol;
-        states[at] = hashed.places.state;
+        states[at] = hashed.indices.state;
     }
     let end = symbols.len().min(SYMBOLS_MAX);
     let mut left = changes.len();
@@ -295,7 +295,7 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
             // So many fingerprints do not fit into these symbols: they are false.
             return None;
         }
-        let Hashed { symbol, places } = Hashed::of(fingerprint);
+        let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
         let taken = if theirs { symbol.negated() } else { symbol };
         for index in places {
             let Some(at) = left.get_mut(index) else { break };

@@ -11,7 +11,7 @@ use crate::time::Wall;
 
 /// The value of the entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Serving {
+pub struct OutputProgress {
     /// Whether the writer can send there now.
     pub reaches: bool,
     /// The cluster whose checkpoints these are. One that was recovered counts them anew.
@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_entry_without_settings_is_of_a_running_output() {
-        let serving: Serving = serde_json::from_str(r#"{"reaches":true,"began":5}"#).unwrap();
-        assert_eq!(serving, Serving { reaches: true, began: Index(5), ..Serving::default() });
+        let serving: OutputProgress = serde_json::from_str(r#"{"reaches":true,"began":5}"#).unwrap();
+        assert_eq!(serving, OutputProgress { reaches: true, began: Index(5), ..OutputProgress::default() });
     }
 }

@@ -202,7 +202,7 @@ pub async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
     let report = Report { schema: "sensorctl/bench-catchup/v1", entries: args.entries, host, newcomers, paused };
     let paused = report.paused.iter().map(Item::Stopped);
     let items: Vec<Item<'_>> = report.newcomers.iter().map(Item::Newcomer).chain(paused).collect();
-    output::print_with(cx.format, &report, &items, |wide| shown(&report, wide))?;
+    output::print_with(cx.format, &report, &items, |wide| format_report(&report, wide))?;
     if cx.format.is_for_people() {
         eprintln!("\n{}", report.host.line());
         eprintln!("medians of {} newcomers; all nodes share {} processors", args.newcomers, report.host.cores);
@@ -345,7 +345,7 @@ async fn kept(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<
 }
 
 /// The report as a table.
-fn shown(report: &Report, wide: bool) -> String {
+fn format_report(report: &Report, wide: bool) -> String {
     let newcomers = (!report.newcomers.is_empty()).then_some(Line::Newcomers(report));
     let paused = report.paused.as_ref().map(|paused| Line::Paused(report, paused));
     output::table(&columns(), &newcomers.into_iter().chain(paused).collect::<Vec<_>>(), wide)

@@ -99,7 +99,7 @@ pub async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     let process_bytes = gateways[0].written()? - process_before;
     drop(gateways);
     if at_device.is_none() {
-        output::say("the folder has no block device of its own, so the figure lacks what the file system adds");
+        output::print_note("the folder has no block device of its own, so the figure lacks what the file system adds");
     }
     let bytes = at_device.unwrap_or(process_bytes);
     let mb_a_day = bytes as f64 / 1e6 * 1440.0 / f64::from(args.minutes);

@@ -9,7 +9,7 @@ use sensorctl_core::message::{AgreementMessage, Message, RelayMessage};
 use sensorctl_core::notice::Notice;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
-use sensorctl_core::system::Meaning;
+use sensorctl_core::system::SystemValue;
 use sensorctl_core::view::Activity;
 
 /// Name of the top in marks. A region has its own name.
@@ -59,13 +59,13 @@ impl Mark {
         }
         let node = || key.origin.to_string();
         match system::understand(&key.channel, &entry.value) {
-            Ok(Meaning::Leader(claim)) => {
+            Ok(SystemValue::Leader(claim)) => {
                 vec![Self::Leads { group: claim.region.to_string(), node: node(), term: claim.term.get() }]
             }
-            Ok(Meaning::Checkpoint(at)) => {
+            Ok(SystemValue::Checkpoint(at)) => {
                 vec![Self::Committed { group: at.region.to_string(), node: node(), index: at.index.get() }]
             }
-            Ok(Meaning::Top(claim)) => {
+            Ok(SystemValue::Top(claim)) => {
                 let leads = Self::Leads { group: TOP.to_owned(), node: node(), term: claim.term.get() };
                 let committed = claim.committed.map(|(index, _)| {
                     let group = TOP.to_owned();

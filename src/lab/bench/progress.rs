@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle, WeakProgressBar};
 
-use sensorctl_cli::print::output::say;
+use sensorctl_cli::print::output::print_note;
 
 /// Least time between two lines.
 const TICK: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ fn print_lines(bar: &WeakProgressBar) {
         std::thread::park_timeout(TICK);
         let Some(bar) = bar.upgrade().filter(|bar| !bar.is_finished()) else { return };
         if let Some(line) = lines.tick(&bar) {
-            say(&line);
+            print_note(&line);
         }
     }
 }

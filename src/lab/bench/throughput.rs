@@ -212,7 +212,7 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     };
     let floods = report.floods.iter().map(Item::Flood);
     let items: Vec<Item<'_>> = floods.chain(report.hot.iter().map(Item::Hot)).collect();
-    output::print_with(cx.format, &report, &items, |wide| shown(&report, wide))?;
+    output::print_with(cx.format, &report, &items, |wide| format_report(&report, wide))?;
     if cx.format.is_for_people() {
         eprintln!("\n{}", report.host.line());
         eprintln!(
@@ -331,7 +331,7 @@ fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
 }
 
 /// The report as a table.
-fn shown(report: &Report, wide: bool) -> String {
+fn format_report(report: &Report, wide: bool) -> String {
     let hot = (!report.hot.is_empty()).then_some(Line::Hot(report));
     output::table(&columns(), &[Line::Floods(report)].into_iter().chain(hot).collect::<Vec<_>>(), wide)
 }

@@ -85,7 +85,7 @@ impl Clients {
             for level in Level::ALL {
                 tasks.spawn(stopped(enough.clone(), begin(rng.fork()).write(node.clone(), level)));
             }
-            tasks.spawn(stopped(enough.clone(), begin(rng.fork()).look(node.clone())));
+            tasks.spawn(stopped(enough.clone(), begin(rng.fork()).query(node.clone())));
         }
         for _ in 0..readers {
             tasks.spawn(stopped(enough.clone(), begin(rng.fork()).read(nodes.to_vec())));
@@ -245,7 +245,7 @@ impl Worker {
             let invoked_us = machine_micros();
             let path = "/v1/checkpoints/latest?linearizable=true";
             if let Ok(latest) = self.to(&node).command::<Latest>(Method::GET, path, None::<&()>, TIMEOUT).await {
-                let found = latest.checkpoint.as_ref().map(position);
+                let found = latest.checkpoint.as_ref().map(place);
                 let index = found.as_ref().map(|position| position.index);
                 let answered_us = Some(machine_micros());
                 self.recorder.op(Op {
@@ -265,7 +265,7 @@ impl Worker {
         }
     }
 
-    async fn look(self, node: LocalNode) {
+    async fn query(self, node: LocalNode) {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {

@@ -140,13 +140,13 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
         struck = strike(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => struck,
         () = signals::terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
-    bar.say("ending all faults", &recorder);
+    bar.print_note("ending all faults", &recorder);
     // End all faults, even after an error: no network may stay cut, no process stopped, no disk full.
     let healed = injector.heal().await;
     struck.and(healed)?;
     let duration_s = (machine_micros() - begun) as f64 / 1e6;
     become_healthy(&client, cluster).await?;
-    bar.say("checking all gateways", &recorder);
+    bar.print_note("checking all gateways", &recorder);
     let clients = clients.stop().await;
     agree(&client, cluster).await?;
     clients.query_all().await?;
@@ -196,9 +196,9 @@ async fn strike(
             return Ok(());
         }
         let fault = due.pop().or_else(|| rng.pick(faults).copied()).expect("there are faults");
-        bar.say(fault.as_str(), recorder);
+        bar.print_note(fault.as_str(), recorder);
         injector.strike(fault).await?;
-        bar.say("no fault", recorder);
+        bar.print_note("no fault", recorder);
     }
 }
 
@@ -338,7 +338,7 @@ impl Bar {
         Self { bar, begun_us: machine_micros() }
     }
 
-    fn say(&self, what: &str, recorder: &Recorder) {
+    fn print_note(&self, what: &str, recorder: &Recorder) {
         let (answered, open) = recorder.counts();
         self.bar.set_position((machine_micros() - self.begun_us) / 1000);
         self.bar.set_message(format!("{what} | {answered} operations answered, {open} not"));

@@ -258,7 +258,10 @@ async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> 
     let client = cx.client()?;
     for pattern in patterns {
         if let Err(error) = forget_matching(&client, &pattern).await {
-            output::say(&format!("channels are left: {}; `sensorctl forget '{pattern}'` removes them", error.message));
+            output::print_note(&format!(
+                "channels are left: {}; `sensorctl forget '{pattern}'` removes them",
+                error.message
+            ));
         }
     }
     Ok(())

@@ -71,7 +71,7 @@ pub(super) struct Index {
     /// Chains, numbered as they come: their names are long.
     chains: Vec<Voter>,
     /// The latest life in each. Of two stores of one gateway, that with the later one is the newer.
-    lives: Vec<Hlc>,
+    incarnations: Vec<Hlc>,
     blocks: BTreeMap<(u32, u64), Entry>,
     /// The blocks by their earliest time: those of a day at most, and longer ones.
     by_time: [BTreeSet<(Wall, (u32, u64))>; 2],
@@ -112,8 +112,8 @@ impl Index {
             self.chains.len() - 1
         });
         entry.key.0 = chain as u32;
-        self.lives.resize(self.chains.len(), Hlc::default());
-        self.lives[chain] = self.lives[chain].max(line.block.covers.life);
+        self.incarnations.resize(self.chains.len(), Hlc::default());
+        self.incarnations[chain] = self.incarnations[chain].max(line.block.covers.life);
         self.damage.remove(&entry.key);
         if let Some(old) = self.blocks.insert(entry.key, entry) {
             for blocks in &mut self.by_time {
@@ -153,8 +153,8 @@ impl Index {
         self.blocks.range(first..).next().map(|(_, entry)| *entry)
     }
 
-    pub fn life_of(&self, entry: &Entry) -> Hlc {
-        self.lives[entry.key.0 as usize]
+    pub fn incarnation_of(&self, entry: &Entry) -> Hlc {
+        self.incarnations[entry.key.0 as usize]
     }
 
     /// The gateway of the chain with this number.

@@ -122,12 +122,12 @@ impl Contents {
         }
         contents.index.headers = state.sound;
         contents.tails = Tails { own: Tail::open(folder), copies: Tail::open(folder) };
-        contents.judge(folder, size_max, &missing);
+        contents.verify(folder, size_max, &missing);
         Ok(contents)
     }
 
     /// Marks as damaged those of the blocks without their payload that were not thinned.
-    fn judge(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Spot))]) {
+    fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Spot))]) {
         let index = &mut self.index;
         let thinned = damage::thinned(folder).unwrap_or_else(|| {
             // Of a released version, which deletes files only when the history is full.

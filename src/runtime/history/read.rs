@@ -177,7 +177,7 @@ impl History {
             }
             // It may have been deleted just now.
             let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
-            let position = Place::Block(self.index().life_of(&entry), header.number);
+            let position = Place::Block(self.index().incarnation_of(&entry), header.number);
             let within = from..found.to;
             let add = |source, samples| found.add(&header.node, position, source, samples);
             if let Err(error) = series::each_samples(&payload, wanted, within, add) {

@@ -19,7 +19,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::params::Params;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
-use sensorctl_core::system::Serving;
+use sensorctl_core::system::OutputProgress;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::View;
 
@@ -134,7 +134,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
-    pub async fn serving(&self, channel: Channel, output_progress: Serving) -> Result<(), AskError> {
+    pub async fn serving(&self, channel: Channel, output_progress: OutputProgress) -> Result<(), AskError> {
         let event = Input::Event(Event::Serving { channel, serving: output_progress });
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
     }

@@ -113,7 +113,7 @@ impl Journal {
             let length = (batch.len() as u32).to_le_bytes();
             let bytes = [&self.round.to_le_bytes()[..], &length, &length, &sum.to_le_bytes(), batch].concat();
             self.file.write_all_at(&bytes, self.end as u64)?;
-            self.end = self.end + bytes.len();
+            self.end += bytes.len();
             self.chain = sum;
         }
         if self.syncs { self.file.sync_data() } else { Ok(()) }

@@ -12,7 +12,7 @@ use redb::ReadableDatabase;
 use crate::file;
 use crate::storage::change::{Change, In, decode};
 use crate::storage::journal::Journal;
-use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, trouble};
+use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, open_failure};
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, Writing, tables};
 
@@ -48,10 +48,10 @@ impl Storage {
     /// Does what stands in the journal, or begins one in a new store.
     pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
         let (layout, chain) = {
-            let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
-            let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
-            let layout = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
-            let chain = meta.get(tables::JOURNAL).map_err(|error| trouble(dir, error))?;
+            let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
+            let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
+            let layout = meta.get(tables::FORMAT).map_err(|error| open_failure(dir, error))?;
+            let chain = meta.get(tables::JOURNAL).map_err(|error| open_failure(dir, error))?;
             let layout = layout.map(|v| unseal::<u32>("layout", v.value())).transpose()?;
             (layout.unwrap_or(PLAIN), chain.map(|v| unseal::<u64>("journal", v.value())).transpose()?)
         };
@@ -63,7 +63,7 @@ impl Storage {
                 writing.journal = Some(self.take_up_journal(dir, chain, depth)?);
             }
             None if layout <= PLAIN => writing.marks.write_each(),
-            None => self.begin_journal(dir, writing).map_err(|error| trouble(dir, error))?,
+            None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
         }
         write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
@@ -82,7 +82,7 @@ impl Storage {
             changes.extend(decode(batch).ok_or_else(|| OpenFailure::Corrupt("its journal cannot be read".into()))?);
         }
         if !changes.is_empty() {
-            self.apply_and_restart(&mut journal, changes).map_err(|error| trouble(dir, error))?;
+            self.apply_and_restart(&mut journal, changes).map_err(|error| open_failure(dir, error))?;
         }
         Ok(journal)
     }

@@ -119,77 +119,77 @@ impl Storage {
     /// Reads the identity, or writes one into an empty store.
     fn claim(&self, dir: &Path) -> Result<StoreIdentity, OpenFailure> {
         let found = {
-            let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
+            let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
             match read.open_table(tables::META) {
                 Ok(meta) => {
-                    let format = meta.get(tables::FORMAT).map_err(|error| trouble(dir, error))?;
+                    let format = meta.get(tables::FORMAT).map_err(|error| open_failure(dir, error))?;
                     let format: Option<u32> = format.map(|v| unseal("layout", v.value())).transpose()?;
                     if let Some(found) = format.filter(|found| *found > tables::FORMAT_VERSION) {
                         let dir = dir.to_owned();
                         let known = tables::FORMAT_VERSION;
                         return Err(OpenFailure::Fatal(OpenError::Newer { dir, found, known }));
                     }
-                    let id = meta.get(tables::STORE_ID).map_err(|error| trouble(dir, error))?;
+                    let id = meta.get(tables::STORE_ID).map_err(|error| open_failure(dir, error))?;
                     id.map(|v| unseal::<StoreId>("store id", v.value())).transpose()?
                 }
                 Err(redb::TableError::TableDoesNotExist(_)) => None,
-                Err(error) => return Err(trouble(dir, error)),
+                Err(error) => return Err(open_failure(dir, error)),
             }
         };
         if let Some(id) = found {
             return Ok(StoreIdentity { id, fresh: false });
         }
         let id = StoreId(entropy::bits());
-        let write = self.db().begin_write().map_err(|error| trouble(dir, error))?;
+        let write = self.db().begin_write().map_err(|error| open_failure(dir, error))?;
         {
-            let mut meta = write.open_table(tables::META).map_err(|error| trouble(dir, error))?;
+            let mut meta = write.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
             for (name, value) in [(tables::FORMAT, seal(&tables::FORMAT_VERSION)), (tables::STORE_ID, seal(&id))] {
-                meta.insert(name, &value[..]).map_err(|error| trouble(dir, error))?;
+                meta.insert(name, &value[..]).map_err(|error| open_failure(dir, error))?;
             }
-            write.open_table(tables::HARD).map_err(|error| trouble(dir, error))?;
-            write.open_table(tables::DOCUMENTS).map_err(|error| trouble(dir, error))?;
-            write.open_table(tables::BODIES).map_err(|error| trouble(dir, error))?;
-            write.open_table(tables::LEDGER).map_err(|error| trouble(dir, error))?;
-            write.open_table(tables::HELD).map_err(|error| trouble(dir, error))?;
-            write.open_table(tables::OWN).map_err(|error| trouble(dir, error))?;
+            write.open_table(tables::HARD).map_err(|error| open_failure(dir, error))?;
+            write.open_table(tables::DOCUMENTS).map_err(|error| open_failure(dir, error))?;
+            write.open_table(tables::BODIES).map_err(|error| open_failure(dir, error))?;
+            write.open_table(tables::LEDGER).map_err(|error| open_failure(dir, error))?;
+            write.open_table(tables::HELD).map_err(|error| open_failure(dir, error))?;
+            write.open_table(tables::OWN).map_err(|error| open_failure(dir, error))?;
         }
-        write.commit().map_err(|error| trouble(dir, error))?;
+        write.commit().map_err(|error| open_failure(dir, error))?;
         Ok(StoreIdentity { id, fresh: true })
     }
 
     /// Everything a node starts on.
     fn recover(&self, dir: &Path) -> Result<Recovered, OpenFailure> {
-        let read = self.db().begin_read().map_err(|error| trouble(dir, error))?;
+        let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
         let mut recovered = Recovered::default();
 
-        let meta = read.open_table(tables::META).map_err(|error| trouble(dir, error))?;
-        let cluster = meta.get(tables::CLUSTER).map_err(|error| trouble(dir, error))?;
+        let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
+        let cluster = meta.get(tables::CLUSTER).map_err(|error| open_failure(dir, error))?;
         recovered.cluster = cluster.map(|v| unseal::<ClusterId>("cluster id", v.value())).transpose()?;
-        let far = meta.get(tables::CLOCK_MARK).map_err(|error| trouble(dir, error))?;
-        let near = meta.get(tables::CLOCK_NEAR).map_err(|error| trouble(dir, error))?;
+        let far = meta.get(tables::CLOCK_MARK).map_err(|error| open_failure(dir, error))?;
+        let near = meta.get(tables::CLOCK_NEAR).map_err(|error| open_failure(dir, error))?;
         let mark = Marks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value()))?;
         recovered.clock_mark = mark.unwrap_or_default();
-        let seen = meta.get(tables::LAST_SEEN).map_err(|error| trouble(dir, error))?;
+        let seen = meta.get(tables::LAST_SEEN).map_err(|error| open_failure(dir, error))?;
         // Addresses are hints: damaged ones are learned anew, and no reason to set a store aside.
         recovered.last_seen = seen.and_then(|v| unseal("last seen", v.value()).ok()).unwrap_or_default();
-        for item in meta.range(tables::ROSTER..).map_err(|error| trouble(dir, error))? {
-            let (name, line) = item.map_err(|error| trouble(dir, error))?;
+        for item in meta.range(tables::ROSTER..).map_err(|error| open_failure(dir, error))? {
+            let (name, line) = item.map_err(|error| open_failure(dir, error))?;
             let Some(about) = name.value().strip_prefix(tables::ROSTER) else { break };
             let about =
                 about.parse().map_err(|error: NameError| Corrupt { what: "roster".into(), why: error.to_string() })?;
             recovered.roster.merge([(about, unseal::<Line>("roster", line.value())?)]);
         }
 
-        let hard = read.open_table(tables::HARD).map_err(|error| trouble(dir, error))?;
-        for item in hard.iter().map_err(|error| trouble(dir, error))? {
-            let (group, state) = item.map_err(|error| trouble(dir, error))?;
+        let hard = read.open_table(tables::HARD).map_err(|error| open_failure(dir, error))?;
+        for item in hard.iter().map_err(|error| open_failure(dir, error))? {
+            let (group, state) = item.map_err(|error| open_failure(dir, error))?;
             let group = group_id(group.value())?;
             recovered.hard.push((group, unseal::<HardState>("hard state", state.value())?));
         }
 
-        let ledger = read.open_table(tables::LEDGER).map_err(|error| trouble(dir, error))?;
-        for item in ledger.iter().map_err(|error| trouble(dir, error))? {
-            let (ledger_key, hash) = item.map_err(|error| trouble(dir, error))?;
+        let ledger = read.open_table(tables::LEDGER).map_err(|error| open_failure(dir, error))?;
+        for item in ledger.iter().map_err(|error| open_failure(dir, error))? {
+            let (ledger_key, hash) = item.map_err(|error| open_failure(dir, error))?;
             let (group, index) = ledger_key.value();
             let hash: Hash = unseal("ledger", hash.value())?;
             recovered.ledger.push((group_id(group)?, Position { index: Index(index), hash }));
@@ -217,9 +217,9 @@ impl Storage {
             return Err(OpenFailure::Corrupt("the hard state is gone".into()));
         }
 
-        let stored = read.open_table(tables::HELD).map_err(|error| trouble(dir, error))?;
-        for item in stored.iter().map_err(|error| trouble(dir, error))? {
-            let (_, stored) = item.map_err(|error| trouble(dir, error))?;
+        let stored = read.open_table(tables::HELD).map_err(|error| open_failure(dir, error))?;
+        for item in stored.iter().map_err(|error| open_failure(dir, error))? {
+            let (_, stored) = item.map_err(|error| open_failure(dir, error))?;
             recovered.bodies_held.push(unseal::<HeldBody>("held body", stored.value())?);
         }
         // The top may stand on the document of a region that founded it, and needs no body of that.
@@ -245,7 +245,7 @@ impl Storage {
         }
         recovered.bodies = bodies;
 
-        recovered.own = self.own_entries().map_err(|error| trouble(dir, error))?.into_values().collect();
+        recovered.own = self.own_entries().map_err(|error| open_failure(dir, error))?.into_values().collect();
         Ok(recovered)
     }
 }
@@ -274,7 +274,7 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
         DatabaseError::Storage(StorageError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
             OpenFailure::Corrupt(error.to_string())
         }
-        DatabaseError::Storage(error) => trouble(dir, error),
+        DatabaseError::Storage(error) => open_failure(dir, error),
         error => OpenFailure::Fatal(OpenError::Store { dir: dir.to_owned(), why: error.to_string() }),
     })?;
     let storage = Storage::new(Medium::Disk(db), Some(lock.clone()), Some(dir.to_owned()));
@@ -285,7 +285,7 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
 }
 
 /// Sorts what the library says into what replacing the store would mend and what it would not.
-pub(super) fn trouble(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
+pub(super) fn open_failure(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
     match error.into() {
         redb::Error::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
         redb::Error::Backend(error) => {

@@ -34,12 +34,12 @@ pub struct HandshakeSlots {
 struct Occupied {
     next: u64,
     /// By number: whoever came first stands first.
-    held: BTreeMap<u64, (Origin, Arc<Notify>)>,
+    occupied: BTreeMap<u64, (Origin, Arc<Notify>)>,
 }
 
 /// The slot of one connection. Dropping it frees the slot.
 pub struct HandshakeSlot {
-    places: Arc<HandshakeSlots>,
+    slots: Arc<HandshakeSlots>,
     number: u64,
     lost: Arc<Notify>,
 }
@@ -62,22 +62,22 @@ impl HandshakeSlots {
     /// A place for somebody from `origin`. Another one may lose its own.
     pub fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
         let mut taken = self.taken();
-        let of_origin = taken.held.iter().filter(|(_, (other, _))| *other == origin);
+        let of_origin = taken.occupied.iter().filter(|(_, (other, _))| *other == origin);
         let oldest = if of_origin.clone().count() >= self.each_max {
             of_origin.map(|(number, _)| *number).next()
-        } else if taken.held.len() >= self.all_max {
-            taken.held.keys().next().copied()
+        } else if taken.occupied.len() >= self.all_max {
+            taken.occupied.keys().next().copied()
         } else {
             None
         };
-        if let Some((_, lost)) = oldest.and_then(|oldest| taken.held.remove(&oldest)) {
+        if let Some((_, lost)) = oldest.and_then(|oldest| taken.occupied.remove(&oldest)) {
             lost.notify_one();
         }
         let number = taken.next;
         let lost = Arc::new(Notify::new());
         taken.next += 1;
-        taken.held.insert(number, (origin, lost.clone()));
-        HandshakeSlot { places: self.clone(), number, lost }
+        taken.occupied.insert(number, (origin, lost.clone()));
+        HandshakeSlot { slots: self.clone(), number, lost }
     }
 
     fn taken(&self) -> MutexGuard<'_, Occupied> {
@@ -94,7 +94,7 @@ impl HandshakeSlot {
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        self.places.taken().held.remove(&self.number);
+        self.slots.taken().occupied.remove(&self.number);
     }
 }
 

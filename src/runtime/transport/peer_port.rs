@@ -101,7 +101,7 @@ impl<S: Sink> PeerPort<S> {
 
     async fn open_by_tls(&self, keys: &Keys, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
         let origin = Origin::from(from.ip());
-        let slot = keys.place(origin);
+        let slot = keys.take_slot(origin);
         let come = tokio::select! {
             come = timeout(HELLO_TIMEOUT, keys.greet(stream, origin)) => come,
             () = slot.lost() => return self.refuse(from, "others have come since, and its handshake is not done"),
@@ -137,7 +137,7 @@ impl<S: Sink> PeerPort<S> {
 }
 
 impl Keys {
-    fn place(&self, origin: Origin) -> HandshakeSlot {
+    fn take_slot(&self, origin: Origin) -> HandshakeSlot {
         let is_known = self.known.lock().expect("no holder panics").contains_key(&origin);
         if is_known { self.neighbours.take(origin) } else { self.strangers.take(origin) }
     }

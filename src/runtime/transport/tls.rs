@@ -43,7 +43,7 @@ type Judge = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
 
 /// Any key for which `judge` is true, if its owner has it.
 struct Verifier {
-    judge: Judge,
+    verifier: Judge,
     provider: Arc<CryptoProvider>,
 }
 
@@ -55,10 +55,11 @@ pub fn key_of(session: &CommonState) -> Option<Hash> {
 /// What a gateway needs to take calls from those that speak `protocol` and whose keys will do.
 pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerConfig> {
     let provider = provider();
-    let verifier = Arc::new(Verifier { judge, provider: provider.clone() });
+    let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
     let config = ServerConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
     let config = config.expect("the provider knows TLS 1.3").with_client_cert_verifier(verifier);
-    let mut config = config.with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(shown(identity))));
+    let mut config =
+        config.with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(certified_key(identity))));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -70,11 +71,11 @@ pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerC
 /// What a gateway needs to call somebody whose key will do.
 fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfig> {
     let provider = provider();
-    let verifier = Arc::new(Verifier { judge, provider: provider.clone() });
+    let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
     let config = ClientConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
     let config = config.expect("the provider knows TLS 1.3").dangerous().with_custom_certificate_verifier(verifier);
     let mut config =
-        config.with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(shown(identity))));
+        config.with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(certified_key(identity))));
     config.alpn_protocols = vec![protocol.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
@@ -135,7 +136,7 @@ fn of_tls(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-fn shown(identity: &Identity) -> Arc<CertifiedKey> {
+fn certified_key(identity: &Identity) -> Arc<CertifiedKey> {
     let key = CertificateDer::from(identity.public().to_vec());
     Arc::new(CertifiedKey::new(vec![key], identity.signing().clone()))
 }
@@ -174,8 +175,12 @@ impl TimeProvider for NoTime {
 }
 
 impl Verifier {
-    fn judge(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
-        if (self.judge)(&Hash::of(key)) { Ok(()) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+    fn verify_key(&self, key: &CertificateDer<'_>) -> Result<(), Error> {
+        if (self.verifier)(&Hash::of(key)) {
+            Ok(())
+        } else {
+            Err(CertificateError::ApplicationVerificationFailure.into())
+        }
     }
 
     fn signed(
@@ -210,7 +215,7 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.judge(key).map(|()| ServerCertVerified::assertion())
+        self.verify_key(key).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -251,7 +256,7 @@ impl ClientCertVerifier for Verifier {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.judge(key).map(|()| ClientCertVerified::assertion())
+        self.verify_key(key).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

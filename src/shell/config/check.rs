@@ -214,7 +214,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         sources,
         units,
         doubts: f.doubts,
-        said: ExplicitSettings::default(),
+        explicit: ExplicitSettings::default(),
         origin: None,
         raw,
     })
@@ -505,7 +505,7 @@ fn sources(
             f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
             continue;
         }
-        for (key, why) in source.doubts(folder) {
+        for (key, why) in source.warnings(folder) {
             f.doubt(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         }
     }

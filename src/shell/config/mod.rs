@@ -103,7 +103,7 @@ pub struct NodeConfig {
     pub units: units::UnitRules,
     /// What is allowed and probably not meant, each with its place.
     pub doubts: Vec<String>,
-    said: ExplicitSettings,
+    explicit: ExplicitSettings,
     /// The file that it was read from.
     pub(crate) origin: Option<Origin>,
     pub(crate) raw: RawNode,
@@ -137,7 +137,7 @@ impl NodeConfig {
         if !in_memory && let Some(dir) = paths::resolve(&raw.node.data_dir, data_dir).ok() {
             joined::fill(&mut raw, &configured, &dir)?;
         }
-        let mut config = Self { said: configured, ..check::node(raw, &at, folders)? };
+        let mut config = Self { explicit: configured, ..check::node(raw, &at, folders)? };
         config.access.file_with_secrets = access::has_secrets(&text).then(|| path.to_owned());
         config.origin = Some(Origin::new(path, overrides, text));
         Ok(config)
@@ -167,12 +167,12 @@ impl NodeConfig {
 
     /// The name that the user has chosen for the gateway; without one it takes what it is told.
     pub fn chosen_node(&self) -> Option<&NodeId> {
-        self.said.has("node.id").then_some(&self.params.node)
+        self.explicit.has("node.id").then_some(&self.params.node)
     }
 
     /// The region that the user has chosen for it.
     pub fn chosen_region(&self) -> Option<&RegionId> {
-        self.said.has("node.region").then_some(&self.params.region)
+        self.explicit.has("node.region").then_some(&self.params.region)
     }
 
     /// The setting that contradicts what the gateway is told, with its value and what it would have to be.
@@ -183,7 +183,7 @@ impl NodeConfig {
             ("node.region", params.region.as_str(), welcome.region.to_string()),
             ("cluster.name", params.cluster.as_str(), welcome.cluster.clone()),
         ];
-        assigned.into_iter().find(|(path, configured, assigned)| self.said.has(path) && configured != assigned)
+        assigned.into_iter().find(|(path, configured, assigned)| self.explicit.has(path) && configured != assigned)
     }
 
     /// The effective configuration, as a file. It has no token.

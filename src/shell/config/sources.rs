@@ -58,12 +58,12 @@ pub trait Source {
     }
 
     /// The setting that names a file, a folder or a program, if it has one.
-    fn place(&mut self) -> Option<(&'static str, &mut String)> {
+    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
         None
     }
 
     /// Files and programs of the source that are missing or unusable. They may appear later.
-    fn doubts(&self, _folder: &FsPath) -> Vec<Setting> {
+    fn warnings(&self, _folder: &FsPath) -> Vec<Setting> {
         Vec::new()
     }
 
@@ -245,8 +245,8 @@ impl SourceConfig {
     }
 
     /// What of it is not there, or is not what it has to be, each with the setting. It may come later.
-    pub(super) fn doubts(&self, folder: &FsPath) -> Vec<Setting> {
-        self.source().doubts(folder)
+    pub(super) fn warnings(&self, folder: &FsPath) -> Vec<Setting> {
+        self.source().warnings(folder)
     }
 
     /// Names its file by the whole path, if that lies in `folder` and not in the working directory.
@@ -255,7 +255,9 @@ impl SourceConfig {
     /// The setting and what is wrong with it.
     pub(super) fn settle(&mut self, folder: &FsPath) -> Result<(), (&'static str, String)> {
         let is_command = matches!(self, Self::Exec(_));
-        let Some((key, text)) = self.source_mut().place().filter(|(_, text)| !text.is_empty()) else { return Ok(()) };
+        let Some((key, text)) = self.source_mut().path_mut().filter(|(_, text)| !text.is_empty()) else {
+            return Ok(());
+        };
         let path = if is_command && !text.contains('/') {
             // A program without a slash is looked for where the system keeps its programs, and only then beside the file.
             match FsPath::new(".").join(folder).join(&text) {

@@ -47,7 +47,7 @@ pub struct IncomingMessage {
 /// A connection that stands. Dropping it ends it, and the broker publishes the will.
 pub struct Link {
     client: AsyncClient,
-    heard: mpsc::Receiver<IncomingMessage>,
+    incoming: mpsc::Receiver<IncomingMessage>,
     task: JoinHandle<String>,
 }
 
@@ -67,7 +67,7 @@ impl Link {
         let (client, events, _) = connect(options).await?;
         let (hear, received) = mpsc::channel(inbox);
         let task = task::spawn(pass_on(events, hear));
-        Ok(Self { client, heard: received, task })
+        Ok(Self { client, incoming: received, task })
     }
 
     /// Listens to topics. What the broker has kept of them comes first.
@@ -88,12 +88,12 @@ impl Link {
 
     /// The next message that the gateway listens to; `None` once the connection has ended.
     pub async fn hear(&mut self) -> Option<IncomingMessage> {
-        self.heard.recv().await
+        self.incoming.recv().await
     }
 
     /// Why the connection has ended.
     pub async fn why(mut self) -> String {
-        self.heard.close();
+        self.incoming.close();
         (&mut self.task).await.unwrap_or_else(|_| "it was ended".to_owned())
     }
 }

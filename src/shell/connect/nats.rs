@@ -121,7 +121,7 @@ struct Round<'a> {
     /// Subjects that nobody listens to.
     unheard: BTreeSet<&'a str>,
     /// Subjects of which it was asked whether a stream takes them, by the number of the answer.
-    asked: BTreeMap<u64, &'a str>,
+    requests: BTreeMap<u64, &'a str>,
     /// Why each of those was refused that will never be taken.
     refused: Vec<String>,
 }
@@ -249,9 +249,9 @@ impl Link {
             let to = self.answer_to();
             let question = json!({"subject": subject}).to_string();
             self.client.publish_with_reply(STREAMS, to, question.into()).await.map_err(|error| error.to_string())?;
-            round.asked.insert(self.number, subject);
+            round.requests.insert(self.number, subject);
         }
-        while !round.asked.is_empty() {
+        while !round.requests.is_empty() {
             self.hear(round).await?;
         }
         // Errors come by way of another task.
@@ -270,7 +270,7 @@ impl Link {
         };
         let is_heard = message.status != Some(StatusCode::NO_RESPONDERS);
         let answer = is_heard.then(|| serde_json::from_slice::<Answer>(&message.payload).unwrap_or_default());
-        if let Some(subject) = round.asked.remove(&number) {
+        if let Some(subject) = round.requests.remove(&number) {
             return self.on_streams(subject, answer);
         }
         match answer {

@@ -158,7 +158,7 @@ impl Link {
         loop {
             let values = std::mem::take(&mut *self.news.values.lock().unwrap_or_else(PoisonError::into_inner));
             if !values.is_empty() {
-                return Ok(values.into_iter().map(|(index, value)| (index, told(value))).collect());
+                return Ok(values.into_iter().map(|(index, value)| (index, data_change(value))).collect());
             }
             tokio::select! {
                 () = self.news.has_some.notified() => {}
@@ -192,7 +192,7 @@ async fn units(session: &Session, ids: &[NodeId]) -> Vec<Option<String>> {
     units
 }
 
-fn told(value: DataValue) -> DataChange {
+fn data_change(value: DataValue) -> DataChange {
     let status = value.status.unwrap_or(StatusCode::Good);
     let number = match &value.value {
         Some(Variant::Boolean(is_on)) => Some(f64::from(u8::from(*is_on))),

@@ -70,7 +70,7 @@ impl Target {
 pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     let sent = async { request?.send().await.map_err(|error| explain(&error.without_url())) };
     match sent.await {
-        Ok(answer) => judge(answer).await,
+        Ok(answer) => classify(answer).await,
         Err(why) => Answer::Later(why),
     }
 }
@@ -85,7 +85,7 @@ pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds.clamp(0.0, 3600.0)).ok()
 }
 
-async fn judge(mut answer: Response) -> Answer {
+async fn classify(mut answer: Response) -> Answer {
     let status = answer.status();
     if status.is_success() {
         return Answer::Taken;

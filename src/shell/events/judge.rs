@@ -32,7 +32,7 @@ pub(super) struct Standing {
 #[derive(Debug)]
 struct State {
     /// Whether its beginning was said.
-    said: bool,
+    is_reported: bool,
     /// When its beginning, or its end, will be said.
     due: Mono,
     /// Whether it stood when it was last looked at.
@@ -48,7 +48,7 @@ pub(super) struct Judge(BTreeMap<Key, State>);
 impl Judge {
     /// One that has said all this, by events in order.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let begun = || State { said: true, due: Mono::NEVER, stands: true, ends: None, delay: GRACE };
+        let begun = || State { is_reported: true, due: Mono::NEVER, stands: true, ends: None, delay: GRACE };
         Self(standing(events).into_iter().map(|event| (key(&event.kind, event), begun())).collect())
     }
 
@@ -59,15 +59,15 @@ impl Judge {
         for Standing { begins, ends: (kind, text), delay, covered } in standing {
             let key = key(&begins.kind, &begins);
             over.retain(|other| *other != key);
-            let fresh = || State { said: false, due: now + delay, stands: true, ends: None, delay };
+            let fresh = || State { is_reported: false, due: now + delay, stands: true, ends: None, delay };
             let state = self.0.entry(key).or_insert_with(fresh);
             state.stands = true;
             state.delay = delay;
             state.ends = Some(Event { level: "good".into(), kind: kind.into(), text, ..begins.clone() });
             if covered {
                 state.due = now + delay.max(GRACE);
-            } else if !state.said && now >= state.due {
-                state.said = true;
+            } else if !state.is_reported && now >= state.due {
+                state.is_reported = true;
                 new_events.push(begins);
             }
         }
@@ -76,10 +76,11 @@ impl Judge {
             if std::mem::replace(&mut state.stands, false) {
                 state.due = now + state.delay;
             }
-            if !state.said || now >= state.due {
+            if !state.is_reported || now >= state.due {
                 let state = self.0.remove(&key);
-                new_events
-                    .extend(state.filter(|state| state.said).map(|state| state.ends.unwrap_or_else(|| over_by(&key))));
+                new_events.extend(
+                    state.filter(|state| state.is_reported).map(|state| state.ends.unwrap_or_else(|| over_by(&key))),
+                );
             }
         }
         new_events

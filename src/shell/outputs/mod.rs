@@ -53,7 +53,7 @@ use prometheus::Prometheus;
 use run::Sender;
 use transfer::Target;
 
-pub use crate::status::troubles::Troubles;
+pub use crate::status::problems::Problems;
 pub(crate) use resend::ResendError;
 
 /// How long an orderly stop waits for requests that are under way.
@@ -80,7 +80,7 @@ pub fn start(
     outputs: Vec<OutputConfig>,
     node: &NodeHandle,
     fuser: &Fuser,
-    problems: &Troubles,
+    problems: &Problems,
 ) -> Outputs {
     let monitor = |name: &str, kind: &str, address| {
         let status = OutputStatus {

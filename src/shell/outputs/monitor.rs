@@ -8,7 +8,7 @@ use tracing::warn;
 use crate::api::outputs::{OutputState, OutputStatus};
 use crate::api::rfc3339;
 use crate::outputs::output::Tally;
-use crate::status::troubles::Troubles;
+use crate::status::problems::Problems;
 use crate::text::duration;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
@@ -31,14 +31,14 @@ pub struct Monitor {
     /// The output with its address, for messages.
     title: Arc<str>,
     status: Arc<Mutex<OutputStatus>>,
-    troubles: Troubles,
+    problems: Problems,
     clock: Clock,
 }
 
 impl Monitor {
-    pub fn new(status: OutputStatus, problems: Troubles, clock: Clock) -> Self {
+    pub fn new(status: OutputStatus, problems: Problems, clock: Clock) -> Self {
         let title = format!("output {} ({})", status.name, status.address).into();
-        Self { title, status: Arc::new(Mutex::new(status)), troubles: problems, clock }
+        Self { title, status: Arc::new(Mutex::new(status)), problems, clock }
     }
 
     pub fn status(&self) -> OutputStatus {
@@ -95,7 +95,7 @@ impl Monitor {
         warn!(output = title, count = tally.skipped, err = %why, "values are skipped, and the target lacks them");
         self.record_error(why);
         let sentence = format!("{title} lacks {skipped} of its values, which were skipped; the last because {why}");
-        self.troubles.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_REPORTED_FOR);
+        self.problems.show_until(&format!("{title} skipped"), sentence, self.clock.now().mono + SKIPPED_REPORTED_FOR);
     }
 
     /// Goes on reporting values that were skipped before the output started.
@@ -104,7 +104,7 @@ impl Monitor {
         let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
         let title = &self.title;
         let sentence = format!("{title} lacks values that were skipped before its restart; the last because {why}");
-        self.troubles.restore(
+        self.problems.restore(
             &format!("{title} skipped"),
             sentence,
             now.mono,
@@ -114,16 +114,16 @@ impl Monitor {
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.
     pub fn report(&self, problem: Problem, predicate: &str) {
-        self.troubles.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
+        self.problems.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
     }
 
     /// The same without delay.
     pub fn report_now(&self, problem: Problem, predicate: &str) {
-        self.troubles.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
+        self.problems.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
     }
 
     pub fn clear(&self, problem: Problem) {
-        self.troubles.end(&self.key(problem));
+        self.problems.end(&self.key(problem));
     }
 
     /// The output has stopped.
@@ -135,7 +135,7 @@ impl Monitor {
 
     /// The problems that `status` reports of this output.
     pub fn problems(&self) -> Vec<String> {
-        self.troubles.reasons_below(&self.title, self.clock.now().mono)
+        self.problems.reasons_below(&self.title, self.clock.now().mono)
     }
 
     fn key(&self, problem: Problem) -> String {

@@ -77,7 +77,7 @@ struct Session<'a> {
     link: Link,
     rights: Rights,
     table: Table,
-    told: LastPublished,
+    last_published: LastPublished,
     /// What Home Assistant was told, by topic, and since when there is nothing to send for it.
     announced: BTreeMap<String, (String, Option<Mono>)>,
 }
@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
             link,
             rights,
             table,
-            told: LastPublished::default(),
+            last_published: LastPublished::default(),
             announced: BTreeMap::new(),
         })
     }
@@ -144,7 +144,7 @@ impl<'a> Session<'a> {
                     Some(heard) => self.on_received(&heard).await,
                     None => Err(Ended.into()),
                 },
-                _ = poll_timer.tick() => self.look().await,
+                _ = poll_timer.tick() => self.poll().await,
             };
             match done {
                 Ok(()) => {}
@@ -167,7 +167,7 @@ impl<'a> Session<'a> {
                 self.table.on_claim(serde_json::from_str::<Claim>(&text).ok(), now);
                 if self.table.is_mine() && !was_mine {
                     info!("this gateway tells the MQTT broker what the cluster knows");
-                    self.told = LastPublished::default();
+                    self.last_published = LastPublished::default();
                     return self.publish_changes().await;
                 }
             }
@@ -184,7 +184,7 @@ impl<'a> Session<'a> {
             // Home Assistant has started, and asks for everything.
             None if received.topic.ends_with("/status") => {
                 if text == "online" && !received.is_retained {
-                    self.told = LastPublished::default();
+                    self.last_published = LastPublished::default();
                     self.announced.clear();
                 }
             }
@@ -198,7 +198,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn look(&mut self) -> Result<(), SessionError> {
+    async fn poll(&mut self) -> Result<(), SessionError> {
         self.check_rights().await?;
         self.claim().await?;
         if self.table.is_mine() { self.publish_changes().await } else { Ok(()) }
@@ -222,7 +222,7 @@ impl<'a> Session<'a> {
             self.config.prefix
         ));
         if self.rights.retry_if_due(now) {
-            self.told = LastPublished::default();
+            self.last_published = LastPublished::default();
             self.announced.clear();
             let status = format!("{}/status/{}", self.config.prefix, self.node.params().node);
             self.rights.on_published(&status, now);
@@ -268,12 +268,13 @@ impl<'a> Session<'a> {
             let configs: BTreeMap<String, String> = entities.map(config).collect();
             self.announce(configs, now).await?;
         }
-        for publication in self.told.news(all.into_iter().map(|(_, publication)| publication).collect(), now) {
+        for publication in self.last_published.news(all.into_iter().map(|(_, publication)| publication).collect(), now)
+        {
             let kind = publication.topic[self.config.prefix.len()..].split('/').nth(1).unwrap_or_default();
             self.publish(kind, &publication.topic, publication.payload).await?;
             self.monitor.update(|status| status.sent += 1);
         }
-        for topic in self.told.take_abandoned(now) {
+        for topic in self.last_published.take_abandoned(now) {
             self.link.keep(&topic, "").await?;
         }
         Ok(())
@@ -413,8 +414,8 @@ fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
         let subject = &estimate.subject;
         let quantity = written(&subject.quantity);
         let region = subject.region.as_ref().map(|region| region.as_str()).filter(|region| *region != subject.group);
-        let prefix = if has_several { region } else { None };
-        let location: Vec<&str> = prefix.into_iter().chain([subject.group.as_str()]).collect();
+        let region_level = if has_several { region } else { None };
+        let location: Vec<&str> = region_level.into_iter().chain([subject.group.as_str()]).collect();
         let topic = format!("{prefix}/fused/{}/{}", topic_part(&quantity), topic_part(&location.join("/")));
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
         let name = if is_automatic && !has_several {

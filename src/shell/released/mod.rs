@@ -237,7 +237,7 @@ pub mod manager {
 
 pub mod outputs {
     pub use crate::outputs::{Outputs, start};
-    pub use crate::status::troubles::Troubles;
+    pub use crate::status::problems::Problems as Troubles;
 }
 
 pub mod ports {

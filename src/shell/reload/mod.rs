@@ -21,7 +21,7 @@ use crate::intake::Sensed;
 use crate::outputs::{self, OutputHandle, Outputs};
 use crate::sensors::listener::PendingAdmission;
 use crate::sensors::{self, Positions, Sources};
-use crate::status::troubles::Troubles;
+use crate::status::problems::Problems;
 use sensorctl_core::event::Command;
 use sensorctl_runtime::runner::NodeHandle;
 
@@ -31,7 +31,7 @@ pub(crate) use receivers::Receivers;
 pub(crate) struct Wiring {
     pub node: NodeHandle,
     pub fuser: Fuser,
-    pub troubles: Troubles,
+    pub problems: Problems,
     pub receivers: Receivers,
     pub admission: PendingAdmission,
     pub positions: Positions,
@@ -188,9 +188,9 @@ impl Tasks {
     }
 
     async fn replace_receivers(&self, config: &NodeConfig) {
-        let Wiring { node, receivers, troubles, .. } = &self.wiring;
+        let Wiring { node, receivers, problems, .. } = &self.wiring;
         self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
-        troubles.clear_ongoing(Notifier::reports);
+        problems.clear_ongoing(Notifier::reports);
         receivers.replace(receivers.current().with_receivers(&config.sends));
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
         if config.sends.iter().all(|send| send.active_hours().is_none()) {
@@ -221,11 +221,11 @@ impl Wiring {
     }
 
     fn start_outputs(&self, config: &NodeConfig) -> Outputs {
-        outputs::start(config.mqtt.clone(), config.outputs.clone(), &self.node, &self.fuser, &self.troubles)
+        outputs::start(config.mqtt.clone(), config.outputs.clone(), &self.node, &self.fuser, &self.problems)
     }
 
     fn start_receivers(&self) -> Vec<JoinHandle<()>> {
-        let problems = self.troubles.clone();
+        let problems = self.problems.clone();
         let clock = self.node.clock();
         self.receivers.current().follow(&self.node, move |name, outcome| match outcome {
             Ok(()) => problems.end(name),

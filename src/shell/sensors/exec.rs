@@ -70,7 +70,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
     let status = status.map_err(|error| error.to_string())?;
     if !status.success() {
         let words = String::from_utf8_lossy(&words);
-        let words = words.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", shown(line)));
+        let words = words.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", excerpt(line)));
         return Err(format!("{program} ended with {status}{}", words.unwrap_or_default()));
     }
     if text.len() > OUTPUT_BYTES_MAX {
@@ -130,18 +130,18 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
         Some(field) => text
             .split_whitespace()
             .nth(field.get() - 1)
-            .ok_or_else(|| format!("it printed {:?}, which has no word {field}", shown(text)))?,
+            .ok_or_else(|| format!("it printed {:?}, which has no word {field}", excerpt(text)))?,
         None => text,
     };
     let refuse = |why: String| match config.field {
-        Some(_) => format!("it printed {:?}: {why}", shown(content)),
-        None => format!("it printed {:?}: {why}; `field` chooses one of several words", shown(content)),
+        Some(_) => format!("it printed {:?}: {why}", excerpt(content)),
+        None => format!("it printed {:?}: {why}; `field` chooses one of several words", excerpt(content)),
     };
     if content.contains(',') && value::read(content).is_ok() {
         return Err(format!(
             "it printed {:?}, which may be two numbers or one: print decimals with a point, as most programs do with \
              LC_ALL=C in their environment",
-            shown(content)
+            excerpt(content)
         ));
     }
     let (value, unit) = match value::read(content).map_err(refuse)? {
@@ -155,7 +155,7 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
     let reading = match (unit, &config.unit) {
         (Some(printed), Some(wanted)) => {
             let conversion = Conversion::between(Some(&printed), wanted)
-                .map_err(|error| format!("it printed {:?}: {error}", shown(content)))?;
+                .map_err(|error| format!("it printed {:?}: {error}", excerpt(content)))?;
             Reading { unit: Some(wanted.clone()), ..Reading::new(conversion.value(value), now) }
         }
         (printed, wanted) => Reading { unit: printed.or_else(|| wanted.clone()), ..Reading::new(value, now) },
@@ -165,6 +165,6 @@ fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading
     Ok((channel, reading))
 }
 
-fn shown(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     text.trim().chars().take(EXCERPT_MAX).collect()
 }

@@ -277,7 +277,7 @@ impl Feed {
         let has_room = skipped.len() < SKIPPED_MAX || skipped.contains_key(&what);
         let (reason, count) = skipped.entry(if has_room { what } else { OTHERS.to_owned() }).or_default();
         *reason = clip(why);
-        *count = *count + 1;
+        *count += 1;
     }
 
     /// Says what keeps a part of the input away, or that nothing does. Readings of the rest do not end that.

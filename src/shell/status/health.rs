@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::alarms::Notifier;
 use crate::api::model::SourceStatus;
 use crate::intake::Intake;
-use crate::status::troubles::Troubles;
+use crate::status::problems::Problems;
 use crate::text::duration;
 use sensorctl_core::event::Command;
 use sensorctl_core::time::{Mono, Now};
@@ -37,7 +37,7 @@ pub struct Health {
     node: NodeHandle,
     sources: SourcesStatus,
     intake: Intake,
-    outputs: Troubles,
+    outputs: Problems,
     /// Why the store was replaced at this start, if it was (C11).
     set_aside: Option<Arc<str>>,
     /// How many entries from the future were refused when that number last changed, and when.
@@ -50,7 +50,7 @@ impl Health {
         node: NodeHandle,
         sources: SourcesStatus,
         intake: Intake,
-        outputs: Troubles,
+        outputs: Problems,
         set_aside: Option<String>,
     ) -> Self {
         let future_refusals = Arc::default();

@@ -7,4 +7,4 @@ pub mod reasons;
 pub mod regions;
 pub mod rooms;
 pub(crate) mod rules;
-pub mod troubles;
+pub mod problems;

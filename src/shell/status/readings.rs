@@ -30,7 +30,7 @@ pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
 
 /// Whether a reading's gateway is there; a node that answers is.
 fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
-    let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.life_of(origin) };
+    let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.liveness_of(origin) };
     liveness.map(|liveness| liveness.as_str().to_owned())
 }
 

@@ -76,7 +76,7 @@ impl Reports {
             found.reasons.push(format!(
                 "rules {newest} are in use on {} of {all} gateways; behind: {}",
                 all - behind.len(),
-                named(behind)
+                list_names(behind)
             ));
         }
         for (Gateway { node, .. }, report) in self.reporting() {
@@ -127,7 +127,7 @@ impl Reports {
             by_receiver.entry(receiver).or_default().insert(format!("{rule:?}"));
         }
         for (receiver, rules) in by_receiver {
-            let rules = named(rules);
+            let rules = list_names(rules);
             match receiver {
                 "" => found.notes.push(format!("nobody is notified of {rules}: no running gateway has a [[send]]")),
                 _ => found.reasons.push(format!(
@@ -156,7 +156,7 @@ impl Reports {
             }
             for versions in scopes.values().filter(|versions| versions.len() > 1) {
                 let side = |(digest, nodes): (&Option<&String>, &Vec<&NodeId>)| {
-                    format!("{}{}", if digest.is_some() { "" } else { "not on " }, named(nodes))
+                    format!("{}{}", if digest.is_some() { "" } else { "not on " }, list_names(nodes))
                 };
                 let sides: Vec<String> = versions.iter().take(LISTED_MAX).map(side).collect();
                 let list = if is_alarm || [GROUP, DERIVED].iter().any(|kind| name.starts_with(kind)) {
@@ -180,7 +180,7 @@ impl Reports {
 }
 
 /// The first few of some names.
-fn named<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
+fn list_names<T: ToString>(names: impl IntoIterator<Item = T>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     match names.len().saturating_sub(LISTED_MAX) {
         0 => names.join(", "),

@@ -54,7 +54,7 @@ impl Cluster {
     /// earlier death.
     fn is_to_see_dead(&self, other: usize, victim: usize) -> bool {
         let name = &self.members[victim].id;
-        let knows = |node: &Node| matches!(node.life_of(name), Some(Liveness::Alive | Liveness::Suspect));
+        let knows = |node: &Node| matches!(node.liveness_of(name), Some(Liveness::Alive | Liveness::Suspect));
         other != victim && self.members[other].node.as_ref().is_some_and(knows)
     }
 

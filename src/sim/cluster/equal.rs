@@ -14,7 +14,7 @@ use sensorctl_core::replica::{Replica, Share};
 use sensorctl_core::signature::SIGNED;
 use sensorctl_core::state::entry::{Entry, Key, Scope};
 use sensorctl_core::system;
-use sensorctl_core::system::Meaning;
+use sensorctl_core::system::SystemValue;
 use sensorctl_core::view::Liveness;
 
 /// Each group must commit this many checkpoints after everything works again.
@@ -128,8 +128,8 @@ impl Cluster {
             {
                 return Some(format!("{} lacks {key}, which is to cross the uplink of {id}", other.params().node));
             }
-            if hub.life_of(id) != Some(Liveness::Alive) {
-                return Some(format!("the hub takes {id} for {:?}", hub.life_of(id)));
+            if hub.liveness_of(id) != Some(Liveness::Alive) {
+                return Some(format!("the hub takes {id} for {:?}", hub.liveness_of(id)));
             }
         }
         let (region, links) = uplinks.into_iter().find(|(_, links)| *links != 1)?;
@@ -208,7 +208,7 @@ impl Cluster {
             let region = &self.members[*m].params.region;
             let others = self.members.iter().filter(|other| other.id != self.members[*m].id);
             for other in others.filter(|other| other.node.is_some() && other.params.region == *region) {
-                let liveness = node.life_of(&other.id);
+                let liveness = node.liveness_of(&other.id);
                 if liveness != Some(Liveness::Alive) {
                     return Some(format!("{} takes {} for {liveness:?}", self.members[*m].id, other.id));
                 }
@@ -223,7 +223,7 @@ impl Cluster {
             let mut forgotten = node.replica().iter().filter_map(|(key, entry)| {
                 let is_forget = key.channel.as_str().starts_with(system::FORGET);
                 match is_forget.then(|| system::understand(key.channel, &entry.value)) {
-                    Some(Ok(Meaning::Forget(origin, forget))) => Some((origin, forget.up_to)),
+                    Some(Ok(SystemValue::Forget(origin, forget))) => Some((origin, forget.up_to)),
                     _ => None,
                 }
             });

@@ -92,7 +92,7 @@ impl Cluster {
         let running: Vec<usize> = (0..self.members.len()).filter(|m| self.members[*m].node.is_some()).collect();
         let knows = |(from, to): &(usize, usize)| {
             let node = self.members[*from].node.as_ref();
-            node.is_some_and(|node| node.life_of(&self.members[*to].params.node) == Some(Liveness::Alive))
+            node.is_some_and(|node| node.liveness_of(&self.members[*to].params.node) == Some(Liveness::Alive))
         };
         let pairs = running.iter().flat_map(|from| running.iter().map(move |to| (*from, *to)));
         let missing: Vec<_> = pairs.filter(|pair| !self.queries.answered.contains(pair)).filter(knows).collect();

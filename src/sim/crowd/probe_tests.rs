@@ -14,13 +14,13 @@ const WRITER: usize = 17;
 const PROBES: u64 = 20;
 const INTERVAL_US: u64 = 100_000;
 
-fn crowd(jitter: f64, loss: f64) -> Crowd {
+fn crowd(jitter: f64, loss: f64) -> ScaleSim {
     let flat = plan(NODES);
     taught(Plan { regions: 3, degree: 4, links: Links { jitter, loss, ..flat.links }, ..flat })
 }
 
 /// Sends probes. Returns each arrival with the true time until the gateway held that probe or a newer one.
-fn measure(crowd: &mut Crowd) -> Vec<(Arrival, u64)> {
+fn measure(crowd: &mut ScaleSim) -> Vec<(Arrival, u64)> {
     let changes = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&changes);
     crowd.look_on(Box::new(move |now, node, seen| {
@@ -78,7 +78,7 @@ fn a_probe_takes_as_long_as_a_reading_and_nothing_is_sent_afterwards() {
     let measured = measure(&mut crowd);
     crowd.take_traffic();
     let due = crowd.now() + 1000;
-    crowd.write_at(due, WRITER, Reading::new(1.0, Crowd::wall_at(due)));
+    crowd.write_at(due, WRITER, Reading::new(1.0, ScaleSim::wall_at(due)));
     crowd.run_until(due + 5_000_000);
     for (node, held) in crowd.take_held().iter().enumerate() {
         let mut probes = measured.iter().filter(|(arrival, _)| arrival.node == name(node));

@@ -86,12 +86,12 @@ pub struct StepResult {
 /// The documents that a gateway has: its own, and the one that has just arrived.
 struct KnownDocuments<'a> {
     registry: &'a mut Registry,
-    held: Vec<Hash>,
+    stored: Vec<Hash>,
 }
 
 impl Documents for KnownDocuments<'_> {
     fn document(&self, hash: &Hash) -> Option<Document> {
-        self.held.contains(hash).then(|| self.registry.document(hash).clone())
+        self.stored.contains(hash).then(|| self.registry.document(hash).clone())
     }
 
     fn has_body(&self, _hash: &Hash) -> bool {
@@ -433,7 +433,7 @@ impl ModelNode {
         let own = [Some(group.accepted().hash()), group.committed().map(Document::hash), come];
         let now = at(next.at + STEP);
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut next.writes, fx: &mut fx };
-        let mut known = KnownDocuments { registry, held: own.into_iter().flatten().collect() };
+        let mut known = KnownDocuments { registry, stored: own.into_iter().flatten().collect() };
         act(&mut next.machine, &mut cx, &mut known);
         next.at = cx.now.mono;
         let facts = next.machine.take_facts(&mut cx);

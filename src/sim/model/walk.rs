@@ -73,7 +73,7 @@ struct Outcome {
 
 /// The last step on the path to a state, with the steps before it.
 struct Link {
-    place: u8,
+    index: u8,
     step: Step,
     late: bool,
     before: Option<Rc<Self>>,
@@ -152,10 +152,10 @@ impl<'a> Walk<'a> {
             for index in 0..state.members.len() as u8 {
                 for step in self.steps(&state, index) {
                     if let Err((broken, late)) = self.follow(&state, index, step, |next, late| {
-                        let link = Link { place: index, step, late, before: path.clone() };
+                        let link = Link { index, step, late, before: path.clone() };
                         stack.push((next, Some(Rc::new(link)), depth + 1));
                     }) {
-                        let last = Link { place: index, step, late, before: path.clone() };
+                        let last = Link { index, step, late, before: path.clone() };
                         self.report.violation = Some((broken, self.in_words(Some(&Rc::new(last)))));
                         return;
                     }
@@ -581,7 +581,7 @@ impl<'a> Walk<'a> {
                 Step::Crash => "crashes and starts again".to_owned(),
             };
             let late = if link.late { "; the write is not durable yet" } else { "" };
-            steps.push(format!("n{} {what}{late}", link.place));
+            steps.push(format!("n{} {what}{late}", link.index));
             at = link.before.as_ref();
         }
         steps.reverse();

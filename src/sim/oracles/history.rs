@@ -66,9 +66,9 @@ impl Write {
 /// What sensors have said, and what has become of it.
 #[derive(Debug, Default)]
 pub struct History {
-    said: BTreeMap<(Source, Wall), SensorReading>,
+    given: BTreeMap<(Source, Wall), SensorReading>,
     /// Readings of clients, by request.
-    asked: BTreeMap<u64, Write>,
+    requested: BTreeMap<u64, Write>,
     /// Writes that were acknowledged as safe.
     promised: Vec<Write>,
     /// Readings that were refused, or could be lost and were.
@@ -94,13 +94,13 @@ impl History {
         for (channel, reading) in readings {
             let reading_of = ((node.clone(), channel.clone()), reading.time);
             if let Some((request, ack)) = request {
-                self.asked
+                self.requested
                     .entry(request)
                     .or_insert_with(|| Write { ack, ..Write::default() })
                     .readings
                     .push(reading_of.clone());
             }
-            let given = self.said.entry(reading_of).or_default();
+            let given = self.given.entry(reading_of).or_default();
             given.values.push(reading.value);
             given.at = now;
         }
@@ -108,17 +108,17 @@ impl History {
 
     /// A gateway has refused what a client gave it.
     pub fn refused(&mut self, request: u64) {
-        self.excused.extend(self.asked.remove(&request).unwrap_or_default().readings);
+        self.excused.extend(self.requested.remove(&request).unwrap_or_default().readings);
     }
 
     /// A gateway of a region with this many voters has acknowledged what a client gave it.
     pub fn acknowledged(&mut self, request: u64, voters: usize) {
-        self.promised.extend(self.asked.remove(&request).map(|write| Write { voters, ..write }));
+        self.promised.extend(self.requested.remove(&request).map(|write| Write { voters, ..write }));
     }
 
     /// A gateway loses its disk.
     pub fn wiped(&mut self, node: &NodeId) {
-        for write in self.asked.values_mut().chain(&mut self.promised) {
+        for write in self.requested.values_mut().chain(&mut self.promised) {
             write.wiped.insert(node.clone());
         }
     }
@@ -137,7 +137,7 @@ impl History {
 
     /// The acknowledged readings that a gateway was given before this virtual time.
     pub(crate) fn acknowledged_before(&self, node: &NodeId, time: u64) -> impl Iterator<Item = &(Source, Wall)> {
-        self.lasting().map(|(reading, _)| reading).filter(move |it| it.0.0 == *node && self.said[*it].at < time)
+        self.lasting().map(|(reading, _)| reading).filter(move |it| it.0.0 == *node && self.given[*it].at < time)
     }
 
     /// An acknowledged reading that the database lacks.
@@ -214,7 +214,7 @@ impl History {
         for reading in blocks().filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {
             *counts.entry(reading).or_default() += 1;
         }
-        let given = |reading: &(Source, Wall)| self.said.get(reading).map_or(0, |said| said.values.len());
+        let given = |reading: &(Source, Wall)| self.given.get(reading).map_or(0, |said| said.values.len());
         let (((origin, channel), time), count) = counts.into_iter().find(|(reading, count)| *count > given(reading))?;
         Some(format!("the chain of {} has {origin}/{channel} of {time:?} {count} times", store.node))
     }
@@ -252,7 +252,7 @@ impl History {
     fn invented(&self, samples: &[u8]) -> OracleResult {
         for ((node, channel), samples) in unpacked(samples) {
             for sample in samples {
-                let given = self.said.get(&((node.clone(), channel.clone()), sample.time));
+                let given = self.given.get(&((node.clone(), channel.clone()), sample.time));
                 if given.is_none_or(|given| !given.values.contains(&sample.value)) {
                     return Err(format!("no sensor has said {sample:?} of {node}/{channel}"));
                 }
@@ -272,7 +272,7 @@ impl History {
         readings: impl IntoIterator<Item = &'a (Source, Wall)>,
     ) -> OracleResult {
         let is_calm = self.disturbed.is_none_or(|disturbed| disturbed + DISTURBED_US < now);
-        for write in self.asked.values_mut().chain(&mut self.promised) {
+        for write in self.requested.values_mut().chain(&mut self.promised) {
             write.crashed.insert(node.clone());
         }
         let readings: BTreeSet<_> = readings.into_iter().collect();
@@ -281,7 +281,7 @@ impl History {
             return Err(format!("{origin}/{channel} of {time:?} was acknowledged as {ack:?}, and is lost with {node}"));
         }
         for reading in readings {
-            let age = self.said.get(reading).map_or(0, |given| now - given.at);
+            let age = self.given.get(reading).map_or(0, |given| now - given.at);
             if is_calm && age > COPIED_WITHIN_US {
                 let ((origin, channel), time) = reading;
                 let age = age / 1000;
@@ -295,7 +295,7 @@ impl History {
     /// A reading that fewer gateways hold than must. `stored` is what each of them holds.
     pub fn lacking(&self, stored: &[Times], copies: usize) -> Option<String> {
         let holders = |reading| stored.iter().filter(|stored| stored.contains(reading)).count();
-        let mut required = self.said.keys().filter(|reading| !self.excused.contains(*reading));
+        let mut required = self.given.keys().filter(|reading| !self.excused.contains(*reading));
         let reading = required.find(|reading| holders(reading) < copies)?;
         let ((origin, channel), time) = reading;
         Some(format!("{} gateways hold {origin}/{channel} of {time:?}", holders(reading)))

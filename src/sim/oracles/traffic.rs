@@ -44,8 +44,8 @@ impl Traffic {
 
     /// Adds another run of the same scenario.
     pub(crate) fn merge(&mut self, other: &Self) {
-        self.of_observers = self.of_observers + other.of_observers;
-        self.of_top = self.of_top + other.of_top;
+        self.of_observers += other.of_observers;
+        self.of_top += other.of_top;
         self.observers = self.observers.max(other.observers);
         for (region, (is_metered, bytes)) in &other.uplinks {
             self.uplinks.entry(region.clone()).or_insert((*is_metered, 0)).1 += bytes;

@@ -18,13 +18,13 @@ pub struct Configurations {
     /// Pairs of parent and document that were compared already.
     checked: BTreeSet<(Hash, Hash)>,
     /// The newest committed index that each store has ever held.
-    held: BTreeMap<(StoreId, GroupId), Index>,
+    stored: BTreeMap<(StoreId, GroupId), Index>,
 }
 
 impl Configurations {
     /// A store now holds that `at` is committed.
     pub fn holds(&mut self, store: StoreId, group: &GroupId, at: Position) {
-        let stored = self.held.entry((store, group.clone())).or_default();
+        let stored = self.stored.entry((store, group.clone())).or_default();
         *stored = at.index.max(*stored);
     }
 
@@ -34,7 +34,7 @@ impl Configurations {
     /// # Errors
     /// If the disk of the new voter holds only an older one.
     pub fn adds(&self, group: &GroupId, added: &Voter, committed: Option<Position>) -> OracleResult {
-        let stored = self.held.get(&(added.store, group.clone())).copied();
+        let stored = self.stored.get(&(added.store, group.clone())).copied();
         let newest = committed.map(|at| at.index);
         if stored >= newest {
             return Ok(());

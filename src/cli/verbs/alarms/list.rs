@@ -9,7 +9,7 @@ use reqwest::Method;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, NONE, duration_ms, or_dash, say, text, value_text, wide};
+use crate::print::output::{Column, NONE, duration_ms, or_dash, print_note, text, value_text, wide};
 use crate::print::{output, time};
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Ending, State};
@@ -34,9 +34,11 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, &list, &list.alarms, COLUMNS)?;
     }
     if people && list.rules == 0 {
-        say("there are no alarms: nobody is told when something goes wrong. Add one on the page: `sensorctl web`");
+        print_note(
+            "there are no alarms: nobody is told when something goes wrong. Add one on the page: `sensorctl web`",
+        );
     } else if people && list.alarms.is_empty() && list.silent.is_empty() {
-        say("nothing rings");
+        print_note("nothing rings");
     }
     if people {
         for silence in list.silences.iter() {
@@ -46,14 +48,14 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
             let from = time::date_time(&silence.from);
             let until = time::date_time(&silence.until);
             let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
-            say(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
+            print_note(&format!("silence {id}: {alarm:?}{scope} from {from} until {until}, by {by}{comment}"));
         }
     }
     if list.omitted > 0 {
-        say(&format!("{} more things are wrong", list.omitted));
+        print_note(&format!("{} more things are wrong", list.omitted));
     }
     if !list.silent.is_empty() {
-        say(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
+        print_note(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
     }
     if list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
         Err(CliError::silent(Kind::Unhealthy))
@@ -98,7 +100,7 @@ pub(super) fn is_number(text: &str) -> bool {
 async fn acknowledge(client: &Client, id: &str) -> Result<(), CliError> {
     let path = format!("/v1/alarms/{}/seen", encode(id).replace('/', "%2F"));
     let _: serde_json::Value = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
-    say(&format!("nobody is told of alarm {id} again until it is over or has another cause"));
+    print_note(&format!("nobody is told of alarm {id} again until it is over or has another cause"));
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, duration_ms, say, text, value_text};
+use crate::print::output::{Column, duration_ms, print_note, text, value_text};
 use crate::print::{output, time};
 use crate::verbs::alarms::replay::{Rang, Trial};
 use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
@@ -126,7 +126,7 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     if past.silent.is_empty() {
         return Ok(());
     }
-    say(&format!(
+    print_note(&format!(
         "missing, because nobody who keeps them answers: readings of {}",
         Vec::from_iter(past.silent).join(", ")
     ));
@@ -244,13 +244,13 @@ fn show(cx: &Context, tried: &Tried, last: &Span) -> Result<(), CliError> {
             1 => "one alarm would have rung once".to_owned(),
             _ => format!("alarms would have rung {count} times"),
         };
-        say(&format!("{times} in the last {last}"));
+        print_note(&format!("{times} in the last {last}"));
     }
     for name in &tried.unmatched {
-        say(&format!("{name:?} matches no sensor that has readings in that time"));
+        print_note(&format!("{name:?} matches no sensor that has readings in that time"));
     }
     for name in &tried.skipped {
-        say(&format!("{name:?} is not tried: the history does not say when gateways and regions were lost"));
+        print_note(&format!("{name:?} is not tried: the history does not say when gateways and regions were lost"));
     }
     Ok(())
 }

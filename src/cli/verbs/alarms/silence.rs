@@ -9,7 +9,7 @@ use reqwest::Method;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{self, say};
+use crate::print::output::{self, print_note};
 use crate::print::time;
 use crate::verbs::alarms::list::is_number;
 use crate::verbs::selection::room_of_rule;
@@ -67,7 +67,7 @@ pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
         && let Some(name) = room_of_rule(&client, about).await?
         && name != *about
     {
-        say(&format!(
+        print_note(&format!(
             "warning: --about takes names, so this does not silence the room {about:?}; write --about '{name}'"
         ));
     }
@@ -116,7 +116,7 @@ pub async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {
 }
 
 fn report(cx: &Context, applied: &RulesApplied, words: &str) -> Result<(), CliError> {
-    say(words);
+    print_note(words);
     if cx.format.is_for_people() {
         Ok(())
     } else {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{self, say};
+use crate::print::output::{self, print_note};
 use crate::verbs::calibrate::{CalibrateArgs, TIMEOUT, date_text, record_keys};
 use crate::verbs::rules;
 use sensorctl_core::fusion::calibration::{REPLACED, date};
@@ -93,31 +93,31 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
 /// If it has records, and the rules cannot be changed.
 pub async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
     let Some((before, after)) = records(client, old).await?.zip(records(client, new).await?) else {
-        say(&format!("this gateway runs an older version: a calibration record of {old} does not follow it"));
+        print_note(&format!("this gateway runs an older version: a calibration record of {old} does not follow it"));
         return Ok(());
     };
     for rule in before.rules.iter().filter(|rule| !after.rules.contains(rule)) {
-        say(&format!("the rule {rule} names {old} and not {new}; change it if it should still apply"));
+        print_note(&format!("the rule {rule} names {old} and not {new}; change it if it should still apply"));
     }
     if before.records.iter().all(|record| after.records.contains(record)) {
         return Ok(());
     }
     if after.records.iter().any(|record| !before.records.contains(record)) {
-        say(&format!("{new} has other calibration records, which apply in place of those of {old}"));
+        print_note(&format!("{new} has other calibration records, which apply in place of those of {old}"));
         return Ok(());
     }
     let tables = before.records.into_iter().map(|record| record_keys(new, &record.into()));
     rules::set_sensor_keys(client, tables).await.map_err(|error| {
         CliError::new(error.kind, format!("not renamed, since its calibration cannot follow: {}", error.message))
     })?;
-    say(&format!("{new} has the calibration records of {old}"));
+    print_note(&format!("{new} has the calibration records of {old}"));
     Ok(())
 }
 
 /// Says so if a forgotten sensor has a record, which would also apply to another one of the same name.
 pub async fn note_record(client: &Client, sensor: &str) {
     if records(client, sensor).await.ok().flatten().is_some_and(|known| is_calibrated(&known)) {
-        say(&format!(
+        print_note(&format!(
             "its calibration record still applies. If another sensor takes its place: `sensorctl calibrate {sensor} --replaced`"
         ));
     }

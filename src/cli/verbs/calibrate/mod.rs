@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::calibrate::report::{Errors, Report, SensorRow};
 use crate::verbs::calibrate::series::{Period, Series, between};
@@ -147,9 +147,9 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     rules::set_sensor_keys(&client, tables.iter().map(|table| record_keys(&table.sensors, &json!(table)))).await?;
     if cx.format.is_for_people() {
         if args.from.is_none() {
-            say("the records hold from now on; --from also corrects the past");
+            print_note("the records hold from now on; --from also corrects the past");
         }
-        say("after moving the sensors to their places, run `sensorctl calibrate PATTERN --moved`");
+        print_note("after moving the sensors to their places, run `sensorctl calibrate PATTERN --moved`");
     }
     Ok(())
 }
@@ -159,7 +159,7 @@ fn print_tables(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         let file = BTreeMap::from([("fusion", BTreeMap::from([("sensor", tables)]))]);
         writeln!(std::io::stdout().lock(), "\n{}", toml::to_string(&file).expect("rules are TOML"))?;
-        say("nothing was changed");
+        print_note("nothing was changed");
     }
     Ok(())
 }
@@ -186,7 +186,11 @@ fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow]
         let last = last.and_then(|row| date::parse(row.date.as_deref()?));
         let last = last.and_then(|at| Timestamp::from_millisecond(at.as_millis() as i64).ok()).unwrap_or_default();
         if from.is_some_and(|from| from < last) {
-            say(&format!("{} has a record from {}; the new one holds only until then", rule.sensors, date_text(last)));
+            print_note(&format!(
+                "{} has a record from {}; the new one holds only until then",
+                rule.sensors,
+                date_text(last)
+            ));
         }
         rule.date = Some(date_text(from.unwrap_or(read.max(last))));
     }
@@ -332,7 +336,10 @@ fn fit_group(
     let of_reference = reference.and_then(|Reference { series, .. }| Some(conversions(series)?.0.sigma(series.sigma?)));
     let is_contradictory = reference.is_none() && group.status == "inconsistent";
     if is_contradictory {
-        say(&format!("the sensors of {} contradict each other: their mean may be wrong. --against tells", group.group));
+        print_note(&format!(
+            "the sensors of {} contradict each other: their mean may be wrong. --against tells",
+            group.group
+        ));
     }
     let of_level = if is_contradictory { group.sigma } else { None };
     let fitted = fit(&Table {

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use crate::error::CliError;
 use crate::print::output;
-use crate::print::output::{Column, Format, number, or_dash, say, text, two_digits, wide};
+use crate::print::output::{Column, Format, number, or_dash, print_note, text, two_digits, wide};
 use sensorctl_core::fusion::params::SensorRule;
 use sensorctl_shell::api::calibrations::CalibrationRow;
 
@@ -63,9 +63,11 @@ impl Report {
             _ if !format.is_for_people() || self.sensors.iter().all(|row| row.record.is_none()) => {}
             (Some(Errors { raw, cross_validated, unit }), Some(against)) => {
                 let [raw, corrected] = [*raw, *cross_validated].map(|error| amount(two_digits(error), unit.as_deref()));
-                say(&format!("error of their mean against {against}: {raw} raw, {corrected} cross-validated"));
+                print_note(&format!("error of their mean against {against}: {raw} raw, {corrected} cross-validated"));
             }
-            _ => say("errors are against the mean of the peers: an error that they share stays. --against removes it"),
+            _ => print_note(
+                "errors are against the mean of the peers: an error that they share stays. --against removes it",
+            ),
         }
         Ok(())
     }

@@ -97,8 +97,8 @@ impl Spans {
         let new = || Sum { sum: 0.0, count: 0.0, unit: row.unit.clone(), sigma: row.sigma };
         let Sum { sum, count, unit, .. } = self.0.entry(key).or_insert_with(new);
         if *unit == row.unit && !(first_only && *count > 0.0) {
-            *sum = *sum + value;
-            *count = *count + 1.0;
+            *sum += value;
+            *count += 1.0;
         }
     }
 

@@ -68,7 +68,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
     // With --follow it is a stream, whose first line comes before its last is known.
     if args.follow || cx.format.is_for_people() {
         let mut out = std::io::stdout().lock();
-        logs.lines.iter().try_for_each(|line| writeln!(out, "{}", shown(cx.format, line, nodes.len())))?;
+        logs.lines.iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
     } else {
         output::print_rows(cx.format, &logs, (FIELDS, &logs.lines), |_| unreachable!("people are shown lines"))?;
     }
@@ -90,13 +90,13 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
             fresh.extend(text[..whole].lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
         }
         let mut out = std::io::stdout().lock();
-        by_time(fresh).iter().try_for_each(|line| writeln!(out, "{}", shown(cx.format, line, nodes.len())))?;
+        by_time(fresh).iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
         out.flush()?;
     }
 }
 
 /// A line of a stream.
-fn shown(format: Format, line: &Line<'_>, nodes: usize) -> String {
+fn format_line(format: Format, line: &Line<'_>, nodes: usize) -> String {
     match format {
         Format::Json | Format::Ndjson => json_line("sensorctl/cluster-logs/v1", line),
         Format::Csv => flat::csv_row(FIELDS, line).trim_end().to_owned(),

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::signals::wait_for;
 use crate::verbs::node::overrides;
 use sensorctl_shell::api::fleet::RunningConfig;
@@ -119,17 +119,17 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
     }
     for Checked { file, kind, doubts, .. } in &files {
         let Some(kind) = kind else { continue };
-        doubts.iter().for_each(|warning| say(warning));
+        doubts.iter().for_each(|warning| print_note(warning));
         if doubts.is_empty() {
             if *kind == "rules" {
-                say(&format!("{file}: valid rules"))
+                print_note(&format!("{file}: valid rules"))
             } else {
-                say(&format!("{file}: a valid {kind}"))
+                print_note(&format!("{file}: a valid {kind}"))
             }
         } else if *kind == "rules" {
-            say(&format!("{file}: valid rules, but look at the lines above"))
+            print_note(&format!("{file}: valid rules, but look at the lines above"))
         } else {
-            say(&format!("{file}: this {kind} can start, but look at the lines above"))
+            print_note(&format!("{file}: this {kind} can start, but look at the lines above"))
         }
     }
     outcome

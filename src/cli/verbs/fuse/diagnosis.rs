@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 
 use crate::client::Client;
-use crate::print::output::{say, two_digits};
+use crate::print::output::{print_note, two_digits};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::baselines::{Baselines, DiagnosisRow};
 use sensorctl_shell::api::model::Estimates;
@@ -38,7 +38,7 @@ pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
         part.diagnosis = found.get(&(part.node.clone(), part.channel.clone())).cloned();
     }
     if !silent.is_empty() {
-        say(&format!("no baselines from {}: offline, or of an older version", silent.join(", ")));
+        print_note(&format!("no baselines from {}: offline, or of an older version", silent.join(", ")));
     }
 }
 

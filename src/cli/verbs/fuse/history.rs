@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, Format, number, or_dash, say, text};
+use crate::print::output::{Column, Format, number, or_dash, print_note, text};
 use crate::print::time::Since;
 use crate::print::{fields, flat, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
@@ -57,7 +57,7 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     if found.silent.is_empty() {
         return Ok(());
     }
-    say(&format!("missing, because nobody who keeps them answers: readings of {}", found.silent.join(", ")));
+    print_note(&format!("missing, because nobody who keeps them answers: readings of {}", found.silent.join(", ")));
     Err(CliError::silent(Kind::Unreachable))
 }
 

@@ -83,7 +83,10 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     }
     if cx.format.is_for_people() && estimates.estimates.is_empty() {
         let hint = subject.suggestions(&client).await;
-        output::say(&format!("no sensors match{}", hint.as_deref().unwrap_or("; `sensorctl get` lists all readings")));
+        output::print_note(&format!(
+            "no sensors match{}",
+            hint.as_deref().unwrap_or("; `sensorctl get` lists all readings")
+        ));
     } else if cx.format.is_for_people() {
         hint(&estimates.estimates);
     }
@@ -124,7 +127,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     // In a table of everything, the groups would be hard to find among the single sensors.
     if cx.format == Format::Table && args.quantity.is_none() && singles > 0 && groups.iter().any(|row| row.n > 1) {
         output::print(cx.format, estimates, &groups, COLUMNS)?;
-        output::say(&format!("`-o wide` also lists each sensor that has a channel of its own: {singles} more"));
+        output::print_note(&format!("`-o wide` also lists each sensor that has a channel of its own: {singles} more"));
         return Ok(());
     }
     if cx.format != Format::Csv {
@@ -201,7 +204,9 @@ async fn watch(cx: &Context, client: &Client, query: &str) -> Result<(), CliErro
             let event = String::from_utf8_lossy(&event);
             let Some(data) = event.lines().find_map(|line| line.strip_prefix("data: ")) else { continue };
             if event.starts_with("event: unreachable") {
-                output::say(&format!("region {data} cannot be reached: its estimates are missing until it is back"));
+                output::print_note(&format!(
+                    "region {data} cannot be reached: its estimates are missing until it is back"
+                ));
             }
             let Ok(row) = serde_json::from_slice::<EstimateRow>(data.as_bytes()) else { continue };
             match cx.format {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::selection::{did_you_mean, names_room, room_of_rule, similar};
 use sensorctl_core::fusion::groups::is_meant;
 use sensorctl_core::spelling::encode;
@@ -42,12 +42,12 @@ impl Subject {
             return Ok(self.clone());
         }
         if let Some(name) = &room {
-            say(&format!("showing the room {name}"));
+            print_note(&format!("showing the room {name}"));
             return Ok(Self { quantity: None, group: room });
         }
         let below = format!("**/{word}/**");
         if !word.contains('/') && has_quantity(&below) {
-            say(&format!("showing '{below}'"));
+            print_note(&format!("showing '{below}'"));
             return Ok(Self { quantity: Some(below), group: None });
         }
         Ok(self.clone())

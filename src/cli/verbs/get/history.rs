@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, Format, number, or_dash, say, text, value_text, wide};
+use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
 use crate::print::time::Since;
 use crate::print::{output, time};
 use crate::verbs::selection::{Selection, suggestions};
@@ -140,11 +140,11 @@ pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -
     if pages.silent.is_empty() {
         if is_empty {
             let hint = suggestions(pages.client, pattern).await;
-            say(&format!("nothing that matches {pattern} was measured in that time{hint}"));
+            print_note(&format!("nothing that matches {pattern} was measured in that time{hint}"));
         }
         return Ok(());
     }
-    say(&format!("missing, because nobody who keeps them answers: readings of {}", pages.missing()));
+    print_note(&format!("missing, because nobody who keeps them answers: readings of {}", pages.missing()));
     Err(CliError::silent(Kind::Unreachable))
 }
 

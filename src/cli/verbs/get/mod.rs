@@ -12,7 +12,7 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::order::natural;
-use crate::print::output::{Column, duration_ms, number, or_dash, say, text, value_text, wide};
+use crate::print::output::{Column, duration_ms, number, or_dash, print_note, text, value_text, wide};
 use crate::print::{fields, output, time};
 use crate::verbs::get::history::PastArgs;
 use crate::verbs::selection::{Selection, suggestions};
@@ -73,9 +73,11 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     for way in readings.forwarded.iter().filter(|way| is_listed || way.node.is_none()) {
         let age = way.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
         match (&way.node, &way.error) {
-            (Some(node), _) => say(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region)),
+            (Some(node), _) => {
+                print_note(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region))
+            }
             (None, why) => {
-                say(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
+                print_note(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
             }
         }
     }
@@ -84,7 +86,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         return Err(CliError::silent(Kind::Unreachable));
     }
     if readings.readings.is_empty() && cx.format.is_for_people() {
-        say(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &args.pattern).await));
+        print_note(&format!("no reading matches {}{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     Ok(())
 }

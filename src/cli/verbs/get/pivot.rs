@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::escape;
 use crate::print::order::natural;
-use crate::print::output::{Format, say};
+use crate::print::output::{Format, print_note};
 use crate::print::time::Since;
 use crate::verbs::get::history::{Pages, PastArgs, conclude};
 use crate::verbs::selection::Selection;
@@ -49,7 +49,7 @@ pub(super) async fn run(
     let is_empty = columns.is_empty() && omitted == 0;
     print(columns.into_iter().collect(), since)?;
     if omitted > 0 {
-        say(&format!(
+        print_note(&format!(
             "readings left out because they are not good: {omitted}; without --pivot they are listed with their quality"
         ));
     }

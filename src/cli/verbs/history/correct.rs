@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, number, say, text};
+use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::id::{Channel, NodeId};
@@ -146,7 +146,7 @@ impl Selection<'_> {
                     first: time.clone(),
                     last: String::new(),
                 });
-                it.readings = it.readings + 1;
+                it.readings += 1;
                 it.last = time;
             }
             Ok(())
@@ -303,7 +303,7 @@ pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
         unfinished(CliError::new(error.kind, message))
     })?;
     report(cx, &what, &affected, false)?;
-    say(&format!(
+    print_note(&format!(
         "change the name in the sensor's source too; `sensorctl forget {}:{}` hides its latest value",
         old.node, old.channel
     ));
@@ -334,7 +334,7 @@ fn report(cx: &Context, what: &str, channels: &[Affected], is_dry: bool) -> Resu
     let report = Report { schema: "sensorctl/history-correction/v1", what, written: !is_dry, channels };
     output::print(cx.format, &report, channels, COLUMNS)?;
     if cx.format.is_for_people() {
-        say(if is_dry { "nothing was changed" } else { what });
+        print_note(if is_dry { "nothing was changed" } else { what });
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, number, or_dash, say, text, wide};
+use crate::print::output::{Column, number, or_dash, print_note, text, wide};
 use crate::print::progress::{Progress, bar};
 use crate::print::{output, time};
 use crate::verbs::checkpoint::{Ledger, Naming, ledger};
@@ -357,16 +357,19 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     for BrokenBlock { node, block, from, to, why, .. } in &verified.broken {
         let time = from.as_deref().zip(to.as_deref());
         let time = time.map(|(from, to)| format!(" ({} to {})", time::date_time(from), time::date_time(to)));
-        say(&format!("broken: block {block} of {node}{}: {why}", time.unwrap_or_default()));
+        print_note(&format!("broken: block {block} of {node}{}: {why}", time.unwrap_or_default()));
     }
     if !verified.silent.is_empty() {
-        say(&format!("not checked, because nobody who keeps them answers: readings of {}", verified.silent.join(", ")));
+        print_note(&format!(
+            "not checked, because nobody who keeps them answers: readings of {}",
+            verified.silent.join(", ")
+        ));
     }
     if !is_for_people {
         return;
     }
     for Replaced { node, channel, readings, first, last } in &verified.replaced {
-        say(&format!(
+        print_note(&format!(
             "replaced by later writes: {} of {node}:{channel} from {} to {}; `get` shows the originals in its notes",
             counted(*readings, "reading"),
             time::date_time(first),
@@ -374,7 +377,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         ));
     }
     for ListedCorrection { time, node, record } in &verified.corrections {
-        say(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
+        print_note(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
     }
     let sum = |of: fn(&Row) -> u64| verified.chains.iter().map(of).sum::<u64>();
     let blocks = sum(|row| row.blocks);
@@ -382,7 +385,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     let headers_only = sum(|row| row.headers_only);
     let newest = verified.chains.iter().filter_map(|row| row.unaltered_since.as_ref()).max_by_key(|by| by.index);
     match newest {
-        Some(Naming { index, hash, taken_at }) => say(&format!(
+        Some(Naming { index, hash, taken_at }) => print_note(&format!(
             "proved: {} in {} are unaltered since checkpoint {index} ({}) of {}, or longer",
             counted(sum(|row| row.readings), "reading"),
             counted(blocks, "block"),
@@ -390,16 +393,22 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
             time::date_time(taken_at)
         )),
         None if headers_only > 0 => {}
-        None => say(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
+        None => print_note(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
     }
     if unnamed > 0 {
         let readings = counted(sum(|row| row.unnamed_readings), "reading");
-        say(&format!("not proved yet: {readings} in {}, which the next checkpoints name", counted(unnamed, "block")));
+        print_note(&format!(
+            "not proved yet: {readings} in {}, which the next checkpoints name",
+            counted(unnamed, "block")
+        ));
     }
     if headers_only > 0 {
-        say(&format!("no longer kept: the readings of {}; only headers are left", counted(headers_only, "block")));
+        print_note(&format!(
+            "no longer kept: the readings of {}; only headers are left",
+            counted(headers_only, "block")
+        ));
     }
-    say("what was measured since the last full hour may be in no block yet");
+    print_note("what was measured since the last full hour may be in no block yet");
 }
 
 fn counted(count: u64, what: &str) -> String {

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::import::source::{Row, Source};
 use crate::verbs::import::{DISK_TIMEOUT, wall};
 use crate::verbs::put::lines;
@@ -62,7 +62,7 @@ async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let response =
         client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
     if response.await.is_err_and(|error| error.message.contains("is none of")) {
-        say("this gateway runs an older version: until the next full hour the rows are on its disk alone");
+        print_note("this gateway runs an older version: until the next full hour the rows are on its disk alone");
         return Ok("disk");
     }
     Ok("mirrored")

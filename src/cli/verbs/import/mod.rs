@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::put::lines;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
@@ -125,7 +125,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         plan.print(cx)?;
         return refused.end();
     }
-    source.remarks().iter().for_each(|remark| say(remark));
+    source.remarks().iter().for_each(|remark| print_note(remark));
     if refused.0 > 0 && !args.skip_unreadable {
         let error =
             CliError::failed(format!("{}: not all of it can be read; nothing was written", args.file.display()));
@@ -167,7 +167,7 @@ async fn check_stored(
     let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
     // A token may be allowed to write and not to read.
     let stored = stored::channels(client, &writer.node, &period).await.unwrap_or_else(|error| {
-        say(&format!("not checked whether stored readings are replaced: {}", error.message));
+        print_note(&format!("not checked whether stored readings are replaced: {}", error.message));
         BTreeSet::new()
     });
     let record = Overlap::path(cx, &writer.node, plan);
@@ -190,13 +190,13 @@ impl Refused {
     fn add(&mut self, why: &str) {
         self.0 += 1;
         if self.0 <= LISTED_MAX {
-            say(why);
+            print_note(why);
         }
     }
 
     fn sum_up(&self) {
         if self.0 > LISTED_MAX {
-            say(&format!("{} more rows cannot be read", self.0 - LISTED_MAX));
+            print_note(&format!("{} more rows cannot be read", self.0 - LISTED_MAX));
         }
     }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::home::{read_json, write_json};
 use crate::context::Context;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::import::plan::Plan;
 
 /// For each channel, ascending ranges of its rows, which are numbered in the order of time.
@@ -33,7 +33,10 @@ impl Overlap {
         if let Err(error) = write_json(path, self)
             && !self.0.is_empty()
         {
-            say(&format!("--undo would also strike out the readings that are stored already: {}", error.message));
+            print_note(&format!(
+                "--undo would also strike out the readings that are stored already: {}",
+                error.message
+            ));
         }
     }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::{Column, number, or_dash, say, text};
+use crate::print::output::{Column, number, or_dash, print_note, text};
 use crate::print::{output, time};
 use crate::verbs::import::conflicts::Conflicts;
 use crate::verbs::import::source::Source;
@@ -154,11 +154,11 @@ impl Plan {
     pub fn print(&self, cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, self, &self.channels, COLUMNS)?;
         if cx.format.is_for_people() {
-            self.remarks.iter().for_each(|remark| say(remark));
+            self.remarks.iter().for_each(|remark| print_note(remark));
             let span = self.first.as_deref().zip(self.last.as_deref());
             let span =
                 span.map(|(first, last)| format!(" from {} to {}", time::date_time(first), time::date_time(last)));
-            say(&format!("{} readings{}; nothing was written", self.readings, span.unwrap_or_default()));
+            print_note(&format!("{} readings{}; nothing was written", self.readings, span.unwrap_or_default()));
         }
         Ok(())
     }

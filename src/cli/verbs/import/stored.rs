@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use crate::client::Client;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::undo::Imported;
@@ -26,7 +26,7 @@ pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) ->
         channels.extend(page.rows.into_iter().map(|row| row.channel));
     }
     if pages.silent.iter().any(|name| name == node) {
-        say("a part of the stored readings cannot be read now, and is not compared with the table");
+        print_note("a part of the stored readings cannot be read now, and is not compared with the table");
     }
     Ok(channels)
 }
@@ -71,8 +71,11 @@ pub async fn confirm(
     let listed: Vec<String> =
         counts.iter().take(CHANNELS_MAX).map(|(name, count)| format!("{count} of {name}")).collect();
     let total: u64 = counts.values().sum();
-    say(&format!("the table replaces stored readings with other values: {} ({total} in all)", listed.join(", ")));
-    say("the originals stay on record; the table of another sensor needs --prefix");
+    print_note(&format!(
+        "the table replaces stored readings with other values: {} ({total} in all)",
+        listed.join(", ")
+    ));
+    print_note("the originals stay on record; the table of another sensor needs --prefix");
     if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(overlap);
     }

@@ -8,7 +8,7 @@ use reqwest::Method;
 
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::history::correct::{self, CorrectionArgs, Selection};
 use crate::verbs::import::DISK_TIMEOUT;
 use crate::verbs::import::overlap::Overlap;
@@ -83,11 +83,13 @@ pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dr
     let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
     let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
-        say("this import is not on record here: all readings that are as the file says count, whoever wrote them");
+        print_note(
+            "this import is not on record here: all readings that are as the file says count, whoever wrote them",
+        );
         Overlap::default()
     });
     if overlap.count() > 0 {
-        say(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
+        print_note(&format!("{} readings stay, since they were stored before this file was imported", overlap.count()));
     }
     let is_added = |row: &HistoryRow| {
         imported.has(row) && !imported.index_of(row).is_some_and(|index| overlap.contains(&row.channel, index))

@@ -35,7 +35,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
     let welcome = ask(config, dir, &token).await?;
     if let Some((path, own_setting, assigned)) = config.contradicts(&welcome) {
-        let why = format!("{path} is {own_setting:?}, but the cluster has let this gateway in with {told:?}");
+        let why = format!("{path} is {own_setting:?}, but the cluster has let this gateway in with {assigned:?}");
         return Err(CliError::new(Kind::Config, why)
             .hint(format!("write {assigned:?}, or leave {path} out, and start again: the token still counts for it")));
     }

@@ -11,7 +11,7 @@ use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::keys::{admin_for_owner, sites_without_vote};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::join::until;
@@ -73,7 +73,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     let node = Gateway { welcome, host, port: args.port, data, metered: false }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
     until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
-    say(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
+    print_note(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
     print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await
 }

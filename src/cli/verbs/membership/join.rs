@@ -9,7 +9,7 @@ use crate::client::credentials::read_token;
 use crate::client::{Client, Target};
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::{Gateway, nursery, print_location, rejoin};
@@ -93,7 +93,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         print_location(&own);
     }
     if !args.rejoin && lost::period(&own.dir.join("data")).is_some() {
-        say("no other gateway has the earlier history of this region: `sensorctl restore FILE --history-only`");
+        print_note("no other gateway has the earlier history of this region: `sensorctl restore FILE --history-only`");
     }
     Ok(())
 }

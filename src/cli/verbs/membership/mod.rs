@@ -20,7 +20,7 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::{files, keys, process};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -132,7 +132,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
 /// Says where sensors are added.
 fn print_location(node: &LocalNode) {
     let file = node.config_file();
-    say(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
+    print_note(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.

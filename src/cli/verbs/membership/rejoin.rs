@@ -12,7 +12,7 @@ use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::{edit, files, keys, process};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::membership::Gateway;
 use sensorctl_core::alarm::carried;
 use sensorctl_core::hard_state::{Record, Recovered};
@@ -128,7 +128,10 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
         && let Some(aside) = Storage::set_aside(data)?
     {
-        say(&format!("the history stays; the checkpoints of the former cluster are kept in {}", aside.display()));
+        print_note(&format!(
+            "the history stays; the checkpoints of the former cluster are kept in {}",
+            aside.display()
+        ));
         let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), carried_over(stored, &welcome.node))]);
         written.map_err(|error| CliError::because("the latest readings and the alarms are not kept", &error))?;
     }

@@ -12,7 +12,7 @@ use crate::complete;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use sensorctl_shell::api::model::GatewayKeys;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -35,13 +35,13 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     let own = if cx.is_elsewhere(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
     let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
-        say(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
+        print_note(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
         return Ok(());
     };
     process::stop(&[&node]).await;
     process::run_node(&node, &[]).await?;
     until_used(&client, &node).await?;
-    say(&format!("{id} has a new key, and its old one counts no more"));
+    print_note(&format!("{id} has a new key, and its old one counts no more"));
     Ok(())
 }
 

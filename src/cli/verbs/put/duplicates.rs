@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::client::Client;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use sensorctl_core::spelling::{encode, written};
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 use sensorctl_shell::formats::lines::Line;
@@ -45,12 +45,14 @@ impl Duplicates {
     /// Warns once if the channel is new on this gateway and known on another.
     pub fn check(&mut self, gateway: &str, channel: &str) {
         if self.owners.is_none() && self.may_fail_over {
-            say("warning: could not check whether another gateway has the same channel; --node chooses the gateway");
+            print_note(
+                "warning: could not check whether another gateway has the same channel; --node chooses the gateway",
+            );
         }
         let Some(owners) = self.owners.get_or_insert_default().remove(&*written(channel)) else { return };
         if owners.iter().all(|owner| owner.node != gateway) {
             let other = &owners[0].node;
-            say(&format!(
+            print_note(&format!(
                 "warning: {gateway}:{channel} is a new sensor beside {other}:{channel}. If they are the same one, always \
                  use the same --node or --device, and remove the new one with `sensorctl forget {gateway}:{channel}`"
             ));

@@ -273,7 +273,7 @@ impl Total {
 
     fn refuse(&mut self, refused: &RefusedLines) {
         self.refused += refused.to.map_or(1, |to| to - refused.line + 1);
-        output::say(&words(refused));
+        output::print_note(&words(refused));
     }
 
     fn conclude(self, cx: &Context) -> Result<(), CliError> {

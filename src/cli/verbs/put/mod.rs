@@ -111,7 +111,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         && let Some(unit) = duplicates.unit(&reply.node, &reading.channel)
         && Duplicates::load(&client, &reading.channel).await.unit(&reply.node, &reading.channel).is_none()
     {
-        output::say(&format!("warning: this reading has no unit, and the one before was in {unit}; add --unit"));
+        output::print_note(&format!("warning: this reading has no unit, and the one before was in {unit}; add --unit"));
     }
     duplicates.check(&reply.node, &reading.channel);
     output::print_with(cx.format, &reply, std::slice::from_ref(&reply), |_| confirmation(&reading, &reply))

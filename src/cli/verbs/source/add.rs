@@ -17,7 +17,7 @@ use super::{Row, Tried, config_error, show};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::{reload, rules};
 use sensorctl_core::fusion::groups::is_meant;
@@ -76,7 +76,7 @@ pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             }
             edit.apply(Some(client)).await?;
             if let Some(port) = port {
-                say(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
+                print_note(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
             }
             let tried = Tried::new(vec![trial.watch(client).await?]);
             show(cx, &tried)?;
@@ -106,7 +106,7 @@ pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
         }
         let in_file = edit.raw.fusion.group.iter().find(|group| group.name == *room);
         rules::add_to_group(&client, room, &channels, in_file.map(|group| &group.channels[..])).await?;
-        say(&format!("{room} has {}; `sensorctl fuse` shows it", channels.join(", ")));
+        print_note(&format!("{room} has {}; `sensorctl fuse` shows it", channels.join(", ")));
     }
     if delivers(&tried) || args.force {
         Ok(())
@@ -221,13 +221,13 @@ impl Edit {
         let file = self.path.display();
         self.replace(&self.before, &self.after)?;
         let Some(client) = client else {
-            say(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
+            print_note(&format!("{name} is in {file}; it runs once the gateway is started or reloaded"));
             return Ok(());
         };
         match client.try_command::<Reloaded>(Method::POST, "/v1/reload", None::<&()>, API_TIMEOUT).await {
             Ok(Reloaded { node, warnings, .. }) => {
-                warnings.iter().for_each(|warning| say(warning));
-                say(&format!("{node} runs the source {name}, which is in {file}"));
+                warnings.iter().for_each(|warning| print_note(warning));
+                print_note(&format!("{node} runs the source {name}, which is in {file}"));
                 Ok(())
             }
             Err(error) if error.is("config") => {
@@ -295,7 +295,7 @@ fn room_channels(trial: &Trial<'_>, rows: &[Row]) -> Result<Vec<String>, CliErro
     } else {
         for row in wanted.filter(|row| row.unit.as_deref() == Some("°C") && row.quantity.is_none() && !is_of_room(row))
         {
-            say(&format!("{} is left out of the room; --channels can name it", row.channel));
+            print_note(&format!("{} is left out of the room; --channels can name it", row.channel));
         }
     }
     let devices: BTreeSet<_> =
@@ -307,7 +307,7 @@ fn room_channels(trial: &Trial<'_>, rows: &[Row]) -> Result<Vec<String>, CliErro
         return refuse("has several sensors, which may be in different rooms");
     }
     for row in chosen.iter().filter(|row| row.unit.is_none()) {
-        say(&format!(
+        print_note(&format!(
             "{} has no unit, so it is not fused with sensors that have one; [[units]] gives it one",
             row.channel
         ));

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::print::output::{Column, NONE, number, say, text};
+use crate::print::output::{Column, NONE, number, print_note, text};
 use crate::print::{output, skipped};
 use crate::values;
 use sensorctl_shell::api::model::SkippedInput;
@@ -97,7 +97,7 @@ async fn try_file(cx: &Context, args: &TryArgs) -> Result<(), CliError> {
     let timeout = args.wait.timeout()?;
     let (configs, warnings) = sources::load(&args.file).map_err(config_error)?;
     let units = UnitRules::load(&args.file).map_err(config_error)?;
-    warnings.iter().for_each(|warning| say(warning));
+    warnings.iter().for_each(|warning| print_note(warning));
     let one = async |config| {
         let trial = Trial { config, timeout, wanted: &[] };
         match trial.gateway_on_its_port(cx, &args.file).await {
@@ -130,9 +130,9 @@ fn show(cx: &Context, tried: &Tried) -> Result<(), CliError> {
         source.registers.iter().for_each(|register| println!("\n{}", register.table(&source.name)));
     }
     for source in &tried.sources {
-        skipped::lines(&source.name, &source.skipped).iter().for_each(|line| say(line));
+        skipped::lines(&source.name, &source.skipped).iter().for_each(|line| print_note(line));
         if let Some(error) = &source.error {
-            say(&format!("{} ({}): {error}", source.name, source.kind));
+            print_note(&format!("{} ({}): {error}", source.name, source.kind));
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use super::{Row, Source, registers};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::values;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::pattern::Pattern;
@@ -129,7 +129,7 @@ impl Trial<'_> {
         let default_client = cx.client().ok()?;
         for client in api_in(file).iter().chain(&default_client.target.addrs).map(|addr| default_client.at(addr)) {
             if let Ok((node, _)) = self.status_at(&client).await {
-                say(&format!(
+                print_note(&format!(
                     "{node} runs {}, so these are its readings, by the settings that it has loaded",
                     self.config.name()
                 ));
@@ -205,7 +205,7 @@ struct Wait<'a> {
     start: Instant,
     least: Duration,
     /// When the source first had a reading or a failure.
-    heard: Option<Instant>,
+    last_received: Option<Instant>,
     is_announced: bool,
 }
 
@@ -215,7 +215,7 @@ impl<'a> Wait<'a> {
             trial,
             start: Instant::now(),
             least: trial.timeout.unwrap_or(LISTEN_MIN),
-            heard: None,
+            last_received: None,
             is_announced: false,
         }
     }
@@ -231,17 +231,17 @@ impl<'a> Wait<'a> {
         let is_measurement =
             |channel: &String| !(config.listens() && channel.ends_with("online")) && self.trial.wants(channel);
         if !status.ok || status.channels.iter().any(is_measurement) {
-            self.heard.get_or_insert_with(Instant::now);
+            self.last_received.get_or_insert_with(Instant::now);
         }
         let waited = self.start.elapsed();
-        if self.heard.is_none() && !self.is_announced && (LISTEN_MIN..limit).contains(&waited) {
+        if self.last_received.is_none() && !self.is_announced && (LISTEN_MIN..limit).contains(&waited) {
             self.is_announced = true;
-            crate::print::skipped::lines(&status.name, &status.skipped).iter().for_each(|line| say(line));
-            say(&format!("{}: no reading yet; waiting up to {} s", status.name, limit.as_secs()));
+            crate::print::skipped::lines(&status.name, &status.skipped).iter().for_each(|line| print_note(line));
+            print_note(&format!("{}: no reading yet; waiting up to {} s", status.name, limit.as_secs()));
         }
         waited >= limit
             || self
-                .heard
+                .last_received
                 .is_some_and(|last_seen| !config.listens() || waited >= self.least && last_seen.elapsed() >= BURST)
     }
 }

@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::local::process;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::values::seconds;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 
@@ -55,7 +55,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
         }
         match response {
             Ok(status) => print(cx.format, &status)?,
-            Err(error) => say(&error.message),
+            Err(error) => print_note(&error.message),
         }
         std::io::stdout().flush()?;
     }

@@ -34,7 +34,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
         number("lag", |(node, _)| or_dash(node.own.lag_ms.map(|lag| duration_ms(lag as u64)))),
         number(
             "heard",
-            |(node, answered)| if answered { "here".to_owned() } else { or_dash(node.last_heard_ms.map(duration_ms)) },
+            |(node, answered)| if *answered { "here".to_owned() } else { or_dash(node.last_heard_ms.map(duration_ms)) },
         ),
         number("clock", |(node, _)| or_dash(node.clock_offset_ms.map(|offset| format!("{offset:+} ms")))),
         wide(text("voter", |(node, _)| if node.voter { "yes" } else { "no" }.to_owned())),

@@ -58,7 +58,7 @@ impl Top {
 
     /// What is wrong, in as many whole reasons as there is room for.
     fn reasons(&self, width: usize) -> Vec<Line<'static>> {
-        let problem = self.trouble.iter().map(|why| (why, Color::Red));
+        let problem = self.problem.iter().map(|why| (why, Color::Red));
         let all: Vec<_> = problem.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
         let mut lines = Vec::new();
         for (i, (why, color)) in all.iter().enumerate() {
@@ -76,7 +76,7 @@ impl Top {
         let status = &self.status;
         let mut words = vec![
             Span::from(format!(" {} ", status.cluster.name)).bold(),
-            match (self.trouble.is_some(), status.healthy) {
+            match (self.problem.is_some(), status.healthy) {
                 (true, _) => Span::from("unreachable").fg(Color::Red).bold(),
                 (false, true) => Span::from("healthy").fg(Color::Green).bold(),
                 (false, false) => Span::from("unhealthy").fg(Color::Red).bold(),

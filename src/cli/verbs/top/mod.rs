@@ -134,7 +134,7 @@ fn keys() -> mpsc::UnboundedReceiver<event::KeyEvent> {
 struct Top {
     status: Status,
     /// Why the last look failed.
-    trouble: Option<String>,
+    problem: Option<String>,
     /// Of groups with several sensors; those with a note first.
     estimates: Vec<EstimateRow>,
     readings: Readings,
@@ -164,7 +164,7 @@ impl Top {
         let first = || TableState::default().with_selected(0);
         Self {
             status,
-            trouble: None,
+            problem: None,
             estimates: Vec::new(),
             readings: Readings::default(),
             focus: Focus::Readings,
@@ -238,8 +238,8 @@ impl Top {
 
     fn on_status(&mut self, status: Result<Status, CliError>) {
         match status {
-            Ok(status) => (self.status, self.trouble) = (status, None),
-            Err(error) => self.trouble = Some(error.message),
+            Ok(status) => (self.status, self.problem) = (status, None),
+            Err(error) => self.problem = Some(error.message),
         }
     }
 

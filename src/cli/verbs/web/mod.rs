@@ -23,7 +23,7 @@ use tokio::net::TcpListener;
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::CliError;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::print::time;
 use sensorctl_shell::api::model::{ApiError, ApiErrorBody, Invitation};
 use sensorctl_shell::http::auth::origin::OriginCheck;
@@ -68,7 +68,7 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
             .hint("leave --port out to get one that is free")
     })?;
     println!("http://{}/", listener.local_addr()?);
-    say("the page is there until you press Ctrl-C, for your own programs on this machine");
+    print_note("the page is there until you press Ctrl-C, for your own programs on this machine");
     let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
     let service = Router::new().fallback(answer).with_state(web);
     Ok(axum::serve(listener, service.into_make_service_with_connect_info::<SocketAddr>()).await?)
@@ -86,7 +86,9 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
         CliError::failed("this gateway has no address for others").hint("set `api` in [node] of its configuration")
     })?;
     if api.parse().is_ok_and(|api: SocketAddr| api.ip().is_loopback()) {
-        say(&format!("only this machine reaches {api}: for others set `api` in [node] of the gateway's configuration"));
+        print_note(&format!(
+            "only this machine reaches {api}: for others set `api` in [node] of the gateway's configuration"
+        ));
     }
     let Some(until) = made.until_ms else {
         println!("http://{api}{}", made.path);
@@ -97,12 +99,12 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
         picture::show(&link);
     }
     println!("{link}");
-    say(&format!(
+    print_note(&format!(
         "it works once, until {}. The browser warns of the gateway's own certificate",
         time::minute_at(until)
     ));
     let may = if acknowledge { "read and acknowledge alarms" } else { "read" };
-    say(&format!(
+    print_note(&format!(
         "it may then {may} for 30 days; `sensorctl token ls` lists such browsers, and `token rm` removes one"
     ));
     Ok(())

@@ -279,7 +279,7 @@ impl Table<'_> {
         sorted.sort_unstable_by(f64::total_cmp);
         let typical = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
         let follows = |(offset, scatter): (&Option<f64>, &Option<f64>)| {
-            if *scatter <= Some(ERRATIC * typical) { offset } else { None }
+            if *scatter <= Some(ERRATIC * typical) { *offset } else { None }
         };
         let offsets: Column = offsets.iter().zip(&scatters).map(follows).collect();
         let of_calibrated = offsets.iter().enumerate().filter_map(|(sensor, offset)| record(sensor).and(*offset));

@@ -140,8 +140,8 @@ pub struct Diagnosis {
     /// Readings that were possible.
     seen: u32,
     /// When it spoke last, and when somebody looked whether it does.
-    heard: Wall,
-    looked: Wall,
+    last_seen: Wall,
+    checked_at: Wall,
     last: f64,
     /// The least and the greatest value.
     least: f32,
@@ -185,8 +185,8 @@ impl Diagnosis {
             unit: observation.unit.map(Box::from),
             nature: Nature::of(observation.kind, observation.channel, observation.unit),
             seen: 0,
-            heard: arrived,
-            looked: arrived,
+            last_seen: arrived,
+            checked_at: arrived,
             last: value,
             least: value as f32,
             greatest: value as f32,
@@ -288,7 +288,7 @@ impl Diagnosis {
                 *self = Self::new(observation);
             }
         }
-        self.heard = observation.arrived;
+        self.last_seen = observation.arrived;
         self.scores.weigh(Fault::Silent, false, observation.arrived);
         let own = match self.out_of_range(observation.value, limits) {
             Some(reason) => Some((Fault::Range, reason)),
@@ -311,8 +311,8 @@ impl Diagnosis {
 
     /// Looks whether the sensor has fallen silent.
     pub fn look(&mut self, now: Wall, limits: &Limits) {
-        self.looked = now;
-        if now.millis_after(self.heard) > limits.silent_after_ms as i64 {
+        self.checked_at = now;
+        if now.millis_after(self.last_seen) > limits.silent_after_ms as i64 {
             self.scores.set(Fault::Silent, 1.0, now);
         }
     }
@@ -433,7 +433,7 @@ impl Diagnosis {
         };
         let tracker = self.tracker.get_or_insert_default();
         if !self.runs.is_stuck {
-            tracker.next(self.heard, shortest(value - peers.value, turn), peers, &tolerance);
+            tracker.next(self.last_seen, shortest(value - peers.value, turn), peers, &tolerance);
         }
         tracker.baseline(turn)
     }
@@ -455,9 +455,9 @@ impl Diagnosis {
         }
         self.runs.is_stuck |= self.is_stuck(peers, step, limits);
         if self.runs.is_stuck {
-            self.scores.set(Fault::Stuck, 1.0, self.heard);
+            self.scores.set(Fault::Stuck, 1.0, self.last_seen);
         }
-        self.scores.set(Fault::Drift, f64::from(baseline.drifts_since.is_some()), self.heard);
+        self.scores.set(Fault::Drift, f64::from(baseline.drifts_since.is_some()), self.last_seen);
     }
 
     /// Leaps and noise. Whether the value is doubted.
@@ -500,7 +500,7 @@ impl Diagnosis {
             is_at(min) || is_at(max)
         });
         let averages =
-            self.heard.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
+            self.last_seen.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
         let has_left = self.runs.was_away && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
         let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
         let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
@@ -515,7 +515,7 @@ impl Diagnosis {
     }
 
     fn reason(&self, fault: Fault) -> Reason {
-        let since = |from: Wall| self.heard.millis_after(from).max(0) as f64;
+        let since = |from: Wall| self.last_seen.millis_after(from).max(0) as f64;
         match fault {
             Fault::Range => Reason::OftenOutOfRange,
             Fault::Stuck => {
@@ -527,7 +527,7 @@ impl Diagnosis {
                 let Baseline { distance, offset, limit, drifts_since, .. } = baseline;
                 Reason::Apart { distance, offset, limit, for_ms: drifts_since.map_or(0.0, since) }
             }),
-            Fault::Silent => Reason::Silent { for_ms: self.looked.millis_after(self.heard).max(0) as f64 },
+            Fault::Silent => Reason::Silent { for_ms: self.checked_at.millis_after(self.last_seen).max(0) as f64 },
             Fault::Battery => Reason::BatteryLow,
         }
     }

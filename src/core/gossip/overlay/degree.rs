@@ -107,7 +107,7 @@ impl Overlay {
         }
         let over = |n: &Neighbour| n.temporary && n.ours && !n.parting && !self.is_kept(&n.node);
         let over: Vec<(LinkId, Mono)> =
-            self.links.iter().filter(|(_, n)| over(n)).map(|(link, n)| (link, n.asked)).collect();
+            self.links.iter().filter(|(_, n)| over(n)).map(|(link, n)| (link, n.requested_at)).collect();
         for (link, requested_at) in over {
             // The peer may still need the link, so it is asked again later.
             if requested_at <= now {
@@ -192,8 +192,9 @@ impl Overlay {
                 cx.rng.shuffle(&mut candidates);
                 candidates.drain(..limit);
                 // A gateway of another region that has kept its link needs it, and pays for each question.
-                let may_ask =
-                    |n: &Neighbour| !foreign || n.asked == Mono::ZERO || n.asked + REMOTE_RETRY <= cx.now.mono;
+                let may_ask = |n: &Neighbour| {
+                    !foreign || n.requested_at == Mono::ZERO || n.requested_at + REMOTE_RETRY <= cx.now.mono
+                };
                 candidates.retain(|link| self.links.get(*link).is_some_and(may_ask));
                 candidates.into_iter().for_each(|link| self.ask_back(cx, link));
             }
@@ -203,7 +204,7 @@ impl Overlay {
 
     fn ask_back(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
-            neighbour.asked = cx.now.mono + REQUESTED_FOR;
+            neighbour.requested_at = cx.now.mono + REQUESTED_FOR;
             cx.send(link, GossipMessage::Release(Release {}));
         }
     }

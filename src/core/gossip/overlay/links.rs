@@ -22,7 +22,7 @@ pub(super) struct Neighbour {
     pub ours: bool,
     pub up: Mono,
     /// We have asked the neighbour to give up the link. Until this time, it does so on purpose if it closes it.
-    pub asked: Mono,
+    pub requested_at: Mono,
     /// The link ends soon, and does not count towards `overlay_degree`.
     pub temporary: bool,
     /// True if we are closing the link on purpose.

@@ -34,7 +34,7 @@ pub(super) struct Candidate {
     pub foreign: bool,
     /// True if other regions do not dial it (M3).
     pub metered: bool,
-    pub place: Membership,
+    pub membership: Membership,
     /// Its index in its pool, or the number of its death.
     at: u32,
 }
@@ -95,7 +95,7 @@ impl Members {
             _ => {
                 self.place(node, Membership::Nowhere);
                 let known =
-                    Candidate { addr: addr.clone(), foreign, metered: false, place: Membership::Nowhere, at: 0 };
+                    Candidate { addr: addr.clone(), foreign, metered: false, membership: Membership::Nowhere, at: 0 };
                 self.all.insert(node.clone(), known);
                 false
             }
@@ -117,7 +117,7 @@ impl Members {
 
     /// Moves a member to another pool.
     pub fn place(&mut self, node: &NodeId, membership: Membership) {
-        let Some((old, at)) = self.all.get(node).map(|known| (known.place, known.at)) else { return };
+        let Some((old, at)) = self.all.get(node).map(|known| (known.membership, known.at)) else { return };
         let moved = match old {
             Membership::Nowhere => None,
             Membership::Near => self.near.remove(at),
@@ -141,7 +141,7 @@ impl Members {
             }
         };
         if let Some(known) = self.all.get_mut(node) {
-            known.place = membership;
+            known.membership = membership;
             known.at = at;
         }
     }

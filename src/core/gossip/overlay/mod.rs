@@ -172,10 +172,8 @@ impl Overlay {
         let temporary = false;
         let parting = false;
         let uplink = false;
-        self.links.insert(
-            peer.link,
-            Neighbour { node, addr, foreign, ours, up, asked: requested_at, temporary, parting, uplink },
-        );
+        self.links
+            .insert(peer.link, Neighbour { node, addr, foreign, ours, up, requested_at, temporary, parting, uplink });
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
@@ -221,7 +219,7 @@ impl Overlay {
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
         let now = cx.now.mono;
         let Some(gone) = self.links.remove(link) else { return true };
-        let parted = gone.asked > now || gone.parting;
+        let parted = gone.requested_at > now || gone.parting;
         if gone.foreign && !parted {
             self.far_retry = Retry::default();
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
@@ -315,7 +313,7 @@ impl Overlay {
             Life::Dead => Membership::Dead,
             Life::Suspect | Life::Left => Membership::Nowhere,
         };
-        if membership != known.place {
+        if membership != known.membership {
             self.deaths += usize::from(membership == Membership::Dead && !known.foreign);
             self.members.place(node, membership);
             self.due = Mono::ZERO;
@@ -329,10 +327,10 @@ impl Overlay {
         let Some(known) = self.members.get(node) else { return };
         let foreign = |node: &NodeId| self.members.get(node).is_some_and(|known| known.foreign);
         let dead = |node: &NodeId| {
-            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.place == Membership::Dead)
+            self.members.has_dead() && self.members.get(node).is_some_and(|known| known.membership == Membership::Dead)
         };
         let linked = self.links.has(node);
-        if !linked && known.place != Membership::Near && !self.is_hub(node) {
+        if !linked && known.membership != Membership::Near && !self.is_hub(node) {
             return;
         }
         self.last_seen.note(node, &known.addr, |existing| {

@@ -42,7 +42,7 @@ impl Overlay {
         let most = self.params.gossip.redial_max;
         let there = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
         let wanted = |contact: &Contact| {
-            let is_missing = |known: &Candidate| matches!(known.place, Membership::Dead | Membership::Nowhere);
+            let is_missing = |known: &Candidate| matches!(known.membership, Membership::Dead | Membership::Nowhere);
             match there(contact) {
                 _ if !self.met => true,
                 Some(known) if known.foreign && known.metered => false,

@@ -98,7 +98,7 @@ impl World {
 
     /// Until when a neighbour may take to give its link up.
     fn asked(&self, link: LinkId) -> Mono {
-        self.overlay.links.get(link).expect("a link in use").asked
+        self.overlay.links.get(link).expect("a link in use").requested_at
     }
 
     fn hangups(&mut self) -> usize {

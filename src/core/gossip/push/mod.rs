@@ -95,7 +95,7 @@ struct Origin {
     /// by now.
     faster_link: Option<LinkId>,
     /// While a parent is looked for: the links that were asked and have not answered, if there are others left to ask.
-    asked: Vec<LinkId>,
+    requested: Vec<LinkId>,
     /// When they were asked.
     requested_at: Mono,
     /// When a rival last took the parent's place.
@@ -155,7 +155,7 @@ impl Push {
             node: node.clone(),
             parent: None,
             faster_link: None,
-            asked: Vec::new(),
+            requested: Vec::new(),
             requested_at: Mono::ZERO,
             replaced: None,
             missed_at: Mono::NEVER,
@@ -363,7 +363,7 @@ impl Push {
             origin.parent = Some(link);
             origin.faster_link = None;
             origin.missed_at = Mono::NEVER;
-            origin.asked.clear();
+            origin.requested.clear();
             self.note_work(link);
         }
     }
@@ -437,7 +437,7 @@ impl Push {
         let gone = &mut self.origins[number as usize];
         gone.parent = None;
         gone.missed_at = Mono::NEVER;
-        gone.asked.clear();
+        gone.requested.clear();
         self.last_number = u32::MAX;
         self.shared.on_forgotten(number);
         for push_link in self.push_links.values_mut() {

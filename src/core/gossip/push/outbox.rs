@@ -62,7 +62,7 @@ impl Outbox {
     /// True if the key waits.
     pub fn has(&self, key: &Key) -> bool {
         let half = if has_priority(&key.channel) { &self.system } else { &self.readings };
-        half.place(key).map_or_else(|| half.next.contains_key(key), |at| half.round[at].1.is_some())
+        half.index_of(key).map_or_else(|| half.next.contains_key(key), |at| half.round[at].1.is_some())
     }
 
     /// Removes a key.
@@ -124,7 +124,7 @@ impl Queue {
             self.len += 1;
             return self.round.push_back((key.clone(), Some(mark)));
         }
-        let index = self.place(key);
+        let index = self.index_of(key);
         let new = || {
             self.len += 1;
             mark
@@ -140,7 +140,7 @@ impl Queue {
         if self.len == 0 {
             return;
         }
-        let removed = match self.place(key) {
+        let removed = match self.index_of(key) {
             Some(at) => self.round[at].1.take(),
             None => self.next.remove(key),
         };
@@ -169,7 +169,7 @@ impl Queue {
         }
     }
 
-    fn place(&self, key: &Key) -> Option<usize> {
+    fn index_of(&self, key: &Key) -> Option<usize> {
         self.round.binary_search_by(|(existing, _)| existing.cmp(key)).ok()
     }
 

@@ -19,7 +19,7 @@ impl Push {
     /// any, returns a link on which to repair at once, if possible to a neighbour that does not depend on us.
     pub(super) fn replace_lost_parents(&mut self, now: Mono, gone: LinkId, was_foreign: bool) -> Option<LinkId> {
         let is_lost = |(number, origin): (u32, &Origin)| {
-            (origin.parent == Some(gone) || origin.asked.contains(&gone)).then_some(number)
+            (origin.parent == Some(gone) || origin.requested.contains(&gone)).then_some(number)
         };
         let orphans: Vec<u32> = (0..).zip(&self.origins).filter_map(is_lost).collect();
         let partner = orphans.iter().find_map(|number| self.those_without_us(*number).first().copied());
@@ -45,7 +45,7 @@ impl Push {
         origin.parent = None;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
-        origin.asked.clear();
+        origin.requested.clear();
         self.with_push_links(|_, push_link| push_link.revoke_prune(number));
     }
 
@@ -79,7 +79,7 @@ impl Push {
         origin.parent = None;
         origin.faster_link = None;
         origin.missed_at = Mono::NEVER;
-        origin.asked = requested;
+        origin.requested = requested;
         origin.requested_at = now;
     }
 
@@ -99,9 +99,9 @@ impl Push {
     pub(super) fn on_request(&mut self, now: Mono, link: LinkId, number: u32) {
         let origin = &mut self.origins[number as usize];
         origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
-        let had_asked = origin.asked.len();
-        origin.asked.retain(|requested| *requested != link);
-        let in_vain = had_asked > 0 && origin.asked.is_empty();
+        let had_asked = origin.requested.len();
+        origin.requested.retain(|requested| *requested != link);
+        let in_vain = had_asked > 0 && origin.requested.is_empty();
         let was_parent = origin.parent == Some(link);
         if in_vain || was_parent {
             // The same as if that link were lost.
@@ -118,7 +118,7 @@ impl Push {
         if origin.parent.is_some() {
             return;
         }
-        if !origin.asked.is_empty() {
+        if !origin.requested.is_empty() {
             if origin.was_asked_before(now, lag) {
                 self.find_parent(now, number, false, None);
             }
@@ -129,7 +129,7 @@ impl Push {
 
     /// True while some neighbours are asked for an origin, and there are others left to ask.
     pub fn is_looking_for(&self, origin: &NodeId) -> bool {
-        self.known(origin).is_some_and(|number| !self.origins[number as usize].asked.is_empty())
+        self.known(origin).is_some_and(|number| !self.origins[number as usize].requested.is_empty())
     }
 
     /// A repair on `link` brought an entry of `origin` that push should have brought, `lag` after it was written (P9).
@@ -140,7 +140,7 @@ impl Push {
         let number = self.number(origin);
         let is_quick = self.lag.is_quick();
         let origin = &mut self.origins[number as usize];
-        if !origin.asked.is_empty() {
+        if !origin.requested.is_empty() {
             if origin.was_asked_before(now, lag) {
                 self.ask_everybody(number, None);
             }

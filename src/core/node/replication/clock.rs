@@ -210,7 +210,7 @@ impl Timekeeper {
     /// If the clock has stepped back since the last event, returns the latest time that is accepted now. Entries with
     /// later stamps may have been merged before.
     pub(super) fn steps_back(&mut self, cx: &mut Cx<'_>) -> Option<Wall> {
-        self.judge(cx);
+        self.evaluate(cx);
         let now = cx.now;
         let seen = self.seen.replace(now)?;
         let expected = seen.wall + now.mono.since(seen.mono);
@@ -226,14 +226,14 @@ impl Timekeeper {
             self.sites.insert(node, offset_ms.saturating_add(lead(cx.raw_now())));
         }
         self.believe(cx);
-        self.judge(cx);
+        self.evaluate(cx);
     }
 
     /// A neighbour has sent the hub's wall clock.
     pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
         self.hub.on_time(cx.raw_now(), from, time, is_of_hub);
         self.believe(cx);
-        self.judge(cx);
+        self.evaluate(cx);
     }
 
     /// True if our own stamps are so far ahead that everybody refuses them.
@@ -260,7 +260,7 @@ impl Timekeeper {
     }
 
     /// Reports when our wall clock becomes too wrong to be used, or right again.
-    fn judge(&mut self, cx: &mut Cx<'_>) {
+    fn evaluate(&mut self, cx: &mut Cx<'_>) {
         self.lead = lead(cx.raw_now());
         let off = self.is_off(cx.raw_now());
         match (std::mem::replace(&mut self.unused, off), off) {

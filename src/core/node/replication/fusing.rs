@@ -8,7 +8,7 @@ use crate::id::RegionId;
 use crate::ledger::document::RegionCheckpoint;
 use crate::node::replication::Replication;
 use crate::system;
-use crate::system::Meaning;
+use crate::system::SystemValue;
 use crate::time::Wall;
 
 impl Replication {
@@ -40,7 +40,7 @@ impl Replication {
         let channel = system::channel(system::SUMMARY);
         let announced = self.replica.of_channel(channel.as_str());
         let read = announced.filter_map(|(_, entry)| match system::understand(&channel, &entry.value) {
-            Ok(Meaning::Summary(summary)) => Some(*summary),
+            Ok(SystemValue::Summary(summary)) => Some(*summary),
             _ => None,
         });
         let mut newest: BTreeMap<_, Summary> = BTreeMap::new();

@@ -33,7 +33,7 @@ use crate::params::Params;
 use crate::replica::Replica;
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
-use crate::system::{Addr, Meaning, NodeInfo, Suspicion};
+use crate::system::{Addr, NodeInfo, Suspicion, SystemValue};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -140,7 +140,7 @@ impl Replication {
     /// The nodes that we have forgotten, and up to which stamp.
     fn own_forgets(&self) -> Vec<(NodeId, Hlc)> {
         let forgets = |(key, entry): (KeyRef<'_>, &Entry)| match system::understand(key.channel, &entry.value) {
-            Ok(Meaning::Forget(node, forget)) => Some((node, forget.up_to)),
+            Ok(SystemValue::Forget(node, forget)) => Some((node, forget.up_to)),
             _ => None,
         };
         self.replica.of_origin(&self.me.node).filter_map(forgets).collect()
@@ -152,7 +152,7 @@ impl Replication {
     }
 
     /// The state of another node; `None` if it is not known.
-    pub fn life_of(&self, node: &NodeId) -> Option<Life> {
+    pub fn liveness_of(&self, node: &NodeId) -> Option<Life> {
         self.liveness.state_of(node)
     }
 
@@ -372,21 +372,21 @@ impl Replication {
         let old: Vec<(Channel, Entry)> = old.map(|(key, entry)| (key.channel.clone(), entry.clone())).collect();
         for (channel, entry) in old {
             match system::understand(&channel, &entry.value) {
-                Ok(Meaning::Node(_)) => self.publish_self(cx, part, self.is_leaving()),
-                Ok(Meaning::Reading(time)) if time.max(self.awake_since) + self.params.retain > cx.now.wall => {
+                Ok(SystemValue::Node(_)) => self.publish_self(cx, part, self.is_leaving()),
+                Ok(SystemValue::Reading(time)) if time.max(self.awake_since) + self.params.retain > cx.now.wall => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
                 }
-                Ok(Meaning::Leader(_) | Meaning::Voters(_)) if part.leads => {
+                Ok(SystemValue::Leader(_) | SystemValue::Voters(_)) if part.leads => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
                 // For gateways that have been away all that time.
-                Ok(Meaning::Alarms(_) | Meaning::Upgrade(_)) => {
+                Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
                 // Without it a gateway is nobody's keeper, however long it has had nothing to seal.
-                Ok(Meaning::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
+                Ok(SystemValue::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
                 // Nodes of older versions may publish what it hides again.
-                Ok(Meaning::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
+                Ok(SystemValue::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
                 }
                 _ => {}

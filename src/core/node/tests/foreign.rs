@@ -124,7 +124,7 @@ fn only_voters_tell_other_regions_of_a_suspicion() {
     };
     assert_eq!(by(Scope::Global), BTreeSet::from(["a-1", "a-3"]));
     assert!(!by(Scope::Region).is_empty());
-    assert_eq!(fleet.world.nodes["e-1"].life_of(&name("a-2")), Some(crate::view::Liveness::Dead));
+    assert_eq!(fleet.world.nodes["e-1"].liveness_of(&name("a-2")), Some(crate::view::Liveness::Dead));
 }
 
 #[test]

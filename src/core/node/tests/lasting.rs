@@ -73,7 +73,7 @@ fn that_we_are_there_outlives_its_age_and_no_reading_does() {
     let stays = node.replication.members().any(|(who, info)| *who == name("gw-1") && !info.left);
     assert!(stays, "it says that it is there");
     assert_eq!(value_of(&node, "gw-2"), None, "others say again themselves what still holds");
-    assert_eq!(node.life_of(&name("gw-2")), Some(Liveness::Alive), "a reading that expires is no death");
+    assert_eq!(node.liveness_of(&name("gw-2")), Some(Liveness::Alive), "a reading that expires is no death");
     assert!(node.replica().get(&key).is_none(), "it does not lead");
 }
 
@@ -90,7 +90,7 @@ fn a_node_that_lives_says_its_readings_anew_when_it_is_forgotten() {
         node.replication.forget(&mut cx, &name(forgotten), up_to, node.region.part());
     }
     assert_eq!(value_of(&node, "gw-1"), Some(1.0));
-    assert_eq!(node.life_of(&name("gw-2")), None);
+    assert_eq!(node.liveness_of(&name("gw-2")), None);
 }
 
 #[test]
@@ -273,7 +273,7 @@ fn gateways_that_sleep_for_longer_than_anything_is_kept_see_each_other_again() {
     world.run_until(SECONDS(10), |w| w.reply(request).is_some());
     world.now.mono = world.now.mono + SECONDS(3600);
     let sees = |w: &World, node: &str| {
-        let alive = |other: &&str| **other == *node || w.nodes[node].life_of(&name(other)) == Some(Liveness::Alive);
+        let alive = |other: &&str| **other == *node || w.nodes[node].liveness_of(&name(other)) == Some(Liveness::Alive);
         w.nodes[node].replication.members().count() == 3 && THREE.iter().all(alive)
     };
     let later = world.now.mono + SECONDS(7);

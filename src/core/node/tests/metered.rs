@@ -74,7 +74,7 @@ fn a_site_has_one_link_is_never_dialed_and_does_not_stop_the_top() {
     world.dialed.clear();
     ["a1", "a2", "a3", "b1"].into_iter().for_each(|node| world.kill(node));
     world.run_until(SECONDS(30), |w| {
-        ["a1", "a2", "a3", "b1"].iter().all(|n| w.nodes["gw-3"].life_of(&name(n)) == Some(Liveness::Dead))
+        ["a1", "a2", "a3", "b1"].iter().all(|n| w.nodes["gw-3"].liveness_of(&name(n)) == Some(Liveness::Dead))
     });
     world.run_until(SECONDS(30), |w| {
         global(w).header().regions.values().filter(|it| it.stale_ms.is_some()).count() == 2
@@ -138,9 +138,9 @@ fn either_end_of_an_uplink_is_replaced_and_nothing_is_lost() {
         world.pass(SECONDS(60));
         assert_eq!(uplinks(&world, "a").len(), 1);
         for (at, node) in &world.nodes {
-            assert_eq!(node.life_of(&name(&gone)), Some(Liveness::Dead), "{gone} at {at}");
+            assert_eq!(node.liveness_of(&name(&gone)), Some(Liveness::Dead), "{gone} at {at}");
             assert!(
-                world.nodes.keys().all(|other| other == at || node.life_of(&name(other)) == Some(Liveness::Alive)),
+                world.nodes.keys().all(|other| other == at || node.liveness_of(&name(other)) == Some(Liveness::Alive)),
                 "{at}"
             );
         }

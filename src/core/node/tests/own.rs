@@ -113,7 +113,7 @@ fn what_a_live_node_has_said_outlives_its_being_forgotten() {
     let held = |w: &World, node: &str| w.nodes[node].replica().get(&key).is_some();
     world.run_until(SECONDS(5), |w| THREE.iter().all(|node| held(w, node)));
     world.tamper = Box::new(|from, to, message| (from != "gw-0" && to != "gw-0").then_some(message));
-    world.run_until(SECONDS(30), |w| w.nodes["gw-1"].life_of(&name("gw-0")) == Some(Liveness::Dead));
+    world.run_until(SECONDS(30), |w| w.nodes["gw-1"].liveness_of(&name("gw-0")) == Some(Liveness::Dead));
     let request = world.ask("gw-1", Command::Forget { node: name("gw-0") });
     world.run_until(SECONDS(5), |w| w.reply(request) == Some(&Reply::Done));
     world.run_until(SECONDS(5), |w| THREE.iter().all(|node| !held(w, node)));
@@ -126,7 +126,7 @@ fn nobody_is_forgotten_who_votes_or_lives() {
     let mut world = World::new(&THREE);
     world.start("gw-4", &THREE, 4);
     world.run_until(SECONDS(20), |w| {
-        w.committed("gw-1").is_some() && w.nodes["gw-1"].life_of(&name("gw-4")) == Some(Liveness::Alive)
+        w.committed("gw-1").is_some() && w.nodes["gw-1"].liveness_of(&name("gw-4")) == Some(Liveness::Alive)
     });
     let forget = |world: &mut World, at: &str, node: &str| {
         let request = world.ask(at, Command::Forget { node: name(node) });

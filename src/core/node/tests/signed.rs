@@ -22,7 +22,7 @@ fn through_an_outpost(unsigning: &[&str]) -> World {
         world.start_at(node, "main", &voters, store, &[first.to_owned()]);
         world.run_until(SECONDS(30), |w| w.committed(node).is_some());
     }
-    world.run_until(SECONDS(30), |w| w.nodes["hub"].life_of(&name("far")).is_some());
+    world.run_until(SECONDS(30), |w| w.nodes["hub"].liveness_of(&name("far")).is_some());
     world.undialable.extend(apart);
     world.nodes["hub"].sessions.link_of(&name("far")).into_iter().for_each(|link| world.cut(link));
     world

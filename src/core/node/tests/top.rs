@@ -353,7 +353,7 @@ fn a_suspect_of_another_region_objects_although_readings_stay_in_their_region() 
     world.undialable = [("b1", "c1"), ("c1", "b1")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
     world.kill("b1");
     world.restart_with("b1", "b", &voters, Scope::Region);
-    let life = |w: &World| w.nodes["b1"].life_of(&name("c1"));
+    let life = |w: &World| w.nodes["b1"].liveness_of(&name("c1"));
     let suspected = |(by, notice): &(String, Notice)| {
         by == "b1" && matches!(notice, Notice::Suspected { node, .. } if *node == name("c1"))
     };
@@ -626,7 +626,7 @@ fn who_does_not_vote_asks_no_suspect_of_another_region_itself() {
     world.run_until_named(&["a", "b", "c"]);
     let victim = world.region_leader("a").unwrap();
     world.start_at("b4", "b", &voters, 99, &["b1".to_owned()]);
-    let sees = |w: &World, node: &str| w.nodes[node].life_of(&name(&victim));
+    let sees = |w: &World, node: &str| w.nodes[node].liveness_of(&name(&victim));
     world.run_until(SECONDS(20), |w| sees(w, "b4") == Some(Liveness::Alive));
     // Of the doubts of its region it hears one: two would be enough at once.
     world.tamper = Box::new(|_, to, message| match message {
@@ -702,7 +702,7 @@ fn a_suspect_is_asked_by_everybody_of_its_own_region_and_by_those_who_vote_in_ot
         let (link, message) = (link(&world, node).unwrap(), Box::new(doubted(suspect, home, world.now.wall)));
         world.queue.push_back((node.to_owned(), Event::Received { link, message }));
         world.drain();
-        assert_eq!(world.nodes[node].life_of(&name(suspect)), Some(Liveness::Suspect));
+        assert_eq!(world.nodes[node].liveness_of(&name(suspect)), Some(Liveness::Suspect));
     }
     // Half the time that a suspect has is over, and the whole is not.
     let later = world.now.mono + SECONDS(2);

@@ -41,7 +41,7 @@ fn a_voter_that_an_operator_removed_stays_removed_when_the_leader_has_restarted(
 fn a_removed_voter_votes_again_on_another_data_directory() {
     let (mut world, leader, removed) = without_one();
     world.kill(&removed);
-    world.run_until(SECONDS(20), |w| w.nodes[&leader].life_of(&name(&removed)) == Some(Liveness::Dead));
+    world.run_until(SECONDS(20), |w| w.nodes[&leader].liveness_of(&name(&removed)) == Some(Liveness::Dead));
     world.start(&removed, &THREE, 9);
     world.run_until(SECONDS(120), |w| votes(w, &leader, &removed));
 }

@@ -88,7 +88,7 @@ fn places_are_as_dense_as_the_paper_says() {
     let (n, mut hits) = (20_000, [0u32; 400]);
     let mut rng = Rng::new(1);
     for _ in 0..n {
-        Hashed::of(rng.bits()).places.take_while(|place| *place < 400).for_each(|place| hits[place] += 1);
+        Hashed::of(rng.bits()).indices.take_while(|place| *place < 400).for_each(|place| hits[place] += 1);
     }
     for place in [0, 1, 2, 5, 10, 50, 200, 399] {
         let expected = f64::from(n) * 2.0 / (place as f64 + 2.0);
@@ -100,7 +100,7 @@ fn places_are_as_dense_as_the_paper_says() {
 #[test]
 fn places_and_checks_are_the_same_on_every_machine() {
     let hashed = Hashed::of(0x0123_4567_89ab_cdef);
-    let places: Vec<usize> = hashed.places.take(8).collect();
+    let places: Vec<usize> = hashed.indices.take(8).collect();
     assert_eq!((hashed.symbol.check, &places[..]), (2_760_878_749, &[0, 6, 24, 25, 67, 79, 120, 167][..]));
 }
 

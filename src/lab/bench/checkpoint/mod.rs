@@ -23,7 +23,7 @@ use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
 use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
 use sensorctl_runtime::task;
-use sensorctl_sim::crowd::{Crowd, Plan};
+use sensorctl_sim::crowd::{Plan, ScaleSim};
 
 use stages::{Stages, Watched, watch};
 
@@ -215,7 +215,7 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
 const POLL_US: u64 = 1_000_000;
 
 fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watched, CliError> {
-    let mut scale_sim = Crowd::new(plan.clone(), 1000);
+    let mut scale_sim = ScaleSim::new(plan.clone(), 1000);
     let into = virtual_time::note(&mut scale_sim);
     virtual_time::ready(&mut scale_sim, plan, &into)?;
     let begun = scale_sim.now();

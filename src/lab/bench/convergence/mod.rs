@@ -24,7 +24,7 @@ use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
-use sensorctl_cli::print::output::say;
+use sensorctl_cli::print::output::print_note;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
@@ -186,18 +186,18 @@ fn show(cx: &Context, report: &Report, baseline: Option<&Report>, args: &Converg
     let printed = output::print_with(cx.format, report, &report.runs, |wide| table::runs(&report.runs, wide));
     if cx.format.is_for_people() {
         if let Some(chart) = curve::chart(&curve::curves(&report.runs, report.sweep)) {
-            say(&format!("\n{chart}"));
+            print_note(&format!("\n{chart}"));
         }
-        say("");
+        print_note("");
         table::notes(report).iter().for_each(|note| table::note(note));
         if let Some(baseline) = baseline {
-            say(&format!("\n{}", compare::shown(report, baseline)));
+            print_note(&format!("\n{}", compare::shown(report, baseline)));
         }
     }
     if let Some(path) = &args.report {
         let page = report::page(report, baseline);
         std::fs::write(path, page).map_err(|error| CliError::because(path.display().to_string(), &error))?;
-        say(&format!("report: {}", path.display()));
+        print_note(&format!("report: {}", path.display()));
     }
     printed
 }

@@ -12,7 +12,7 @@ use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::open_files;
-use sensorctl_cli::print::output::say;
+use sensorctl_cli::print::output::print_note;
 use sensorctl_core::params::{CROWD, crowd_factor};
 use sensorctl_runtime::clock::machine_micros;
 
@@ -166,7 +166,7 @@ impl Bench {
                 return Ok(repetitions);
             }
             let rate = lower.unwrap_or(self.setting.rate);
-            progress.suspend(|| say(&format!("{}: too many writes began late; trying {rate}/s", self.setting)));
+            progress.suspend(|| print_note(&format!("{}: too many writes began late; trying {rate}/s", self.setting)));
             self.setting.rate = rate;
             progress.set_position(warmed_up);
         }

@@ -4,7 +4,7 @@ use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Report, Run};
 use crate::bench::convergence::setting::Transport;
 use sensorctl_cli::print::output;
-use sensorctl_cli::print::output::{Column, NONE, duration_us, number, say, text, wide};
+use sensorctl_cli::print::output::{Column, NONE, duration_us, number, print_note, text, wide};
 use sensorctl_cli::print::wrap;
 
 /// Columns of the terminal that table, chart and notes fit into.
@@ -74,7 +74,7 @@ pub fn runs(runs: &[Run], wide: bool) -> String {
 
 /// Prints a paragraph on standard error.
 pub fn note(text: &str) {
-    say(&wrap::folded(text, WIDTH).join("\n"));
+    print_note(&wrap::folded(text, WIDTH).join("\n"));
 }
 
 /// What does not fit into the table.

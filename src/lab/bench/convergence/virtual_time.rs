@@ -13,7 +13,7 @@ use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::record;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
-use sensorctl_sim::crowd::{Crowd, DISK_US, Links, Plan};
+use sensorctl_sim::crowd::{DISK_US, Links, Plan, ScaleSim};
 use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
@@ -48,7 +48,7 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         seed: effort.seed,
     };
     progress.set_message(format!("{setting}: starting"));
-    let mut scale_sim = Crowd::new(plan.clone(), APART_US);
+    let mut scale_sim = ScaleSim::new(plan.clone(), APART_US);
     while !scale_sim.is_whole() {
         if scale_sim.now() > WHOLE_US {
             return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
@@ -59,7 +59,7 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
     // Until everybody has the neighbours that it keeps.
     scale_sim.run_until(scale_sim.now() + SETTLE_US);
     let mut first = 0;
-    let mut schedule = |scale_sim: &Crowd, count: u64| {
+    let mut schedule = |scale_sim: &ScaleSim, count: u64| {
         let begin_us = scale_sim.now() + 1000;
         let interval_ns = (1e9 / setting.rate) as u64;
         first += count;
@@ -100,10 +100,10 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
 }
 
 /// Writes all updates of a schedule, and lets virtual time pass until they have arrived, or until the timeout.
-fn write(scale_sim: &mut Crowd, schedule: Schedule, progress: &ProgressBar) {
+fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
     let end = schedule.begin_us + schedule.takes_us();
     for (update, writer, due) in schedule.updates() {
-        scale_sim.write_at(due, writer, update_of(update, schedule.payload, Crowd::wall_at(due)));
+        scale_sim.write_at(due, writer, update_of(update, schedule.payload, ScaleSim::wall_at(due)));
     }
     for (i, (_, _, due)) in schedule.updates().enumerate() {
         if i % 16 == 15 {

@@ -11,7 +11,7 @@ use crate::bench::mark::Mark;
 use crate::bench::pool::plan;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
-use sensorctl_sim::crowd::{Crowd, Plan};
+use sensorctl_sim::crowd::{Plan, ScaleSim};
 
 /// Virtual time between the starts of two gateways.
 const APART_US: u64 = 1000;
@@ -29,7 +29,7 @@ const POLL_US: u64 = 50_000;
 pub type Notes = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
 
 /// Records the marks of all gateways of a crowd from now on.
-pub fn note(scale_sim: &mut Crowd) -> Notes {
+pub fn note(scale_sim: &mut ScaleSim) -> Notes {
     let notes = Notes::default();
     let into = notes.clone();
     scale_sim.look_on(Box::new(move |at, index, seen| {
@@ -52,7 +52,7 @@ fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
 ///
 /// # Errors
 /// If that takes longer than two virtual minutes.
-pub fn ready(scale_sim: &mut Crowd, plan: &Plan, notes: &Notes) -> Result<Agreement, CliError> {
+pub fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &Notes) -> Result<Agreement, CliError> {
     let groups = groups(&members(plan).into_keys().collect());
     let mut agreement = Agreement::default();
     while !agreement.has_committed(&groups) {
@@ -80,7 +80,7 @@ pub fn failovers(plan: &Plan, victim: Victim, kills: u32, progress: &ProgressBar
 }
 
 fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliError> {
-    let mut scale_sim = Crowd::new(plan.clone(), APART_US);
+    let mut scale_sim = ScaleSim::new(plan.clone(), APART_US);
     let notes = note(&mut scale_sim);
     let mut agreement = ready(&mut scale_sim, plan, &notes)?;
     let quiet = QUIET_US + Rng::new(plan.seed ^ 0xFA11).below(QUIET_US as usize) as u64;

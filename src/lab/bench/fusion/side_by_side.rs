@@ -89,7 +89,7 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
             let away =
                 |row: usize| (row >= table.first() && row / table.hour % 6 < 2).then_some(row / table.hour / 6 % 3);
             let gaps = |i: usize| {
-                whole[i].iter().enumerate().map(|(row, v)| if away(row) != Some(i) { v } else { None }).collect()
+                whole[i].iter().enumerate().map(|(row, v)| if away(row) == Some(i) { None } else { *v }).collect()
             };
             let gaps: [Column; 3] = [0, 1, 2].map(gaps);
             let [a, b] = [whole, &gaps].map(|sensors| table.play(sensors, table.records(whole, false), None));

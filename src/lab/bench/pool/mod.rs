@@ -142,8 +142,8 @@ impl PoolPlan {
 pub struct WorkerPool {
     plan: PoolPlan,
     workers: Vec<WorkerLink>,
-    told: mpsc::UnboundedReceiver<(usize, WorkerMessage)>,
-    tell: mpsc::UnboundedSender<(usize, WorkerMessage)>,
+    receiver: mpsc::UnboundedReceiver<(usize, WorkerMessage)>,
+    sender: mpsc::UnboundedSender<(usize, WorkerMessage)>,
     dir: PathBuf,
 }
 
@@ -164,7 +164,7 @@ impl WorkerPool {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
         let (sender, message) = mpsc::unbounded_channel();
-        let mut pool = Self { plan, workers: Vec::new(), told: message, tell: sender, dir };
+        let mut pool = Self { plan, workers: Vec::new(), receiver: message, sender, dir };
         let workers = pool.plan.workers();
         for i in 0..workers {
             let indices = (0..pool.plan.nodes).filter(|index| index % workers == i);
@@ -207,7 +207,7 @@ impl WorkerPool {
         let (order, orders) = mpsc::unbounded_channel();
         let (sender, mut outgoing) = mpsc::unbounded_channel();
         let task = task::spawn(worker::obey(Worker::new(memory), orders, sender));
-        let tell = self.tell.clone();
+        let tell = self.sender.clone();
         task::spawn(async move {
             while let Some(message) = outgoing.recv().await {
                 if tell.send((i, message)).is_err() {
@@ -225,7 +225,7 @@ impl WorkerPool {
         let stdin = process.stdin.take();
         let out = process.stdout.take();
         let (stdin, out) = stdin.zip(out).expect("both were asked for");
-        let sender = self.tell.clone();
+        let sender = self.sender.clone();
         task::spawn(async move {
             let mut lines = BufReader::new(out).lines();
             while let Ok(Some(line)) = lines.next_line().await {
@@ -352,7 +352,7 @@ impl WorkerPool {
     /// # Errors
     /// If a worker failed, or none sent anything for `timeout`.
     pub async fn next(&mut self, timeout: Duration) -> Result<(usize, WorkerMessage), CliError> {
-        match tokio::time::timeout(timeout, self.told.recv()).await {
+        match tokio::time::timeout(timeout, self.receiver.recv()).await {
             Ok(Some((_, WorkerMessage::Failed { why }))) => Err(CliError::failed(why)),
             Ok(Some(message)) => Ok(message),
             Ok(None) => unreachable!("the crew holds a sender itself"),

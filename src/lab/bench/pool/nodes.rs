@@ -99,7 +99,7 @@ impl Flooded {
     pub fn note(&mut self, key: &Key, entry: &Entry, at_us: u64) {
         let channel = key.channel.as_str();
         if channel.starts_with(FLOODED) {
-            self.keys = self.keys + 1;
+            self.keys += 1;
             self.keys_us = at_us;
         } else if channel == HOT
             && let Some(newest) = entry.value.reading().and_then(|reading| reading.value)

@@ -21,14 +21,14 @@ const REPORT: Duration = Duration::from_millis(500);
 
 /// Holds back new gateways, and reports progress.
 pub struct Starting<'a> {
-    tell: &'a mpsc::UnboundedSender<WorkerMessage>,
+    sender: &'a mpsc::UnboundedSender<WorkerMessage>,
     /// What was reported last, and when.
     reported: (usize, Instant),
 }
 
 impl<'a> Starting<'a> {
     pub fn new(sender: &'a mpsc::UnboundedSender<WorkerMessage>) -> Self {
-        Self { tell: sender, reported: (0, Instant::now()) }
+        Self { sender, reported: (0, Instant::now()) }
     }
 
     /// Waits until the gateway with this number may start.
@@ -43,7 +43,7 @@ impl<'a> Starting<'a> {
         while let Some(known) = known(own) {
             if known > self.reported.0 && self.reported.1.elapsed() >= REPORT {
                 self.reported = (known, Instant::now());
-                let _ = self.tell.send(WorkerMessage::Joining { known });
+                let _ = self.sender.send(WorkerMessage::Joining { known });
             }
             if known >= members {
                 return;
@@ -61,8 +61,8 @@ fn known(own: &Nodes) -> Option<usize> {
     for arrivals in &own.held {
         let known = arrivals.lock().ok().filter(|arrivals| arrivals.flooded.keys == 0)?.flooded.members.len();
         if known > 1 {
-            joined = joined + 1;
-            sum = sum + known;
+            joined += 1;
+            sum += known;
         }
     }
     (!own.held.is_empty()).then(|| sum / joined.max(1))

@@ -171,7 +171,7 @@ impl Default for Register {
 }
 
 impl Register {
-    fn places(&self) -> impl Iterator<Item = (Table, u32)> {
+    fn addresses(&self) -> impl Iterator<Item = (Table, u32)> {
         let address = |table| match table {
             Table::Coil => self.coil,
             Table::Discrete => self.discrete,
@@ -183,7 +183,7 @@ impl Register {
 
     /// The table and the address of the register.
     pub fn place(&self) -> Option<(Table, u32)> {
-        self.places().next()
+        self.addresses().next()
     }
 
     /// How many registers or switches it takes.
@@ -200,14 +200,14 @@ impl Register {
                 format!("a channel that {why}")
             });
         }
-        let mut decimals = self.places();
+        let mut addresses = self.addresses();
         let name = &self.channel;
-        let Some((table, first)) = decimals.next() else {
+        let Some((table, first)) = addresses.next() else {
             return Some(format!(
                 "{name} without its address; write input, holding, coil or discrete, as in input = 0"
             ));
         };
-        if let Some((other, _)) = decimals.next() {
+        if let Some((other, _)) = addresses.next() {
             return Some(format!("{name} with both {} and {}; write one of them", table.as_str(), other.as_str()));
         }
         if first as usize + self.count() > 1 << 16 {
@@ -280,11 +280,11 @@ impl Source for ModbusSource {
         ]
     }
 
-    fn place(&mut self) -> Option<(&'static str, &mut String)> {
+    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("serial", &mut self.serial))
     }
 
-    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
+    fn warnings(&self, _folder: &Path) -> Vec<Setting> {
         // Holding registers from 30000 on are the plain addresses of many inverters.
         let warning = |register: &Register| {
             let (table, first) = register.place()?;

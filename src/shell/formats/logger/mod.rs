@@ -145,7 +145,7 @@ impl Logger {
         let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
         let others = self.header.columns.others.iter().map(|name| left(name.clone(), "it holds no values of sensors"));
         let unnamed = self.unnamed.iter().map(|column| left(header::numbered(*column), "it has no header"));
-        let series = if matches!(self.header.kind, Kind::Logger) { self.series() } else { None };
+        let series = matches!(self.header.kind, Kind::Logger).then(|| self.series()).into_iter().flatten();
         let series = series.filter_map(|series| Some(left(series.header.clone(), &series.fault()?)));
         others.chain(unnamed).chain(series).collect()
     }

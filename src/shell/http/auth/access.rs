@@ -150,7 +150,7 @@ impl Caller {
     /// The answer for a caller who has not.
     pub fn require(&mut self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
         let roster = self.access.keyring.roster();
-        match self.judge(&roster, headers, needs, self.at.wall) {
+        match self.authenticate(&roster, headers, needs, self.at.wall) {
             Ok(proof) => {
                 if let Proof::Token(id) = proof {
                     self.access.uses.note(id, self.at.wall);
@@ -172,7 +172,7 @@ impl Caller {
     /// Whether a request that was let in would be let in again at this time.
     pub fn is_still_allowed(&self, headers: &HeaderMap, needs: Role, now: Wall) -> bool {
         let roster = self.access.keyring.roster();
-        let proof = self.judge(&roster, headers, needs, now);
+        let proof = self.authenticate(&roster, headers, needs, now);
         if let Ok(Proof::Token(id)) = proof {
             self.access.uses.note(id, now);
         }
@@ -195,7 +195,7 @@ impl Caller {
         }
     }
 
-    fn judge(&self, roster: &Roster, headers: &HeaderMap, needs: Role, now: Wall) -> Result<Proof, Refusal> {
+    fn authenticate(&self, roster: &Roster, headers: &HeaderMap, needs: Role, now: Wall) -> Result<Proof, Refusal> {
         if let Some(has) = self.forwarded {
             return if has >= needs { Ok(Proof::None) } else { Err(Refusal::TooSmall { has, needs }) };
         }

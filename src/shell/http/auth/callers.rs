@@ -28,7 +28,7 @@ impl Callers {
         }
         let (last, count) = self.by_addr.entry(from).or_insert((now, 0));
         *last = now;
-        *count = *count + 1;
+        *count += 1;
     }
 
     /// Who asked in the last day, the latest first: address, time since the last request, number of requests.

@@ -77,7 +77,7 @@ impl From<RemoteError> for Failure {
 /// If there is no response of that gateway.
 pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration) -> Result<Response, RemoteError> {
     let wanted = node.clone();
-    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.life_of(&wanted)))).await;
+    let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.liveness_of(&wanted)))).await;
     let (info, liveness) =
         known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
     if matches!(liveness, Some(Liveness::Dead | Liveness::Left)) {

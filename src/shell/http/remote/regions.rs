@@ -52,8 +52,10 @@ impl Region {
         let staying: Vec<_> = in_region.iter().filter(|member| member.liveness != Liveness::Left).collect();
         let only = if staying.len() == 1 {
             staying.first().copied()
+        } else if in_region.len() == 1 {
+            in_region.first()
         } else {
-            if in_region.len() == 1 { in_region.first() } else { None }
+            None
         };
         let hosted = if region.metered { only.map(|member| member.node.clone()) } else { None };
         in_region.retain(|member| member.node != params.node);

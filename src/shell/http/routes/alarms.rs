@@ -78,7 +78,7 @@ pub(super) async fn list(
             match answer {
                 Ok((_, theirs)) => {
                     list.alarms.extend(theirs.alarms);
-                    list.omitted = list.omitted + theirs.omitted;
+                    list.omitted += theirs.omitted;
                     list.rules = list.rules.max(theirs.rules);
                 }
                 Err(_) => list.silent.push(other.to_string()),

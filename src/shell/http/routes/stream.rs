@@ -50,7 +50,7 @@ pub(super) async fn push(
         silence: IdleTimer::new(LINE_TIMEOUT),
         lines: Lines::default(),
         waiting: FuturesUnordered::new(),
-        told: VecDeque::new(),
+        outgoing: VecDeque::new(),
         arrived: Wall::default(),
         taken: 0,
         refused: 0,
@@ -77,7 +77,7 @@ struct Taker {
     lines: Lines,
     waiting: FuturesUnordered<Pin<Box<dyn Future<Output = BatchOutcome> + Send>>>,
     /// Answers to be sent.
-    told: VecDeque<String>,
+    outgoing: VecDeque<String>,
     /// The last time of arrival that a reading was given.
     arrived: Wall,
     taken: u64,
@@ -91,7 +91,7 @@ impl Taker {
     /// The next line of the answer, at the end none.
     async fn next(&mut self) -> Option<String> {
         loop {
-            if let Some(line) = self.told.pop_front() {
+            if let Some(line) = self.outgoing.pop_front() {
                 return Some(line);
             }
             if self.said_all {
@@ -199,7 +199,7 @@ impl Taker {
     fn refuse_many(&mut self, lines: RangeInclusive<u64>, count: u64, error: String) {
         self.refused += count;
         let (line, to) = lines.into_inner();
-        self.told.push_back(json_line(&RefusedLines { line, to: Some(to).filter(|to| *to != line), error }));
+        self.outgoing.push_back(json_line(&RefusedLines { line, to: Some(to).filter(|to| *to != line), error }));
     }
 
     fn summary(&self, ended: String) -> String {

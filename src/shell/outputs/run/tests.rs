@@ -7,7 +7,7 @@ use crate::config::{NodeConfig, Overrides};
 use crate::gateway::Gateway;
 use crate::outputs::deliver::tests::Database;
 use crate::outputs::resend;
-use crate::status::troubles::Troubles;
+use crate::status::problems::Problems;
 use sensorctl_core::delivery::channel;
 use sensorctl_core::event::{Ack, Command, Reply};
 use sensorctl_core::id::GroupId;
@@ -18,20 +18,20 @@ use sensorctl_runtime::task;
 /// A running output with the name `db`.
 struct Running {
     sender: Sender,
-    troubles: Troubles,
+    problems: Problems,
     task: JoinHandle<()>,
 }
 
 impl Running {
     fn start(node: &NodeHandle, database: &Arc<Database>, address: &str) -> Self {
-        let troubles = Troubles::default();
+        let problems = Problems::default();
         let status = OutputStatus { name: "db".into(), address: address.into(), ..OutputStatus::default() };
-        let monitor = Monitor::new(status, troubles.clone(), node.clock());
+        let monitor = Monitor::new(status, problems.clone(), node.clock());
         let settings = OutputSettings { name: "db".into(), sensors: "gw-1:shelf/*".into(), address: None };
         let channel = channel(&node.params().region, address);
         let target = Target::Points(database.clone());
         let sender = Sender::new(node.clone(), target, channel.clone(), settings, monitor, CancellationToken::new());
-        Self { task: task::spawn(sender.clone().run([channel].into())), sender, troubles }
+        Self { task: task::spawn(sender.clone().run([channel].into())), sender, problems }
     }
 
     async fn stop(self) {
@@ -77,7 +77,7 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     let node = gateway.node.clone();
     let database = Arc::<Database>::default();
     let running = Running::start(&node, &database, "here");
-    let troubles = running.troubles.clone();
+    let problems = running.problems.clone();
     let has = || database.0.lock().unwrap().estimates.len();
     until(|| has() > 0).await;
     database.0.lock().unwrap().is_down = true;
@@ -86,8 +86,8 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     let away = newest();
     until(|| newest() > away + 20).await;
     let later = node.clock().now().mono + Duration::from_secs(3600);
-    until(|| !troubles.reasons(later).is_empty()).await;
-    assert!(troubles.reasons(later)[0].starts_with("output db (here) cannot be reached: it is down; values wait"));
+    until(|| !problems.reasons(later).is_empty()).await;
+    assert!(problems.reasons(later)[0].starts_with("output db (here) cannot be reached: it is down; values wait"));
     database.0.lock().unwrap().is_down = false;
     until(|| has() > before + 20).await;
     running.stop().await;

@@ -63,7 +63,7 @@ struct PositionFile {
     file: PathBuf,
     interval: Duration,
     alive: Option<SystemTime>,
-    held: Mutex<State>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
@@ -85,7 +85,7 @@ impl Positions {
         let lines = text.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice::<Line>(line).ok());
         lines.for_each(|line| current.learn(line));
         Self(
-            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), held: Mutex::new(current) })),
+            Some(Arc::new(PositionFile { file, interval, alive: last_written(dir), state: Mutex::new(current) })),
             Owners::default(),
         )
     }
@@ -119,7 +119,7 @@ impl Positions {
 
     /// The files of the source that reads `path`, the oldest first.
     pub fn of(&self, path: &str) -> Vec<FilePosition> {
-        let positions = self.0.as_ref().and_then(|saved| saved.held().places.get(path).cloned());
+        let positions = self.0.as_ref().and_then(|saved| saved.state().places.get(path).cloned());
         positions.unwrap_or_default()
     }
 
@@ -135,7 +135,7 @@ impl Positions {
 
     fn add(&self, path: &str, news: Update) {
         let Some(saved) = &self.0 else { return };
-        let mut current = saved.held();
+        let mut current = saved.state();
         let line = Line { path: path.to_owned(), news };
         let text = written(&line);
         current.learn(line);
@@ -149,15 +149,15 @@ impl Positions {
     /// Writes everything anew. It is on disk when this returns.
     pub fn save(&self) {
         let Some(kept) = &self.0 else { return };
-        let mut current = kept.held();
+        let mut current = kept.state();
         let saved = kept.write_all(&mut current);
         current.note(saved, &kept.file);
     }
 }
 
 impl PositionFile {
-    fn held(&self) -> std::sync::MutexGuard<'_, State> {
-        self.held.lock().expect("no holder panics")
+    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+        self.state.lock().expect("no holder panics")
     }
 
     /// Writes the file anew.

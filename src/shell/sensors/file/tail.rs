@@ -22,13 +22,13 @@ pub struct Tail<'a> {
     name: &'a str,
     interval: Duration,
     feed: &'a Feed,
-    places: Positions,
+    positions: Positions,
     /// Whether the first file is read from its start. Those that take its place are.
     from_start: bool,
     /// Files to be read, the oldest first. The last is the one at `path`; there is none before the first look.
     files: VecDeque<Reading>,
     /// What the disk is asked.
-    asked: Option<SyncRequest>,
+    sync_request: Option<SyncRequest>,
     requested_at: Instant,
     /// Whether there was no file at the last look.
     was_gone: bool,
@@ -51,10 +51,10 @@ impl<'a> Tail<'a> {
             name: &config.path,
             interval: config.interval.0,
             feed,
-            places: positions,
+            positions,
             from_start: config.from_start,
             files: VecDeque::new(),
-            asked: None,
+            sync_request: None,
             requested_at: Instant::now(),
             was_gone: false,
         }
@@ -88,7 +88,7 @@ impl<'a> Tail<'a> {
         }
         let is_last = self.files.len() == 1;
         let Some(reading) = self.files.front_mut() else { return Ok(false) };
-        let read = match reading.read(self.feed, &self.places, self.name, self.interval).await {
+        let read = match reading.read(self.feed, &self.positions, self.name, self.interval).await {
             // Nobody needs to know of an old file that has just gone.
             Err(_) if !is_last => 0,
             read => read?,
@@ -107,12 +107,12 @@ impl<'a> Tail<'a> {
 
     /// Begins where an earlier life has ended, or, in the first one, as the configuration says.
     async fn begin(&mut self, found: Found) {
-        let positions = self.places.of(self.name);
+        let positions = self.positions.of(self.name);
         if positions.is_empty() {
             let position = if self.from_start { 0 } else { found.length };
             self.files.push_back(Reading::new(found, position).await);
         } else {
-            let mut since = self.places.last_read(&positions);
+            let mut since = self.positions.last_read(&positions);
             for (found, place) in self.files_since(positions, false).await {
                 let mut reading = Reading::new(found, place.as_ref().map_or(0, |place| place.offset)).await;
                 reading.again = place.map(|place| place.pieces.into()).unwrap_or_default();
@@ -126,9 +126,9 @@ impl<'a> Tail<'a> {
 
     /// Another file has taken the place of the last one. What that had got before is read first, if it is still there.
     async fn follow(&mut self) {
-        self.asked = None;
+        self.sync_request = None;
         let Some(last) = self.files.pop_front() else { return };
-        let mut positions = self.places.of(self.name);
+        let mut positions = self.positions.of(self.name);
         let former = positions.pop();
         let resumed = FilePosition { offset: last.whole(), ..last.place() };
         let written = last.last;
@@ -162,7 +162,7 @@ impl<'a> Tail<'a> {
 
     /// Writes down which files are being read; with `at_once`, until that is on disk.
     async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
-        let positions = self.places.clone();
+        let positions = self.positions.clone();
         let name = self.name.to_owned();
         let write = move || {
             positions.set(&name, files);
@@ -176,16 +176,16 @@ impl<'a> Tail<'a> {
     /// Asks now and then whether what was read is on disk: then the next life need not read it again. It is asked just after
     /// something was read. A node that has nothing new to write would not answer.
     async fn poll_disk(&mut self, has_news: bool) {
-        let Some(request) = &mut self.asked else {
+        let Some(request) = &mut self.sync_request else {
             if has_news
                 && let Some(reading) = self.files.front()
-                && self.requested_at.elapsed() >= self.places.interval()
+                && self.requested_at.elapsed() >= self.positions.interval()
             {
                 let id = reading.found.id;
                 let position = reading.position;
                 let offset = reading.whole();
                 self.requested_at = Instant::now();
-                self.asked = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
+                self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
             }
             return;
         };
@@ -193,8 +193,8 @@ impl<'a> Tail<'a> {
             Err(TryRecvError::Empty) => return,
             answer => answer.unwrap_or(false),
         };
-        let Some(SyncRequest { id, position, offset, .. }) = self.asked.take() else { return };
-        let mut positions = self.places.of(self.name);
+        let Some(SyncRequest { id, position, offset, .. }) = self.sync_request.take() else { return };
+        let mut positions = self.positions.of(self.name);
         if !is_kept {
             return;
         }

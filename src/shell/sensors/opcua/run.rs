@@ -35,7 +35,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
                     config: &config,
                     server: &server,
                     channels: &channels,
-                    places: indices,
+                    items: indices,
                     last: BTreeMap::new(),
                 };
                 watched.follow(link, feed).await
@@ -72,7 +72,7 @@ struct Watched<'a> {
     /// What all gateways know the server by.
     server: &'a Identity,
     channels: &'a [Channel],
-    places: Vec<MonitoredItem>,
+    items: Vec<MonitoredItem>,
     /// The last reading of each place, and when it was sent.
     last: BTreeMap<usize, (Reading, Instant)>,
 }
@@ -82,7 +82,7 @@ impl Watched<'_> {
     async fn follow(&mut self, mut link: Link, feed: &Feed) -> String {
         let mut failed = Readings::new();
         let mut refused = Vec::new();
-        for (channel, index) in self.channels.iter().zip(&self.places) {
+        for (channel, index) in self.channels.iter().zip(&self.items) {
             if let Some(why) = &index.refused {
                 failed.push((channel.clone(), bad(why, feed.now())));
                 refused.push(format!("{channel}: {why}"));
@@ -107,7 +107,7 @@ impl Watched<'_> {
     fn changed(&mut self, index: usize, data_change: DataChange, now: Wall) -> (Channel, Reading) {
         let variable = &self.config.read[index];
         let unit = Some(variable.unit.clone()).filter(|unit| !unit.is_empty());
-        let unit = unit.or_else(|| self.places[index].unit.clone());
+        let unit = unit.or_else(|| self.items[index].unit.clone());
         // The first value may be as it is since yesterday, and is so now. So is one whose server has a wrong clock.
         let is_of_now = |time: &Wall| (0..=self.recent_ms()).contains(&now.millis_after(*time));
         let time = data_change.time.filter(|time| self.last.contains_key(&index) && is_of_now(time)).unwrap_or(now);

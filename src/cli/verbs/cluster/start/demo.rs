@@ -9,7 +9,7 @@ use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::verbs::cluster::start::{client, show, wait};
 use sensorctl_core::id::NodeId;
 use sensorctl_core::time::Wall;
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Greets again for a demo that is running, after starting those of its gateways that were killed.
 pub async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
-    say(&format!("cluster {} is running already", cluster.name));
+    print_note(&format!("cluster {} is running already", cluster.name));
     let running = process::running(cluster);
     for node in &cluster.nodes {
         if !cluster.in_process && running.iter().all(|(other, _)| other.id != node.id) {
@@ -59,7 +59,7 @@ fn history(source: &SimulatedSource, node: &NodeId, now: Wall) -> Vec<Value> {
     let mut settings = source.clone();
     if settings.period.0 < CALM_PERIOD.0 {
         settings.period = CALM_PERIOD;
-        settings.amplitude = CALM_SHARE * settings.amplitude;
+        settings.amplitude *= CALM_SHARE;
     }
     let mut sensor = Simulated::new(settings, node, now);
     let times = (1..=MINUTES).rev().map(|ago| Wall::from_millis(now.as_millis().saturating_sub(ago * 60_000)));

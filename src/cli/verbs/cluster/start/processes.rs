@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::error::{CliError, Kind};
 use crate::local::process;
-use crate::print::output::say;
+use crate::print::output::print_note;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
 use sensorctl_shell::api::model::Status;
@@ -37,7 +37,11 @@ pub async fn run(
         if status.healthy {
             return ready(&status).await;
         }
-        say(&format!("{} is running. The fleet is not healthy: {}", status.answered_by, status.reasons.join("; ")));
+        print_note(&format!(
+            "{} is running. The fleet is not healthy: {}",
+            status.answered_by,
+            status.reasons.join("; ")
+        ));
         Ok(())
     };
     let started = tokio::select! {
@@ -55,7 +59,7 @@ pub async fn run(
     }
     show::live(cluster).await;
     stop(&nodes).await;
-    say(&format!("stopped; `sensorctl cluster start --name {}` continues with the same data", cluster.name));
+    print_note(&format!("stopped; `sensorctl cluster start --name {}` continues with the same data", cluster.name));
     Ok(())
 }
 
@@ -67,11 +71,11 @@ fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
 }
 
 async fn stop(nodes: &[&LocalNode]) {
-    say(&format!("stopping {} gateways; Ctrl-C again kills them", nodes.len()));
+    print_note(&format!("stopping {} gateways; Ctrl-C again kills them", nodes.len()));
     tokio::select! {
         killed = process::stop(nodes) => {
             if !killed.is_empty() {
-                say(&format!("killed, because they did not stop in time: {}", killed.join(", ")));
+                print_note(&format!("killed, because they did not stop in time: {}", killed.join(", ")));
             }
         }
         () = terminated() => {

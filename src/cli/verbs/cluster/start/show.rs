@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::client::home::LocalCluster;
 use crate::error::CliError;
-use crate::print::output::{duration_ms, say};
+use crate::print::output::{duration_ms, print_note};
 use crate::print::progress::Progress;
 use crate::signals::terminated;
 use crate::verbs::cluster::start::client;
@@ -91,7 +91,7 @@ pub async fn live(cluster: &LocalCluster) {
             // Without a terminal, a line for every checkpoint tells enough.
             let stable = line.split(" (").next().unwrap_or_default().to_owned();
             if !terminal && stable != output {
-                say(&line);
+                print_note(&line);
                 output = stable;
             }
         }

@@ -12,12 +12,12 @@ const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
 /// What is wrong with each output, by a name of it and the trouble. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<BTreeMap<String, Trouble>>>);
+pub struct Problems(Arc<Mutex<BTreeMap<String, Problem>>>);
 
 /// From when until when a trouble is shown, and its reason.
-type Trouble = (Range<Mono>, String);
+type Problem = (Range<Mono>, String);
 
-impl Troubles {
+impl Problems {
     /// An output cannot send.
     pub fn begin(&self, output: &str, why: &str, now: Mono) {
         self.set(output, format!("{output} cannot be reached: {why}"), now);
@@ -66,7 +66,7 @@ impl Troubles {
         self.lock().iter().any(|(name, (period, _))| period.contains(&now) && counts(name))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Trouble>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Problem>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -78,12 +78,12 @@ mod tests {
     #[test]
     fn only_lasting_trouble_is_told() {
         let at = |s| Mono::ZERO + Duration::from_secs(s);
-        let troubles = Troubles::default();
-        troubles.begin("the MQTT broker", "refused", at(0));
-        assert_eq!(troubles.reasons(at(59)), Vec::<String>::new());
-        troubles.begin("the MQTT broker", "no answer", at(50));
-        assert_eq!(troubles.reasons(at(60)), ["the MQTT broker cannot be reached: no answer"]);
-        troubles.end("the MQTT broker");
-        assert_eq!(troubles.reasons(at(99)), Vec::<String>::new());
+        let problems = Problems::default();
+        problems.begin("the MQTT broker", "refused", at(0));
+        assert_eq!(problems.reasons(at(59)), Vec::<String>::new());
+        problems.begin("the MQTT broker", "no answer", at(50));
+        assert_eq!(problems.reasons(at(60)), ["the MQTT broker cannot be reached: no answer"]);
+        problems.end("the MQTT broker");
+        assert_eq!(problems.reasons(at(99)), Vec::<String>::new());
     }
 }
