@@ -34,6 +34,7 @@ macro_rules! pages {
             "[sites]: crate::docs::sites\n",
             "[troubleshooting]: crate::docs::troubleshooting\n",
             "[tutorial]: crate::docs::tutorial\n",
+            "[upgrading]: crate::docs::upgrading\n",
             "[verification]: crate::docs::verification\n",
             "[wire]: crate::docs::wire\n",
             "[core]: sensorctl_core\n",
@@ -49,6 +50,6 @@ macro_rules! pages {
 }
 
 pages! {
-    tutorial guide page install sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
+    tutorial guide page install upgrading sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
     guarantees glossary architecture protocol wire decisions fusion calibration scale measuring verification
 }
