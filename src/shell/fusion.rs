@@ -1,7 +1,7 @@
-//! Estimates of the newest readings, kept while somebody asks for them.
+//! Estimates of the newest readings, maintained while they are being queried.
 //!
-//! A [`Fuser`] follows the node's changes: it notes which readings are new, and files them by group when it is asked. When
-//! nobody has asked for a while, it stops.
+//! A [`Fuser`] subscribes to the node's changes, collects new readings, and groups them on each query. It unsubscribes
+//! when idle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,28 +25,28 @@ use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::runner::{AskError, Change, Changes, NodeHandle};
 use sensorctl_runtime::task;
 
-/// After this long without a question a fuser stops following.
+/// A fuser unsubscribes after this long without a query.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Sensors are looked for in the node this often, since it drops old readings without a change.
+/// Interval for checking which sensors the node still has, since it drops old readings without emitting a change.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(60);
-/// While nobody asks, changes are read this often.
+/// Interval for draining changes between queries.
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
-/// Sensors that an estimate must use to judge one of them by it.
+/// Sensors that an estimate must use to serve as a reference for one of them.
 const PEERS_MIN: u64 = 3;
 
-/// An estimate as it is shown: with everybody's part in it, or smoothed, if asked for.
+/// An estimate for display, optionally with contributions or smoothing.
 #[derive(Clone, Debug)]
 pub struct EstimateView {
     /// The estimate.
     pub estimate: Estimate,
-    /// Everybody's part in it.
+    /// Each sensor's contribution.
     pub contributions: Vec<Contribution>,
     /// Its value and standard uncertainty over time, and whether this estimate fitted.
     pub smoothed: Option<(f64, f64, bool)>,
 }
 
 impl EstimateView {
-    /// What people call its group, if a rule makes that and says so.
+    /// The label of its group, if the group's rule sets one.
     pub fn label(&self, rules: &Rules) -> Option<String> {
         let Subject { group, region, .. } = &self.estimate.subject;
         let is_automatic = region.as_ref().is_some_and(|region| region.as_str() == group);
@@ -54,7 +54,7 @@ impl EstimateView {
     }
 }
 
-/// Which estimates are wanted; everything that is absent is.
+/// Selects estimates. An absent field matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct EstimateFilter {
     /// Of this quantity: its whole path, the last part of it, or a glob.
@@ -74,7 +74,7 @@ impl EstimateFilter {
     }
 }
 
-/// Keeps groups of the newest readings while somebody asks. Cheap to clone.
+/// Maintains groups of the newest readings while they are being queried. Cheap to clone.
 #[derive(Clone)]
 pub struct Fuser {
     node: NodeHandle,
@@ -82,7 +82,7 @@ pub struct Fuser {
     state: Arc<AsyncMutex<Option<Following>>>,
 }
 
-/// What is kept while following.
+/// The state while subscribed.
 struct Following {
     /// `None` while all readings must be read from the node, since changes were missed.
     changes: Option<Changes>,
@@ -90,18 +90,18 @@ struct Following {
     rules: Arc<Rules>,
     groups: Groups,
     regions: Regions,
-    /// Changes that are not filed yet.
+    /// Changes not yet applied to the groups.
     fresh: HashMap<Key, Change>,
-    /// True if a gateway or a channel was forgotten since sensors were last looked for in the node.
+    /// True if a gateway or a channel was forgotten since the last check for dropped sensors.
     forgets: bool,
-    /// When sensors were last looked for in the node.
+    /// When the node was last checked for dropped sensors.
     checked_at: Mono,
     requested_at: Mono,
     smoothers: BTreeMap<Subject, Smoother>,
 }
 
 impl Fuser {
-    /// Follows `node` once it is asked.
+    /// Subscribes to `node` on the first query.
     pub fn new(node: NodeHandle, smoothing: f64) -> Self {
         Self { node, smoothing, state: Arc::default() }
     }
@@ -163,8 +163,7 @@ impl Fuser {
         Ok(groups.sensors().map(|(sensor, _)| sensor).filter(|sensor| is_wanted(sensor)).cloned().collect())
     }
 
-    /// What the peers of each of these own sensors say, in the unit in which it speaks, if there are enough of them: one
-    /// estimate for each group.
+    /// For each of these local sensors that has enough peers, their estimates in its unit: one per group.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
@@ -176,7 +175,7 @@ impl Fuser {
         let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
         let peers = sensors.iter().map(|(channel, unit)| {
             let memberships = groups.of(&Sensor { node: node.clone(), channel: channel.clone() });
-            // What a rule puts together belongs together more surely than what has the same name.
+            // A rule's group is stronger evidence of being peers than a shared name.
             let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
             memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
@@ -188,14 +187,14 @@ impl Fuser {
         Ok(peers.collect())
     }
 
-    /// What `inspect` makes of the groups, and of the wall clock that the node believes.
+    /// Calls `inspect` with the groups and the node's wall time.
     pub(crate) async fn with_groups<T>(&self, inspect: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
         Ok(inspect(&state.as_ref().expect("it has just caught up").groups, now))
     }
 
-    /// Files what has changed, or everything at first; the wall clock that the node believes.
+    /// Applies pending changes, or all readings on the first call. Returns the node's wall time.
     async fn catch_up(&self, state: &mut Option<Following>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
         let rules = self.node.rules().get();
@@ -253,7 +252,7 @@ impl Fuser {
         Ok(())
     }
 
-    /// Reads on while nobody asks for a moment, so that nothing runs over, and stops when nobody asks for long.
+    /// Drains changes between queries so that the subscription does not overflow, and stops after a long idle time.
     fn stop_when_idle(&self) {
         let state = Arc::downgrade(&self.state);
         let clock = self.node.clock();
@@ -301,7 +300,8 @@ impl Following {
         }
     }
 
-    /// Files what has been noted, or unsubscribes if a gateway is in another region than its readings were filed under.
+    /// Applies the collected changes, or unsubscribes if a gateway's region differs from the one that its readings were
+    /// grouped under.
     fn file(&mut self, own: &RegionId) {
         let fresh = std::mem::take(&mut self.fresh).into_values();
         let (system, readings): (Vec<_>, Vec<_>) = fresh.partition(|change| change.0.channel.is_system());
@@ -317,7 +317,7 @@ impl Following {
         }
     }
 
-    /// Files an entry, and returns whether it is a reading. A gateway of an unknown region is taken for one of our `own`.
+    /// Adds an entry to the groups, and returns whether it is a reading. An unknown region defaults to `own`.
     fn put(&mut self, key: &Key, entry: &Entry, own: &RegionId) -> bool {
         let Some(reading) = entry.value.reading() else {
             self.groups.remove(&Sensor { node: key.origin.clone(), channel: key.channel.clone() });

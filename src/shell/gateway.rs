@@ -45,35 +45,35 @@ use sensorctl_runtime::{entropy, history, runner, task};
 
 /// Batches of readings that may wait for the node.
 const SENSED_MAX: usize = 1024;
-/// How long requests at hand may take when the gateway ends.
+/// How long in-flight requests may take at shutdown.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long clients wait for a node that has just started.
 const BEGINS_WITHIN: Duration = Duration::from_secs(2);
 /// How long its tasks may hold the store after it has stopped.
 const CLOSES_WITHIN: Duration = Duration::from_secs(10);
-/// Time between looks at it.
+/// The polling interval for both waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why a gateway did not start. Nothing runs.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A port is not to be had.
+    /// A port cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The data directory is not to be had.
+    /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// Nor is the gateway's key.
+    /// The gateway's key is unavailable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Nor is the roster with which it began.
+    /// The seed roster is unavailable.
     #[error("roster.json in {dir} cannot be read: restore it from a backup, or join again with a new token")]
     Seed { dir: PathBuf, source: std::io::Error },
 }
 
 impl StartError {
-    /// Whether the disk has failed, and not the person who starts the gateway.
+    /// Whether this is a disk failure rather than an operator error.
     fn is_disk_failure(&self) -> bool {
         match self {
             Self::Open(OpenError::Io { source, .. }) => {
@@ -88,7 +88,7 @@ impl StartError {
 pub struct SharedProcess {
     /// Links those of its nodes that are on it; others are linked over TCP.
     pub net: MemoryNet,
-    /// How far their stores write.
+    /// The durability of their stores' writes.
     pub depth: Depth,
 }
 
@@ -159,7 +159,7 @@ impl Gateway {
         };
         let port = api_listener.as_ref().and_then(|listener| listener.as_fd().try_clone_to_owned().ok());
         let depth = process.map_or(Depth::Disk, |all| all.depth);
-        // Whatever is read of sources comes to both.
+        // Readings of sources are written to both the store and the history.
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
         // Before the store is opened: the time of its last write tells how long no source has been read.
         let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
@@ -251,7 +251,7 @@ impl Gateway {
             let auth = AuthConfig { gate, keyring, access: config.access, door: door.clone() };
             let events = Events::open(config.data_dir.as_deref());
             if process.is_none() {
-                // Many gateways in one process would look at each other all the time.
+                // Many gateways in one process would constantly watch each other.
                 task::spawn(events::watch(node.clone(), fuser.clone(), events.clone()));
             }
             let beginning = begun(node.clone());
@@ -305,7 +305,7 @@ impl Gateway {
         &self.intake
     }
 
-    /// The port of its API. Whoever holds a copy keeps it open, and connections wait there for the next process.
+    /// The API's listening socket. A duplicate keeps it open, and connections queue there for the next process.
     pub fn port(&self) -> Option<BorrowedFd<'_>> {
         self.port.as_ref().map(AsFd::as_fd)
     }
@@ -315,7 +315,7 @@ impl Gateway {
         self.door.clone()
     }
 
-    /// Leaves the cluster, once the requests at hand are answered. [`Gateway::run`] ends then.
+    /// Leaves the cluster once in-flight requests are answered. [`Gateway::run`] then returns.
     pub async fn leave(&mut self) {
         self.door.close();
         if let Some(output_progress) = &mut self.serving {
@@ -365,8 +365,8 @@ async fn api_port(addr: &str) -> Result<TcpListener, ListenError> {
     }
 }
 
-/// Waits until a node can take readings, so that nobody is refused who comes just after a restart. Whoever asks why it cannot
-/// is answered all the same.
+/// Waits until the node accepts readings, so that clients are not refused just after a restart. The wait is bounded, so
+/// that they can still query why it does not.
 pub async fn begun(node: NodeHandle) {
     let begins = async {
         let mut poll_timer = tokio::time::interval(POLL_INTERVAL);

@@ -19,7 +19,7 @@ pub mod process;
 pub mod api;
 pub mod config;
 pub mod fusion;
-// Clients of other programs, and the way of readings into the node.
+// Clients of external systems, and the intake of readings.
 pub mod connect;
 pub mod intake;
 // What is reported to people.
@@ -34,12 +34,12 @@ pub mod events;
 pub mod manager;
 pub mod outputs;
 pub mod sensors;
-// Those tasks together, as the file says now.
+// Runs those tasks according to the current configuration.
 mod reload;
 
 // The API.
 pub mod http;
-// The whole.
+// The assembled gateway.
 pub mod gateway;
 // Above all layers.
 pub mod released;

@@ -1,6 +1,6 @@
-//! Tells the service manager that started this process how it stands, by systemd's protocol (`sd_notify(3)`).
+//! Reports this process's state to its service manager, by systemd's protocol (`sd_notify(3)`).
 //!
-//! Invariant: whatever comes of a message, the gateway goes on.
+//! Invariant: a failed notification never stops the gateway.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice};
@@ -21,10 +21,10 @@ use tracing::{debug, warn};
 use crate::status::reasons;
 use sensorctl_runtime::runner::NodeHandle;
 
-/// Time between looks at a gateway that is not ready yet.
+/// Interval for polling a gateway that is not ready yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Whoever wants to know how this process stands, if anybody does.
+/// The service manager's notification socket, if there is one.
 #[derive(Clone)]
 pub struct Manager(Option<Arc<(UnixDatagram, SocketAddr)>>);
 
@@ -41,12 +41,12 @@ impl Manager {
         }
     }
 
-    /// Says in words what the gateway does.
+    /// Sets the status text.
     pub fn status(&self, text: &str) {
         self.notify(&status(text));
     }
 
-    /// Says what the node waits for, and that it is ready once it is.
+    /// Reports what the node is waiting for, and then its readiness.
     pub async fn follow(self, node: NodeHandle) {
         if self.0.is_none() {
             return;
@@ -61,7 +61,7 @@ impl Manager {
                 Some(why) => status(why),
                 None => format!("READY=1\n{}", status(&format!("in cluster {}", node.params().cluster))),
             };
-            // What was not taken is said again at the next look.
+            // A failed notification is retried at the next poll.
             if message != told && self.notify(&message) {
                 if waits.is_none() {
                     return;
@@ -71,11 +71,11 @@ impl Manager {
         }
     }
 
-    /// Gives a port into its keeping, for the next process of this gateway. It lets go of it when the gateway is stopped for
-    /// good.
+    /// Puts a socket into the manager's descriptor store, for this gateway's next process. It is released when the
+    /// service is stopped.
     pub fn keep(&self, port: BorrowedFd<'_>) {
         let Some((_, manager)) = self.0.as_deref() else { return };
-        // Whatever was kept before may be the port of another configuration.
+        // A previously stored socket may belong to another configuration.
         self.notify("FDSTOREREMOVE=1\nFDNAME=api\n");
         let told = UnixDatagram::unbound().and_then(|socket| {
             socket.connect_addr(manager)?;
@@ -91,12 +91,12 @@ impl Manager {
         }
     }
 
-    /// Says that the gateway is about to end.
+    /// Reports that the gateway is stopping.
     pub fn stopping(&self) {
         self.notify("STOPPING=1\n");
     }
 
-    /// Whether the message was taken.
+    /// Sends a notification, and returns whether that succeeded.
     fn notify(&self, message: &str) -> bool {
         let Some((socket, manager)) = self.0.as_deref() else { return true };
         let sent = socket.send_to_addr(message.as_bytes(), manager);
@@ -107,7 +107,7 @@ impl Manager {
     }
 }
 
-/// The line for what people read. Others may have written a part of it, and lines are commands here.
+/// The status line. Parts of the text may be untrusted, and each line is a command in this protocol.
 fn status(text: &str) -> String {
     format!("STATUS={}\n", text.replace(char::is_control, " "))
 }
@@ -118,7 +118,7 @@ fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
     Ok((socket, address(name)?))
 }
 
-/// A path, or a name that begins with `@` and is in no folder.
+/// A socket path, or an abstract name that begins with `@`.
 fn address(name: &OsStr) -> io::Result<SocketAddr> {
     #[cfg(target_os = "linux")]
     if let Some(name) = name.as_bytes().strip_prefix(b"@") {

@@ -16,7 +16,7 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{Liveness, MemberView, RegionView};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-/// Time between two looks for such gateways.
+/// Interval for polling for such gateways.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a change may take to be committed.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ pub async fn run(node: NodeHandle) {
         if !about.is_empty() {
             let _ = node.ask(Command::Revoke { about }, TIMEOUT).await;
         }
-        // Only at the second look: news of a region's voters may be a moment behind those of its gateways.
+        // Act only on the second poll: the report of a region's voters may lag behind that of its gateways.
         for region in now_stranded.iter().filter(|region| stranded.contains(*region)) {
             if let Ok(Reply::Done) = node.ask(Command::RecoverRegion { region: region.clone() }, TIMEOUT).await {
                 info!(%region, "gave a region new voters, since its majority was replaced or removed");

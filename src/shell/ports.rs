@@ -1,7 +1,7 @@
 //! The API's port outlives the process: until the next one takes it, connections wait in its queue, and nobody is refused.
 //!
-//! It comes and goes as the service manager does it, see `sd_listen_fds(3)`: the same way leads from one process to the next
-//! without one.
+//! The socket is passed as in socket activation, see `sd_listen_fds(3)`. Without a service manager, one process passes
+//! it to the next by the same protocol.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
@@ -12,12 +12,12 @@ use std::sync::Mutex;
 
 /// The first descriptor that is handed over.
 const FIRST: RawFd = 3;
-/// More are not looked at.
+/// Further descriptors are ignored.
 const COUNT_MAX: RawFd = 64;
 const PID: &str = "LISTEN_PID";
 const COUNT: &str = "LISTEN_FDS";
 
-/// What this process was given, until somebody takes it. `None` before anybody has looked.
+/// Inherited listeners that are not claimed yet. `None` before the first lookup.
 static GIVEN: Mutex<Option<Vec<TcpListener>>> = Mutex::new(None);
 
 /// The listener at `addr` that this process was given, if it was.
@@ -46,8 +46,8 @@ fn own(fd: RawFd) -> Option<TcpListener> {
     if unsafe { libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) } == -1 {
         return None;
     }
-    // SAFETY: it is open, and the environment says that it is for this process. Nobody else looks there, and this happens
-    // once.
+    // SAFETY: the descriptor is open, and the environment assigns it to this process. No other code claims it, and this
+    // runs once.
     Some(unsafe { OwnedFd::from_raw_fd(fd) }.into())
 }
 

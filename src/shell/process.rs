@@ -12,13 +12,13 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::ports;
 
-/// Where this process's program lies, and what lay there when it was asked.
+/// The path of this process's executable, and the identity of the file that was there initially.
 pub struct Program {
     path: Option<PathBuf>,
     file: Option<File>,
 }
 
-/// What tells a file from another of the same name: its device, its number there, and when it was written.
+/// A file's identity: device, inode and modification time.
 type File = (u64, u64, i64);
 
 impl Program {
@@ -29,20 +29,20 @@ impl Program {
         Self { path, file }
     }
 
-    /// True if another program lies in its place.
+    /// True if the executable has been replaced.
     pub fn is_replaced(&self) -> bool {
         let found = self.path.as_deref().and_then(file);
         found.is_some() && found != self.file
     }
 
-    /// True if the program that lies there now finds no mistake in this configuration file.
+    /// True if the currently installed executable accepts this configuration file.
     pub(crate) async fn accepts(&self, config: &Path) -> bool {
         let Some(path) = &self.path else { return false };
         let checked = tokio::process::Command::new(path).args(["config", "show"]).arg(config).output().await;
         checked.is_ok_and(|output| output.status.success())
     }
 
-    /// Begins anew in this process, with the same arguments and the program that lies there. Returns only if that fails.
+    /// Replaces this process with the installed executable, using the same arguments. Returns only on failure.
     pub fn begin_anew(&self, port: Option<BorrowedFd<'_>>) -> io::Error {
         let Some(path) = &self.path else { return io::Error::other("the system does not say where the program is") };
         let mut args = std::env::args_os();
@@ -59,14 +59,14 @@ fn file(path: &Path) -> Option<File> {
     Some((found.dev(), found.ino(), found.mtime()))
 }
 
-/// Frees what is left of the programs that an earlier life of this process had started.
+/// Reaps the children that this process started before it re-executed itself.
 ///
-/// To be called before this one starts any: it takes what the others would wait for.
+/// Call this before spawning any child, since it would consume that child's exit status.
 pub fn forget_earlier_children() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
 
-/// Says whether this process may have memory in pages of 2 MiB.
+/// Allows or disables transparent huge pages (2 MiB) for this process.
 ///
 /// The allocator asks for them, and an idle gateway would use a fraction of each. A process with many gateways is quicker with
 /// them. What this process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).

@@ -8,7 +8,7 @@ use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::system;
 use sensorctl_core::system::SystemValue;
 
-/// The regions of all gateways that have said theirs.
+/// The regions of all gateways that have published theirs.
 #[derive(Clone, Debug, Default)]
 pub struct Regions(BTreeMap<NodeId, RegionId>);
 
@@ -28,7 +28,7 @@ impl Regions {
         self.0.insert(key.origin.clone(), region.clone()) != Some(region)
     }
 
-    /// The region of a gateway, if that has said it.
+    /// The region of a gateway, if it has published one.
     pub fn get(&self, origin: &NodeId) -> Option<&RegionId> {
         self.0.get(origin)
     }

@@ -4,7 +4,7 @@
 //! 2. At its next start it shows the new one: [`identity`].
 //! 3. Once it has a link with that, the old one is removed: [`finish`].
 //!
-//! Invariant: whenever it stops, the key that it shows next is on the roster.
+//! Invariant: whenever the gateway stops, the key that it will present next is on the roster.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use sensorctl_core::roster::Roster;
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring};
 use sensorctl_runtime::runner::NodeHandle;
 
-/// Time between looks for a link.
+/// Interval for polling for a link.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>
     }
 }
 
-/// Removes the old key as soon as another gateway has accepted the new one. A gateway that is alone needs nobody for it.
+/// Removes the old key as soon as another gateway has accepted the new one. A lone gateway does not wait.
 pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     let me = node.params().node.clone();
     let mut ticks = tokio::time::interval(POLL_INTERVAL);

@@ -1,4 +1,4 @@
-//! The spans of time that readings are summed up over: of a fixed length, or days, weeks and months of a time zone.
+//! Aggregation spans: of a fixed length, or days, weeks and months of a time zone.
 
 use jiff::civil::{DateTime, date};
 use jiff::tz::{Offset, TimeZone};

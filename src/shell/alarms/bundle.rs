@@ -1,4 +1,4 @@
-//! Which of the messages that wait for a receiver go into its next request.
+//! Selects the queued messages for a receiver's next request.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,8 +10,8 @@ use crate::config::receivers::Service;
 
 /// Sorts the waiting messages, the next one first. `failures` says how often one was refused before.
 ///
-/// Urgent ones go first, and then those of rules with few messages, so that a storm does not hold back a single alarm. One that
-/// was refused goes last. The node lets only one message about a thing wait at a time, so their order is free.
+/// Urgent messages go first, then those of rules with few messages, so that a storm does not delay a single alarm.
+/// Refused messages go last. Reordering is safe: the node queues only one message per subject at a time.
 pub(super) fn sort<T>(waiting: &mut [(Message, T)], failures: impl Fn(&Message) -> u32) {
     let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
     waiting.iter().for_each(|(message, _)| *of_rule.entry(message.rule.clone()).or_default() += 1);

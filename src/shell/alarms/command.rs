@@ -9,12 +9,12 @@ use tokio::time::timeout;
 
 use crate::alarms::message::one_line;
 
-/// Bytes at the end of a program's standard error that are repeated.
+/// Trailing bytes of a program's standard error that are quoted in an error.
 const EXCERPT_MAX: usize = 200;
-/// How long those are waited for after the program has ended.
+/// How long to wait for standard error after the program has exited.
 const STDERR_WAIT: Duration = Duration::from_secs(3);
 
-/// Gives a program the message on its standard input, and waits until it has ended well.
+/// Writes the message to a program's standard input, and waits for it to exit successfully.
 pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Duration) -> Result<(), String> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
@@ -23,7 +23,7 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
     let stderr = child.stderr.take();
     let ended = async {
         if let Some(mut stdin) = stdin {
-            // Whoever does not read it all may have seen enough.
+            // The program need not read all of its input.
             let _ = stdin.write_all(format!("{body}\n").as_bytes()).await;
         }
         child.wait().await

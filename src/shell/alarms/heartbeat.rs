@@ -1,6 +1,6 @@
 //! Requests to an outside watcher, which raises an alarm of its own when they stop.
 //!
-//! They are sent only while the node finds that all guarantees are kept.
+//! They are sent only while the node reports that all guarantees hold.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::alarms::web::WebClient;
 use crate::config::SendConfig;
 use sensorctl_runtime::runner::NodeHandle;
 
-/// Time between two looks at the node, so that a stopped one is let go of soon.
+/// Interval for polling the node, so that the handle of a stopped node is dropped soon.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until the node stops. `report` gets the outcome of each request.

@@ -11,7 +11,7 @@ use crate::alarms::message::{Kind, Message};
 const SUMMARY_CHARS_MAX: usize = 1024;
 /// Alertmanager resolves an alert at its `endsAt`. That must not happen because the gateways have gone silent.
 const FIRING_FOR: SignedDuration = SignedDuration::from_hours(365 * 24);
-/// The same for a message that no end follows.
+/// The lifetime of an alert that is never followed by a resolution.
 const SINGLE_FOR: SignedDuration = SignedDuration::from_mins(15);
 
 /// An event for the service that has `routing_key`.

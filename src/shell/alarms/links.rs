@@ -52,7 +52,7 @@ impl LinkSigner {
 }
 
 impl LinkedAlarm {
-    /// What a well-formed token says, signed or not.
+    /// Parses a token without verifying its signature.
     pub fn claimed_by(token: &str) -> Option<Self> {
         let [signature, fired, number, region] = token.rsplitn(4, '.').collect::<Vec<_>>().try_into().ok()?;
         u128::from_str_radix(signature, 16).ok()?;

@@ -2,7 +2,7 @@
 //!
 //! Decides which address gets what, and when. `smtp` submits a mail, and `backlog` stores those that have to wait.
 //!
-//! Invariant: an address that is refused keeps the mail from no other, and makes no other get it twice.
+//! Invariant: a refused address neither blocks nor duplicates the mail to other addresses.
 
 mod smtp;
 mod backlog;
@@ -24,8 +24,8 @@ use smtp::{Failure, Mail, mailbox, submit};
 
 pub(super) use backlog::Backlog;
 
-/// Once another address has a message, the notification stays due this long for one that is refused for now, which outlasts
-/// greylisting. The end of the alarm waits meanwhile. Then the mail joins that address's backlog.
+/// Once another address has a message, the notification stays due this long for a temporarily refused address, which
+/// outlasts greylisting. The alarm's resolution waits meanwhile. Then the mail joins that address's backlog.
 const DEFERRED_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The mail of one receiver.
@@ -50,7 +50,7 @@ impl Mailer {
     /// Sends each address one mail with those of the messages that it lacks.
     ///
     /// # Errors
-    /// If nobody has them, an address is worth another attempt, or the backlog cannot be written.
+    /// If no address got the messages, an address should be retried, or the backlog cannot be written.
     pub async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
         self.send_deferred(send).await;
         let Progress { partial, refused } = &mut *self.progress.lock().await;
@@ -158,8 +158,8 @@ impl Mailer {
     }
 }
 
-/// Fits the backlog to the receivers in effect. Mail stays with its receiver while that has its address, or else goes to the
-/// first one that has, as after a change of name. If none has, it is dropped.
+/// Adapts the backlog to the current receivers. Mail stays with its receiver if that still lists the address.
+/// Otherwise, as after a rename, it moves to the first receiver that does, or is dropped if there is none.
 pub(super) async fn adopt_backlog(backlog: &Backlog, sends: &[&SendConfig]) {
     let address = |text: &str| mailbox(text).ok().map(|mailbox| mailbox.email);
     let successor = |receiver: &str, to: &str| {

@@ -1,4 +1,4 @@
-//! What a message about an alarm says: its fields, and all of it in a sentence.
+//! The content of an alarm message: its fields, and a one-sentence summary.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -64,18 +64,18 @@ impl Context<'_> {
 #[derive(Serialize)]
 struct Fields<'a> {
     schema: &'static str,
-    /// What commands call it. An alarm that no document knows has no id and no number.
+    /// The id that commands use. An alarm that is in no checkpoint document has no id and no number.
     id: Option<&'a str>,
     number: Option<u64>,
     /// Whether the region has no leader, so that other gateways may see it differently.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unconfirmed: bool,
-    /// Counts the messages of one alarm, from 1. One that comes twice has the same count.
+    /// Sequence number within the alarm, from 1. A duplicate has the same number.
     message: u64,
     name: &'a str,
     state: State,
     severity: Severity,
-    /// Why it is over, if not because all is well.
+    /// Why the alarm ended, unless its condition cleared.
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<Ending>,
     text: &'a str,
@@ -83,7 +83,7 @@ struct Fields<'a> {
     key: &'a str,
     cluster: &'a str,
     region: &'a str,
-    /// What people call the region, and the group.
+    /// The labels of the region and the group.
     #[serde(skip_serializing_if = "Option::is_none")]
     region_label: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,7 +108,7 @@ struct Fields<'a> {
 }
 
 impl Message {
-    /// `acknowledge` is the link that does so.
+    /// `acknowledge` is the acknowledgement link.
     pub fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
         let names = &context.names;
         let alarm = &notification.alarm;
@@ -249,7 +249,7 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
     one_line(&format!("alarm{id} {verb}: {}, {}{because}", alarm.rule, names.place(region, &alarm.about)))
 }
 
-/// What is known: `5.31 °C above 5`.
+/// Describes the observation: `5.31 °C above 5`.
 fn because(observation: &Sight) -> Option<String> {
     // Devices choose units, and a plain webhook may lead to a chat that reads `<…>` as a mention or a link.
     let plain = |text: &str| text.replace('<', "‹").replace('>', "›");

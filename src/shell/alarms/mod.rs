@@ -59,7 +59,7 @@ const MAIL_RETRY: Duration = Duration::from_secs(60);
 struct Refusal {
     /// For people, without secrets.
     why: String,
-    /// For how long it wants no request.
+    /// How long the receiver asks to wait before the next request.
     retry_after: Option<Duration>,
 }
 
@@ -163,7 +163,7 @@ impl Notifier {
         name.starts_with(WATCHER) || name.starts_with(RECEIVER) || name == BACKLOG
     }
 
-    /// Whether a name is that of a heartbeat or a test message, whose failure keeps no alarm from anybody.
+    /// Whether a name is that of a heartbeat or a test message, whose failure blocks no notification.
     pub(crate) fn is_self_test(name: &str) -> bool {
         Self::reports(name) && !name.ends_with(ADDRESS) && name != BACKLOG
     }
@@ -270,7 +270,7 @@ impl Notifier {
         }
     }
 
-    /// The link for an alarm that fires and that documents know.
+    /// The link for a firing alarm that is in a checkpoint document.
     fn acknowledgement_link(&self, notification: &Notification) -> Option<String> {
         let (url, signer) = self.0.public.as_ref()?;
         let alarm = &notification.alarm;

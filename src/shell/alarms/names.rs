@@ -1,4 +1,4 @@
-//! What people call the places that alarms are about.
+//! Display names for the subjects of alarms.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// The labels that a gateway's configuration says.
+    /// The labels from a gateway's configuration.
     pub fn of(params: &Params) -> Self {
         let own_region = params.region.to_string();
         let region_label = params.region_label.clone();
@@ -38,18 +38,18 @@ impl Names {
         &self.own_region
     }
 
-    /// What people call a region, if that is known.
+    /// A region's label, if known.
     pub fn region(&self, region: &str) -> Option<&str> {
         if region == self.own_region { self.region_label.as_deref() } else { None }
     }
 
-    /// What people call the group of an alarm in this region, if a rule makes it and says so.
+    /// The label of an alarm's group in this region, if the group's rule sets one.
     pub fn group(&self, region: &str, about: &About) -> Option<String> {
         self.rules.label_of(about.group.as_deref().filter(|group| *group != region)?)
     }
 
-    /// What an alarm in this region is about, with the region: `Hamburg cold store temp`. Of a region that another one
-    /// watches, its own name alone.
+    /// An alarm's subject with its region: `Hamburg cold store temp`. For a region watched by another, just the watched
+    /// region's name.
     pub fn place(&self, region: &str, about: &About) -> String {
         if about.other_region.is_some() {
             return about.to_string();

@@ -19,7 +19,7 @@ use crate::config::receivers::Service;
 
 /// Messages that become due together arrive within this time.
 const GATHERING: Duration = Duration::from_millis(100);
-/// Time between requests to a chat, and to whoever has asked to slow down.
+/// Time between requests to a chat service or a rate-limited receiver.
 const PACE: Duration = Duration::from_secs(1);
 /// Messages wait for a rate limit this long, this often in a row. Otherwise they fail, so that `status` shows it and another
 /// gateway tries.
@@ -37,7 +37,7 @@ pub(super) struct Receiver {
     client: WebClient,
     pub mailer: Mailer,
     waiting: Mutex<Queue>,
-    /// Held by whoever makes the next request.
+    /// Locked by the task that makes the next request.
     pace: AsyncMutex<Pace>,
 }
 
@@ -142,7 +142,7 @@ impl Receiver {
         queue.messages.drain(..count).collect()
     }
 
-    /// One failed request stands for all that wait: a receiver that is away gets one request for each round of retries.
+    /// One failed request fails all queued messages, so an unreachable receiver gets one request per retry round.
     fn fail_all(&self, batch: Vec<Waiting>, why: &str) {
         batch
             .into_iter()

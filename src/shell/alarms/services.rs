@@ -110,7 +110,7 @@ fn ntfy_headers(messages: &[&Message]) -> Vec<(&'static str, String)> {
     headers
 }
 
-/// The priority of ntfy, from 1 to 5, of the most urgent message that rings.
+/// The ntfy priority, from 1 to 5, of the most urgent firing message.
 fn priority(messages: &[&Message]) -> &'static str {
     match messages.iter().filter(|message| message.kind != Kind::Resolved).map(|message| message.severity).max() {
         Some(Severity::Critical) => "5",

@@ -1,6 +1,6 @@
 //! Requests to webhooks and chat services.
 //!
-//! Invariant: a refusal repeats no secret, since every gateway shows it.
+//! Invariant: a refusal contains no secret, since every gateway shows it.
 
 use std::time::Duration;
 
@@ -20,12 +20,12 @@ use crate::tls::ca_file::explain;
 
 const TELEGRAM: &str = "https://api.telegram.org";
 const PAGERDUTY: &str = "https://events.pagerduty.com";
-/// Bytes of a refusal that are read, and characters that are repeated.
+/// Bytes of an error response that are read, and characters that are quoted.
 const READ_MAX: usize = 4096;
 const EXCERPT_MAX: usize = 200;
 /// The wait after a rate limit that names none.
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
-/// Shorter parts of an address are taken for no secrets.
+/// Shorter parts of a URL are not treated as secrets.
 const SECRET_BYTES_MIN: usize = 6;
 
 /// The client of one receiver, and whether it speaks TLS. It is made for the first request: hardly any gateway makes one.
@@ -102,7 +102,7 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
         _ => {}
     }
     if send.kind == Some(Service::Discord) {
-        // Otherwise Discord answers before it has stored the message, and tells of no error.
+        // Otherwise Discord responds before it has stored the message, and reports no errors.
         url.query_pairs_mut().append_pair("wait", "true");
     }
     Ok(url)

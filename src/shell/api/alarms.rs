@@ -15,14 +15,14 @@ pub struct AlarmList {
     pub schema: String,
     /// The gateway that answered.
     pub answered_by: String,
-    /// Number of rules that count. Without any, nothing ever rings.
+    /// Number of rules in effect. Without any, no alarm fires.
     pub rules: usize,
-    /// What rings first, then what waits.
+    /// Firing alarms first, then pending ones.
     pub alarms: Vec<AlarmRow>,
-    /// Things that are wrong beside these, and have no room.
+    /// Further alarms that did not fit.
     #[serde(default)]
     pub omitted: u64,
-    /// Regions of which nobody answers.
+    /// Regions in which no gateway responds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
     /// Silences that are active, or begin later.
@@ -33,7 +33,7 @@ pub struct AlarmList {
 /// One alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmRow {
-    /// Its name for commands: the number, and before it the region if there are several. Null until it rings.
+    /// The id for commands: the number, prefixed by the region if there are several. Null until the alarm fires.
     pub id: Option<String>,
     /// Its number in its region.
     pub number: Option<u64>,
@@ -51,9 +51,9 @@ pub struct AlarmRow {
     pub sight: Sight,
     /// When the condition began.
     pub since: String,
-    /// When it began to ring.
+    /// When the alarm fired.
     pub rang: Option<String>,
-    /// When it was over.
+    /// When the alarm ended.
     pub over: Option<String>,
     /// When the alarm was acknowledged.
     pub seen: Option<String>,
@@ -68,12 +68,12 @@ pub struct AlarmRow {
     /// Whether its region has no leader, so that no majority has agreed on this state.
     #[serde(default)]
     pub unconfirmed: bool,
-    /// Why it is over, if not because all is well.
+    /// Why the alarm ended, unless its condition cleared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,
 }
 
-/// Somebody who is told of an alarm.
+/// A receiver of an alarm's notifications.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ToldRow {
     /// The name in `[[send]]`.

@@ -32,7 +32,7 @@ pub struct CalibrationRow {
     pub shared_sigma: Option<f64>,
     /// The least and the greatest raw value that the record was made with.
     pub range: Option<[f64; 2]>,
-    /// From when on it holds.
+    /// When the record takes effect.
     pub date: Option<String>,
     /// What it was made against.
     pub origin: Option<String>,

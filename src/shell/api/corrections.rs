@@ -25,7 +25,7 @@ pub struct Correction {
     pub gone: Option<String>,
 }
 
-/// Its answer.
+/// The response to a correction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Corrected {
     /// `sensorctl/correction/v1`.

@@ -46,7 +46,7 @@ impl Event {
     }
 }
 
-/// Its answer.
+/// The response to `GET /v1/events`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct EventList {
     /// `sensorctl/events/v1`.

@@ -64,7 +64,7 @@ pub struct RunningConfig {
 pub struct ConfigFile {
     /// Its whole path.
     pub path: String,
-    /// What tells it from the file with this path on another machine.
+    /// Distinguishes it from a file with the same path on another machine.
     pub id: String,
 }
 

@@ -17,7 +17,7 @@ pub struct Overview {
     pub cluster: ClusterRef,
     /// The node that answered.
     pub answered_by: String,
-    /// What is wrong, one sentence each, as in `/v1/status`; of the past, the events that were not over.
+    /// Problems, one sentence each, as in `/v1/status`; for a past time, the events unresolved then.
     pub reasons: Vec<String>,
     /// When the newest checkpoint was taken: that of the top level, if there is one. Null before the first.
     pub saved: Option<String>,
@@ -49,7 +49,7 @@ pub struct Overview {
 pub struct RegionRow {
     /// Its name.
     pub id: String,
-    /// What people call it, if a configuration says so.
+    /// Its label, if configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Its leader.
@@ -74,7 +74,7 @@ pub struct GatewayRow {
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub liveness: String,
-    /// Time since the answering node last heard it directly.
+    /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its software version.
     pub version: String,
@@ -84,14 +84,14 @@ pub struct GatewayRow {
     pub api: Option<String>,
 }
 
-/// An estimate with the sensors behind it. Numbers are rounded to what their uncertainty gives a meaning.
+/// An estimate and its sensors. Numbers are rounded to the precision that their uncertainty supports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RoomRow {
     /// The region whose sensors these are; null if there are several.
     pub region: Option<String>,
     /// A region, or the name that a rule gives the group.
     pub group: String,
-    /// What people call that group, if its rule says so.
+    /// The group's label, if its rule sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// What is measured.
@@ -104,7 +104,7 @@ pub struct RoomRow {
     pub value: Option<f64>,
     /// Standard uncertainty.
     pub sigma: Option<f64>,
-    /// Holds the truth while no more than `spare` further sensors are wrong.
+    /// Contains the true value while no more than `spare` further sensors are wrong.
     pub interval: Option<(f64, f64)>,
     /// `ok`, `inconsistent` or `insufficient`.
     pub status: String,
@@ -114,7 +114,7 @@ pub struct RoomRow {
     pub used: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
-    /// How many of those that are believed may be wrong, too, without moving `interval` off the truth.
+    /// How many of the accepted sensors may also be wrong with `interval` still containing the true value.
     pub spare: u64,
     /// Time since the newest reading that takes part.
     pub newest_age_ms: Option<u64>,
@@ -134,22 +134,22 @@ pub struct RoomRow {
 pub struct LimitRow {
     /// The name of the alarm.
     pub name: String,
-    /// It rings above this value.
+    /// The alarm fires above this value.
     pub above: Option<f64>,
-    /// It rings below this value.
+    /// The alarm fires below this value.
     pub below: Option<f64>,
 }
 
-/// An estimate over time: 90 points, null where no sensor said anything.
+/// An estimate over time: 90 points, null where there were no readings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Line {
     /// When the first point begins.
     pub from: String,
-    /// Length of the time that each point is of.
+    /// The interval that each point covers.
     pub step_ms: u64,
     /// The value.
     pub values: Vec<Option<f64>>,
-    /// The truth is above this and below `high` 19 times in 20; where sensors contradict each other, the lowest of them.
+    /// The lower end of the 95% interval; where sensors contradict each other, their lowest value.
     pub low: Vec<Option<f64>>,
     /// The upper end of the interval.
     pub high: Vec<Option<f64>>,

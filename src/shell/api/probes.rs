@@ -41,11 +41,11 @@ pub enum TargetState {
     Online,
     /// It is dead or cut off.
     Offline,
-    /// It was stopped in order.
+    /// It shut down gracefully.
     Left,
     /// Its version does not know probes.
     OlderVersion,
-    /// It votes or is on the roster, and nothing has been heard of it.
+    /// It is a voter or on the roster, but has never been seen.
     Unknown,
 }
 
@@ -59,7 +59,7 @@ pub struct ProbeRequest {
     pub timeout_ms: u64,
 }
 
-/// Its answer.
+/// The response to `POST /v1/probes`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProbeResult {
     /// `sensorctl/probe/v1`.
@@ -70,7 +70,7 @@ pub struct ProbeResult {
     pub silent: Vec<String>,
 }
 
-/// When a gateway held the probe, or a newer one of the same writer.
+/// When a gateway received the probe, or a newer one from the same writer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProbeArrival {
     /// The gateway.

@@ -94,7 +94,7 @@ pub struct RulesApplied {
     /// Whether the rules differ from those before; in a dry run, whether they would.
     pub changed: bool,
     pub differences: Vec<RuleDifference>,
-    /// What is allowed and probably not meant.
+    /// Settings that are valid but probably unintended.
     pub warnings: Vec<String>,
     /// The saved rules that the text lacks and that were kept, by kind and name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

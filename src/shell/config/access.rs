@@ -1,4 +1,4 @@
-//! How a gateway comes into a closed cluster, and who may use its API: the section `[access]`.
+//! The `[access]` section: how a gateway joins a closed cluster, and who may use its API.
 
 use std::path::PathBuf;
 
@@ -30,10 +30,10 @@ impl Default for RawAccess {
     }
 }
 
-/// How a gateway comes in, what clients of a closed cluster may do without a token, and what they are shown.
+/// How a gateway joins, what clients of a closed cluster may do without a token, and the certificate they see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessConfig {
-    /// With what the gateway comes in at its first start.
+    /// The join token for the gateway's first start.
     pub token: Option<TokenSource>,
     /// Roles of programs on this machine.
     pub local: Vec<Role>,

@@ -1,4 +1,4 @@
-//! `[[alarm]]`: what rings.
+//! `[[alarm]]`: alarm rules.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +14,7 @@ use sensorctl_core::fusion::params::Rules;
 
 pub use crate::config::receivers::SendConfig;
 
-/// Most rules in a file: they spread in one message.
+/// Maximum number of rules in a file, since they are gossiped in one message.
 const RULES_MAX: usize = 64;
 
 /// An alarm, as files have it.
@@ -108,8 +108,8 @@ impl RawAlarm {
     }
 }
 
-/// Checks all alarms, and whom they tell, with paths that lead on from `folder`. What is wrong is given to `add` with the
-/// way to it and its name.
+/// Validates all alarms and their receivers, resolving file paths against `folder`. Errors go to `add` with the
+/// setting's path and name.
 pub(super) fn check(
     raw: &RawNode,
     folder: &Path,
@@ -133,7 +133,7 @@ pub(super) fn check(
     (rules, receivers::check(&raw.send, folder, add))
 }
 
-/// What is allowed and probably not meant: receivers that cannot work, and alarms that may reach nobody.
+/// Warns of receivers that cannot work, and alarms that may reach no receiver.
 pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
     receivers::doubts(sends, &mut add);
     for (index, alarm) in raw.alarm.iter().enumerate() {
@@ -168,7 +168,7 @@ fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
         .then(|| format!("is {group:?}, which is no group in this file: it must be among the agreed rules{hint}"))
 }
 
-/// Reads the alarms of a file that need not say anything else, and how it fuses, if it says that.
+/// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.
 ///
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
@@ -189,7 +189,7 @@ pub fn load(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
     Ok((rules, fused))
 }
 
-/// A setting's name without its place in a list: `alarm.above`.
+/// A setting's name without its list index: `alarm.above`.
 pub(super) fn name(path: &[&str]) -> String {
     let steps = path.iter().filter(|step| step.parse::<usize>().is_err());
     steps.copied().collect::<Vec<_>>().join(".")

@@ -1,4 +1,4 @@
-//! What must hold of the values and between them.
+//! Validation of settings and of the constraints between them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,20 +26,20 @@ use sensorctl_core::roster::Role;
 use sensorctl_core::spelling::check_label;
 use sensorctl_runtime::telemetry::LogFormat;
 
-/// Where relative paths lead.
+/// Base directories for relative paths.
 #[derive(Clone, Copy)]
 pub(super) struct Folders<'a> {
-    /// The data directory's.
+    /// The base for the data directory.
     pub data_dir: &'a Path,
-    /// Where the files of sources are that are not in the working directory; `None` looks for none.
+    /// Fallback directory for source files that are not in the working directory; `None` skips the lookup.
     pub sources: Option<&'a Path>,
 }
 
-/// Collects findings, each with its place.
+/// Collects findings with their locations.
 struct Findings<'a, 't> {
     at: &'a Locator<'t>,
     found: Vec<String>,
-    /// What is allowed and probably not meant.
+    /// Settings that are valid but probably unintended.
     doubts: Vec<String>,
 }
 
@@ -72,7 +72,7 @@ impl Findings<'_, '_> {
         value as usize
     }
 
-    /// Checks an address, and takes away what a browser puts around it.
+    /// Validates an address, and strips its scheme and trailing slash.
     fn address(&mut self, section: &str, key: &str, value: &mut String) {
         match address::plain(value) {
             Ok(plain) if plain == *value => {}
@@ -158,7 +158,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let outputs = super::outputs::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
     let units = super::units::check(&raw, |path, why| f.add_at(path, &format!("units.{}", path[2]), &why));
     if !f.found.is_empty() {
-        // What was doubtful may be the reason.
+        // The warnings may explain the errors.
         f.found.append(&mut f.doubts);
     }
     ConfigError::from_findings(f.found)?;
@@ -236,7 +236,7 @@ fn voters(raw: &RawNode, f: &mut Findings<'_, '_>) -> BTreeMap<RegionId, Vec<Nod
     for (region, names) in &raw.cluster.voters {
         let region_id = match RegionId::new(region) {
             Ok(region_id) => region_id,
-            // Said of node.region already.
+            // Already reported for `node.region`.
             Err(_) if *region == raw.node.region => continue,
             Err(error) => {
                 f.add("cluster.voters", region, format!("is refused: {error}"));
@@ -251,14 +251,14 @@ fn voters(raw: &RawNode, f: &mut Findings<'_, '_>) -> BTreeMap<RegionId, Vec<Nod
             match NodeId::new(name) {
                 Ok(id) if seen.insert(id.clone()) => ids.push(id),
                 Ok(id) => f.add("cluster.voters", region, format!("names {id}, which is listed already")),
-                // Said of node.id already.
+                // Already reported for `node.id`.
                 Err(_) if *name == raw.node.id => {}
                 Err(error) => f.add("cluster.voters", region, format!("is refused: {error}")),
             }
         }
         voters.insert(region_id, ids);
     }
-    // With a token it is told what is missing here.
+    // With a token, the gateway receives the missing settings when it joins.
     if !raw.access.token.is_empty() {
         return voters;
     }
@@ -342,7 +342,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
     let certificate = certificate.transpose().map_err(|why| f.add("access", "certificate", why)).unwrap_or_default();
     let token = TokenSource::of(&a.token, folder.unwrap_or(Path::new("")));
     let token = token.map_err(|why| f.add("access", "token", why)).unwrap_or_default();
-    // One that has done its work may stay where it is, whatever it looks like.
+    // A token that was already used may stay in place, even if malformed.
     if let Some(Err(why)) = token.as_ref().filter(|token| matches!(token, TokenSource::Text(_))).map(TokenSource::read)
     {
         f.doubt(&["access", "token"], "access.token", &why);
@@ -467,7 +467,7 @@ fn uplink(raw: &RawNode, f: &mut Findings<'_, '_>) -> UplinkParams {
     params
 }
 
-/// The sources of a file by themselves, and what in them is doubtful.
+/// Only the sources of a file, with their warnings.
 pub(super) fn sources_alone(
     raw: &RawNode,
     at: &Locator<'_>,
@@ -480,7 +480,7 @@ pub(super) fn sources_alone(
     Ok((sources, f.doubts))
 }
 
-/// The sources, with the whole paths of files that lie in `folder`.
+/// The sources, with full paths for files in `folder`.
 fn sources(
     raw: &RawNode,
     broker: Option<&Broker>,

@@ -17,9 +17,9 @@ use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_facto
 
 /// A generated cluster of more nodes than this is many for one machine.
 const MANY: usize = 30;
-/// Readings that all of them together come to hold in a second.
+/// Budget of readings per second that all nodes together store, replicas included.
 const HELD_A_SECOND: u64 = 5_000;
-/// How many of its own region a node contacts first, and of how many others one each.
+/// Bootstrap peers of a node: how many in its own region, and how many other regions supply one each.
 const BOOTSTRAP_OWN: usize = 5;
 const BOOTSTRAP_REMOTE: usize = 5;
 
@@ -64,7 +64,7 @@ pub struct ClusterNode {
     /// API address, if not the one that follows from the base port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
-    /// The network namespace in which its process runs, made by `ip netns add`, if not the one of whoever starts it.
+    /// The network namespace of its process, made by `ip netns add`. Default: that of the parent process.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Settings of this node alone, by section.
@@ -96,7 +96,7 @@ impl ClusterConfig {
         Self::load_with_warnings(path).map(|(config, _)| config)
     }
 
-    /// The same, with what is allowed and probably not meant.
+    /// Like `load`, and also returns warnings.
     pub(super) fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
         let folder = path.parent().unwrap_or(Path::new(""));
         // The files of its nodes lie elsewhere.
@@ -129,7 +129,7 @@ impl ClusterConfig {
         Ok((config, warnings))
     }
 
-    /// Checks every node's configuration as it would be written, and says what is doubtful.
+    /// Validates every node's configuration as it would be written, and returns the warnings.
     fn check(&self, at: &Locator<'_>) -> Result<Vec<String>, ConfigError> {
         let mut warnings = at.hidden();
         // Files are looked for only where a file names them.
@@ -137,14 +137,14 @@ impl ClusterConfig {
         let folders = Folders { data_dir: Path::new(""), sources: has_file.then_some(self.folder.as_path()) };
         let mut reported = BTreeSet::new();
         let common = Self { nodes: Vec::new(), ..self.clone() };
-        // Each node is checked alone first, so that what is wrong with it is not said of those that know it.
+        // Validate each node alone first, so that its errors are not also reported for nodes that refer to it.
         for (i, node) in self.nodes.iter().enumerate() {
             let alone = Self { nodes: vec![ClusterNode { voter: true, ..node.clone() }], ..common.clone() };
             let note = format!(": node {}", node.id);
             let at = at.under(roots(i), note.clone());
             let text = alone.node_toml(0, Path::new("data"));
             let own = NodeConfig::parse_at(&text, "", &Overrides::default(), &at, folders)?.doubts;
-            // What stands in the settings of all is said once.
+            // Report warnings about shared settings only once.
             warnings.extend(own.into_iter().filter(|warning| reported.insert(warning.replacen(&note, "", 1))));
         }
         for (i, node) in self.nodes.iter().enumerate() {
@@ -160,9 +160,9 @@ impl ClusterConfig {
         Self::regions(name, &["main".to_owned()], count)
     }
 
-    /// Regions of `each` nodes. Many nodes share one machine: they read a simulated sensor alone, as often as it can
-    /// take what all of them hold of it, and with several regions each keeps its readings. More than a [`CROWD`] have
-    /// longer timeouts, and take checkpoints less often, in proportion.
+    /// Regions of `each` nodes. In a large cluster, since all share one machine, nodes read only a simulated sensor, at
+    /// a rate that the machine can replicate, and readings stay in their region. Beyond [`CROWD`] nodes, timeouts and
+    /// the checkpoint interval grow in proportion.
     pub fn regions(name: &str, regions: &[String], each: usize) -> Self {
         let mut nodes = Vec::new();
         let total = regions.len() * each;
@@ -277,8 +277,8 @@ impl ClusterConfig {
         toml::to_string_pretty(&table).expect("tables are TOML")
     }
 
-    /// Whom a node contacts first: a few of its own region, and one of some others; the rest is learned from them. The
-    /// first voters found the cluster once all of them have met: nobody else can tell them of each other before.
+    /// A node's bootstrap peers: a few in its own region and one in each of some others. It learns the rest from them.
+    /// The initial voters found the cluster once all have met, and no other node can introduce them before that.
     fn bootstrap(&self, i: usize) -> Vec<usize> {
         if self.nodes[i].voter {
             return (0..self.nodes.len()).filter(|other| *other != i && self.nodes[*other].voter).collect();
@@ -290,17 +290,17 @@ impl ClusterConfig {
         for other in remote {
             firsts.entry(&self.nodes[other].region).or_insert(other);
         }
-        // Those that follow one's own in order: not the same ones for everybody.
+        // Take the regions that follow this node's, so that not all nodes pick the same ones.
         let (before, after): (Vec<_>, Vec<_>) = firsts.into_iter().partition(|(name, _)| *name < region.as_str());
         let remote = after.into_iter().chain(before).map(|(_, first)| first);
         own.into_iter().take(BOOTSTRAP_OWN).chain(remote.take(BOOTSTRAP_REMOTE)).collect()
     }
 
-    /// Makes room for a node that joins later, and returns its place.
+    /// Adds a node that joins later, and returns its index.
     pub fn add_node(&mut self, region: Option<&str>) -> usize {
         let number = (1..).find(|n| !self.nodes.iter().any(|node| node.id == format!("gw-{n}"))).expect("some is free");
         let region = region.map_or_else(|| self.nodes[0].region.clone(), str::to_owned);
-        // Its ports are its own from the beginning: those of the others must not move.
+        // Give it explicit ports, since those of the other nodes must not change.
         let taken: BTreeSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
         let apis = (API_OFFSET as usize).max(self.nodes.len().next_multiple_of(100));
         for i in 0..self.nodes.len() {
@@ -328,7 +328,7 @@ impl ClusterConfig {
         self.nodes.len() - 1
     }
 
-    /// The file that says all this.
+    /// Serializes the configuration as TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("our own types are TOML")
     }
@@ -343,19 +343,19 @@ fn simulated(number: usize) -> SimulatedSource {
     SimulatedSource { seed: Some(number as u64), ..SimulatedSource::default() }
 }
 
-/// Where the settings of the node at place `i` stand in the cluster's file: its own, those of all, its name and addresses,
-/// and its sources. The number says how many steps are left out there.
+/// Paths of node `i`'s settings in the cluster file: its own, the shared ones, its name and addresses, and its sources.
+/// Each comes with the number of leading path components to skip.
 fn roots(i: usize) -> Vec<(Vec<String>, usize)> {
     let own = |steps: &[&str]| ["nodes", &i.to_string()].iter().chain(steps).map(ToString::to_string).collect();
     vec![(own(&["settings"]), 0), (vec!["defaults".to_owned()], 0), (own(&[]), 1), (own(&[]), 0)]
 }
 
-/// An address as it is listened on. One that makes no sense is found when the node's own file is checked.
+/// Normalizes a listen address. An invalid one is reported when the node's own file is validated.
 fn plain(addr: &str) -> String {
     address::plain(addr).unwrap_or_else(|_| addr.to_owned())
 }
 
-/// Names the files of a source by their whole paths if they lie in `folder`. What is wrong with the source is found later.
+/// Expands a source's files to full paths if they are in `folder`. The source is validated later.
 fn settle(source: &mut Value, folder: &Path) {
     let Ok(read) = source.clone().try_into::<SourceConfig>() else { return };
     let settled = read.settled(folder);
@@ -365,7 +365,7 @@ fn settle(source: &mut Value, folder: &Path) {
     outputs::settle(source, folder);
 }
 
-/// Lays sections over sections.
+/// Merges the sections of `over` into `base`.
 fn overlay(base: &mut Table, over: &Table) {
     for (key, value) in over {
         match (base.get_mut(key), value) {

@@ -65,7 +65,7 @@ fn parse(text: &str) -> Result<SignedDuration, String> {
     }
 }
 
-/// `1.5 days`, `0,5d`: the library knows fractions of hours and of what is shorter.
+/// Parses `1.5 days` or `0,5d`. The library supports fractions only of hours and smaller units.
 fn part_of_days(text: &str) -> Option<SignedDuration> {
     let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic())?);
     let days = match unit {

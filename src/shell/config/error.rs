@@ -42,7 +42,7 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// The beginning and the end of a long finding, without tokens: the one has the place, the other the way out.
+/// Masks tokens and cuts the middle out of a long finding: its start has the location, its end the remedy.
 fn shortened(finding: String) -> String {
     let finding = masked(&finding);
     let length = finding.chars().count();
@@ -109,8 +109,8 @@ fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Path, S
     findings
 }
 
-/// Checks a setting, or all within it, each in a file that has nothing else in it: `wrap` makes that file. Sources are
-/// left out. `check` says whether something is wrong, and then nothing within is looked at.
+/// Checks a setting, or each nested one, in an otherwise empty file built by `wrap`. Sources are skipped. If `check`
+/// reports an error, nested settings are not checked.
 fn check_alone(
     path: &mut Path,
     value: &Value,
@@ -145,8 +145,8 @@ fn check_alone(
 /// Lines that are blanked to see whether the others can be read.
 const BROKEN_MAX: usize = 8;
 
-/// The mistakes of a text that is no TOML: its broken lines, and what is wrong in the others. Only the first is told if
-/// the text cannot be read without a few lines either, or gets worse: then something begins that never ends.
+/// The errors in invalid TOML: its broken lines, and errors in the remaining lines. If blanking a few lines does not
+/// help or makes it worse, something is unterminated, and only the first error is reported.
 fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml::de::Error) -> Vec<String> {
     let finding = |error: &toml::de::Error| {
         let start = error.span().map_or(0, |span| span.start);
@@ -172,7 +172,7 @@ fn broken_lines<T: DeserializeOwned>(toml: &str, at: &Locator<'_>, error: &toml:
     findings
 }
 
-/// The text with blanks in place of the line that has this byte: all others stay where they are.
+/// Blanks the line that contains this byte, preserving all offsets.
 fn blanked(text: &str, at: usize) -> String {
     let at = at.min(text.len());
     let start = text.as_bytes()[..at].iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
@@ -180,7 +180,7 @@ fn blanked(text: &str, at: usize) -> String {
     format!("{}{}{}", &text[..start], " ".repeat(end - start), &text[end..])
 }
 
-/// What the library says, shortened, with what was probably meant.
+/// Shortens the library's message and adds a suggestion.
 pub(super) fn words(message: &str) -> String {
     for (prefix, kind) in [("unknown field `", "setting"), ("unknown variant `", "value")] {
         let Some(rest) = message.strip_prefix(prefix) else { continue };

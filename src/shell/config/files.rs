@@ -7,17 +7,17 @@ use reqwest::Url;
 use crate::config::outputs::{OutputConfig, OutputKind};
 use crate::config::paths;
 
-/// What a `url` means that names files.
+/// The destination that a file output's `url` names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// A folder that this machine sees, by its whole path.
+    /// The full path of a local or mounted folder.
     Folder(PathBuf),
-    /// A bucket, and what the keys in it begin with: nothing, or names between slashes.
+    /// A bucket and a key prefix, which is empty or has slash-separated names.
     S3 { bucket: String, path: String },
 }
 
 impl Destination {
-    /// Reads an address. A wrong one may hold a password, and is not repeated.
+    /// Parses a URL. Errors do not quote it, since it may contain a password.
     ///
     /// # Errors
     /// What is wrong with the address.
@@ -45,7 +45,7 @@ impl Destination {
     }
 }
 
-/// Checks what only some kinds of outputs have, and makes paths whole. What is wrong is given to `add` with the setting's name.
+/// Validates settings specific to some output kinds, and resolves paths. Errors go to `add` with the setting's name.
 pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl FnMut(&str, String)) {
     let destination = (output.kind == OutputKind::Parquet).then(|| Destination::parse(&output.url));
     let is_s3 = !matches!(destination, None | Some(Ok(Destination::Folder(_))));

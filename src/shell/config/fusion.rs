@@ -1,4 +1,4 @@
-//! What must hold of `[fusion]`, and of the units of local sources and groups.
+//! Validation of `[fusion]`, and of the units of local sources and groups.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use sensorctl_core::fusion::params::{Edition, FusionParams, Rules};
 use sensorctl_core::fusion::units::Conversion;
 use sensorctl_core::id::{Channel, NodeId};
 
-/// Checks everything; what is wrong is given to `add` with the way to it within `[fusion]`.
+/// Validates the section. Errors go to `add` with their path within `[fusion]`.
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rules, FusionConfig) {
     let r = &raw.fusion;
     for (key, span, min) in [("ttl", r.ttl, 10), ("drift_after", r.drift_after, 1000)] {
@@ -61,7 +61,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     (rules, config)
 }
 
-/// What is allowed and probably not meant, each with the way to it within `[fusion]`.
+/// Warnings, each with its path within `[fusion]`.
 pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)> {
     let r = &raw.fusion;
     let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Vec<_>>();
@@ -112,7 +112,7 @@ fn impossible(glob: &str, is_letter: impl Fn(&str) -> bool) -> Option<char> {
     glob.chars().find(|notification| !"*?[]!".contains(*notification) && !is_letter(&notification.to_string()))
 }
 
-/// The list in which a refused rule stands, and its place there.
+/// The list that contains a rejected rule, and its index there.
 fn place_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
     // Of two groups with one name the second is refused.
     let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
@@ -147,19 +147,18 @@ fn incompatible(raw: &RawNode, rules: &Rules) -> Vec<String> {
     found
 }
 
-/// What a node fuses beyond what it agrees upon.
+/// A node's local fusion settings, beyond the agreed ones.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FusionConfig {
     /// Whether own sensors are watched, and readings of faulty ones marked.
     pub diagnose: bool,
-    /// The time that drift and stuck values are judged by: half a day.
+    /// The window for detecting drift and stuck values: half a day.
     pub drift_after: Duration,
-    /// A sensor beside one of this quantity runs on the battery that it measures.
+    /// The quantity of battery sensors. Their sibling sensors are assumed to run on that battery.
     pub battery_quantity: String,
     /// Below this a battery is low; 0 for never.
     pub battery_min: f64,
-    /// How fast what is measured wanders, in the estimates' own standard uncertainties per root second; 0 does not
-    /// smooth.
+    /// Process noise, in the estimates' own standard uncertainties per root second; 0 disables smoothing.
     pub smoothing: f64,
 }
 

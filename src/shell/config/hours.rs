@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 const DAY_MINUTES: u32 = 24 * 60;
 
-/// A time of each of some days. One that passes midnight belongs to the day on which it begins.
+/// A daily time window on selected weekdays. A window that spans midnight belongs to the day on which it begins.
 #[derive(Clone, Debug)]
 pub(crate) struct Hours {
     /// Minutes since midnight.

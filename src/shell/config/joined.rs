@@ -1,5 +1,5 @@
-//! What a gateway was told when it came in by a token, for whatever its own file leaves out: `joined.toml` in its data
-//! directory.
+//! `joined.toml` in the data directory: settings received when joining by token, used where the gateway's own file has
+//! none.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,7 +23,7 @@ const SETTINGS: [&str; 6] =
 pub(super) struct ExplicitSettings(Vec<&'static str>);
 
 impl ExplicitSettings {
-    /// What a file says that can be read, and what is laid over it.
+    /// Collects the settings given in a parseable file and in its overrides.
     pub fn new(file: &str, overrides: &Overrides) -> Self {
         let table: Table = file.parse().unwrap_or_default();
         let has = |path: &str| {
@@ -39,7 +39,7 @@ impl ExplicitSettings {
     }
 }
 
-/// Fills in what the user has not said and the data directory knows.
+/// Fills in unset settings from the data directory.
 pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path) -> Result<(), ConfigError> {
     let path = dir.join(TOLD_FILE);
     let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
@@ -76,7 +76,7 @@ pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path)
     Ok(())
 }
 
-/// Writes down what a gateway was told.
+/// Persists the settings that a gateway received on joining.
 ///
 /// # Errors
 /// If the data directory cannot be written.

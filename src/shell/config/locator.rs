@@ -1,4 +1,4 @@
-//! Where a setting stands in a file, by TOML's own spans.
+//! Locates settings in a file by their TOML spans.
 
 use std::cell::OnceCell;
 
@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 use crate::config::text;
 use crate::config::token::masked;
 
-/// The way to a setting: names of tables and settings, and places in lists, from 0.
+/// The path of a setting: table names, keys and zero-based list indexes.
 pub(super) type Path = Vec<String>;
 
 /// Finds the lines of settings.
@@ -16,9 +16,9 @@ pub(super) struct Locator<'a> {
     file: &'a str,
     text: &'a str,
     document: OnceCell<Option<DeValue<'a>>>,
-    /// Where a way may begin, and how many of its first steps are left out there.
+    /// Prefixes under which a path is looked up, each with the number of leading components to skip.
     roots: Vec<(Path, usize)>,
-    /// Said behind each line.
+    /// Appended to each location.
     note: String,
 }
 
@@ -28,13 +28,13 @@ impl<'a> Locator<'a> {
         Self { file, text, document: OnceCell::new(), roots: vec![(Path::new(), 0)], note: String::new() }
     }
 
-    /// For settings that stand in parts of the same file. The first root that has a setting counts; the last one is shown for
-    /// a setting that none has.
+    /// A locator for settings nested in parts of the same file. The first root that has a setting wins; the last is the
+    /// fallback.
     pub fn under(&self, roots: Vec<(Path, usize)>, note: String) -> Self {
         Self { file: self.file, text: self.text, document: OnceCell::new(), roots, note }
     }
 
-    /// The same for another text of the file, in which everything stands where it stood.
+    /// This locator for another version of the text with the same offsets.
     pub fn of_text<'b>(&'b self, text: &'b str) -> Locator<'b> {
         Locator { file: self.file, text, document: OnceCell::new(), roots: self.roots.clone(), note: self.note.clone() }
     }
@@ -61,7 +61,8 @@ impl<'a> Locator<'a> {
         start
     }
 
-    /// A line for each text of the file that has a character in it that nobody sees; none where only parts of it count.
+    /// One message for each string that contains an invisible character; none if this locator covers only parts of the
+    /// file.
     pub fn hidden(&self) -> Vec<String> {
         let mut found = Vec::new();
         if !self.note.is_empty() {
@@ -88,7 +89,7 @@ impl<'a> Locator<'a> {
         format!("{}:{}{}", self.file, line_of(self.text, at), self.note)
     }
 
-    /// Where the last step stands that is there, and whether all are.
+    /// The position of the last path component that exists, and whether all exist.
     fn find<'s>(&self, steps: impl Iterator<Item = &'s str>) -> (Option<usize>, bool) {
         let Some(mut value) = self.document.get_or_init(|| document(self.text)).as_ref() else { return (None, false) };
         let mut start = None;
@@ -108,7 +109,7 @@ impl<'a> Locator<'a> {
     }
 }
 
-/// Shows all names and texts of a value, each with its first byte.
+/// Visits all keys and strings of a value, each with its byte offset.
 fn texts(value: &DeValue<'_>, show: &mut impl FnMut(&str, usize)) {
     match value {
         DeValue::Table(table) => table.iter().for_each(|(key, value)| {

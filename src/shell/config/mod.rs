@@ -1,7 +1,7 @@
-//! Configuration: TOML becomes a checked [`NodeConfig`] once, at start; nobody checks again.
+//! Configuration: TOML is validated into a [`NodeConfig`] once, at startup, and trusted afterwards.
 //!
-//! [`raw`] is what files may say, with the defaults; [`mod@check`] what must hold between the values;
-//! [`cluster`] whole local clusters. Precedence: flag, environment, file, default.
+//! [`raw`] has the file schema and defaults, [`mod@check`] the validation, and [`cluster`] local clusters. Precedence:
+//! flag, environment, file, default.
 
 pub mod address;
 pub mod alarms;
@@ -66,7 +66,7 @@ pub const IN_MEMORY: &str = ":memory:";
 /// A node's configuration, checked.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Who it is, and every number of the protocol.
+    /// The node's identity and protocol parameters.
     pub params: Params,
     /// Where to listen for peers.
     pub listen: String,
@@ -88,20 +88,20 @@ pub struct NodeConfig {
     pub log_level: String,
     /// How log lines look.
     pub log_format: LogFormat,
-    /// What it fuses beyond what is agreed upon.
+    /// Local fusion settings, beyond the agreed ones.
     pub fusion: FusionConfig,
-    /// Who is told of alarms by this gateway.
+    /// This gateway's alarm receivers.
     pub sends: Vec<SendConfig>,
-    /// The MQTT broker that is told what the cluster knows.
+    /// The MQTT broker to which the cluster's state is published.
     pub mqtt: Option<MqttConfig>,
-    /// Databases that are told every estimate.
+    /// Databases that receive every estimate.
     pub outputs: Vec<OutputConfig>,
     /// Local sensors.
     pub sources: Vec<SourceConfig>,
     /// Units for channels whose readings have none.
     #[doc(hidden)]
     pub units: units::UnitRules,
-    /// What is allowed and probably not meant, each with its place.
+    /// Warnings, each with its location.
     pub doubts: Vec<String>,
     explicit: ExplicitSettings,
     /// The file that it was read from.
@@ -127,7 +127,7 @@ impl NodeConfig {
         let text = text::read(path)?;
         let file = path.display().to_string();
         let folder = path.parent().unwrap_or(Path::new(""));
-        // On the command line and in the environment, a relative path is meant as everywhere there.
+        // Paths from flags and the environment are relative to the working directory.
         let data_dir = if overrides.sets("node.data_dir") { Path::new("") } else { folder };
         let folders = Folders { data_dir, sources: Some(folder) };
         let at = Locator::new(&text, &file);
@@ -152,7 +152,7 @@ impl NodeConfig {
         Self::parse_at(text, file, overrides, &Locator::new(text, file), folders)
     }
 
-    /// The same, where the settings stand in another file in truth, as `at` says.
+    /// Like `parse`, for settings that originate in another file, which `at` locates.
     fn parse_at(
         text: &str,
         file: &str,
@@ -165,7 +165,7 @@ impl NodeConfig {
         check::node(raw, at, folders)
     }
 
-    /// The name that the user has chosen for the gateway; without one it takes what it is told.
+    /// The gateway name that the user has chosen. Without one, it is assigned on joining.
     pub fn chosen_node(&self) -> Option<&NodeId> {
         self.explicit.has("node.id").then_some(&self.params.node)
     }
@@ -175,7 +175,7 @@ impl NodeConfig {
         self.explicit.has("node.region").then_some(&self.params.region)
     }
 
-    /// The setting that contradicts what the gateway is told, with its value and what it would have to be.
+    /// The setting that conflicts with `welcome`, with its actual and required values.
     pub fn contradicts(&self, welcome: &Welcome) -> Option<(&'static str, &str, String)> {
         let params = &self.params;
         let assigned = [
@@ -200,7 +200,7 @@ impl NodeConfig {
     }
 }
 
-/// Reads a file and says what it is and what in it is doubtful, or what is wrong with it.
+/// Validates a file, and returns its kind and warnings.
 ///
 /// # Errors
 /// See [`NodeConfig::load`].

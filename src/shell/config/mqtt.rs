@@ -1,4 +1,4 @@
-//! `[mqtt]`: the broker that is told of all estimates.
+//! `[mqtt]`: the broker that receives all estimates.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +11,7 @@ use sensorctl_core::pattern::Pattern;
 
 /// The ports of MQTT without TLS and with it.
 const PORTS: [u16; 2] = [1883, 8883];
-/// Longest beginning of a topic.
+/// Maximum length of the topic prefix.
 const PREFIX_BYTES_MAX: usize = 200;
 
 /// The section as a file has it.
@@ -41,7 +41,7 @@ impl Default for RawMqtt {
     }
 }
 
-/// An MQTT broker, and how to come in.
+/// An MQTT broker and its credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     /// Its name or address.
@@ -58,14 +58,14 @@ pub struct Broker {
     pub ca_file: Option<PathBuf>,
 }
 
-/// What a broker is told.
+/// Settings for publishing to a broker.
 #[derive(Clone, Debug)]
 pub struct MqttConfig {
     /// The broker.
     pub broker: Broker,
-    /// With what all topics begin.
+    /// The prefix of all topics.
     pub prefix: String,
-    /// Where Home Assistant listens for new devices; `None` tells it nothing.
+    /// Home Assistant's discovery prefix; `None` disables discovery.
     pub discovery: Option<String>,
     /// The single sensors that are sent too.
     pub sensors: Option<Pattern>,
@@ -158,7 +158,7 @@ fn server(text: &str) -> Result<(String, u16, bool), String> {
     };
     let rest = rest.trim_end_matches('/');
     if rest.contains('@') {
-        // The text may hold a password: it is not repeated.
+        // Do not quote the text: it may contain a password.
         return Err(
             "holds a user or a password; write them into mqtt.user and a file that mqtt.password_file names".into()
         );
@@ -182,7 +182,7 @@ fn server(text: &str) -> Result<(String, u16, bool), String> {
     }
 }
 
-/// Why no topic may begin like this.
+/// Why this topic prefix is invalid, if it is.
 fn objection(topic: &str) -> Option<&'static str> {
     match topic {
         _ if topic.contains(['+', '#']) => Some("holds + or #: these stand for many topics"),

@@ -1,4 +1,4 @@
-//! `[[outputs]]`: databases and servers of others that are told every estimate.
+//! `[[outputs]]`: external databases and servers that receive every estimate.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,14 +12,14 @@ use crate::config::{files, paths, proxy};
 use crate::tls::ca_file;
 use sensorctl_core::pattern::Pattern;
 
-/// One entry. Of a checked one all paths are whole.
+/// One output. After validation, all its paths are resolved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutputConfig {
-    /// What the output is called, and what its position belongs to. Without it, the output is named after its kind.
+    /// The output's name, which also keys its progress. Without it, the output is named after its kind.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// How the target is spoken to.
+    /// The target's protocol.
     pub kind: OutputKind,
     /// The address of the target.
     pub url: String,
@@ -32,16 +32,16 @@ pub struct OutputConfig {
     /// Or the file that holds a token, which is read each time, too.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token_file: String,
-    /// Authorities that know the target, as a PEM file; without it, those that the machine trusts.
+    /// A PEM file of CAs for verifying the target. Default: the system's trust store.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub ca_file: String,
-    /// The single sensors that it is told of too: a pattern, as in `sensorctl get`.
+    /// Individual sensors whose readings are also sent: a pattern, as in `sensorctl get`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sensors: String,
     /// The HTTP proxy through which the target is reached.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub proxy: String,
-    /// Where S3 is that is not Amazon's.
+    /// The endpoint of an S3-compatible service other than Amazon's.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub s3_endpoint: String,
     /// The region of S3 that the bucket is in.
@@ -76,7 +76,7 @@ impl OutputConfig {
 
     /// The same as a text, which is empty if none are.
     pub(crate) fn pattern(&self) -> &str {
-        // Files hold all of them unless somebody says otherwise.
+        // Parquet outputs include all sensors by default.
         if self.sensors.is_empty() && self.kind == OutputKind::Parquet { "**" } else { &self.sensors }
     }
 }
@@ -103,9 +103,9 @@ pub(crate) fn names(outputs: &[OutputConfig]) -> Vec<String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputKind {
-    /// What takes InfluxDB's lines.
+    /// A target that accepts InfluxDB line protocol.
     Influx,
-    /// What takes Prometheus' remote write.
+    /// A target that accepts Prometheus remote write.
     Prometheus,
     /// A NATS server.
     Nats,
@@ -124,12 +124,12 @@ impl OutputKind {
         }
     }
 
-    /// With what addresses begin, without TLS and with it.
+    /// URL schemes, without and with TLS.
     const fn schemes(self) -> [&'static str; 2] {
         match self {
             Self::Influx | Self::Prometheus => ["http", "https"],
             Self::Nats => ["nats", "tls"],
-            // Of S3, which is spoken to over the web.
+            // S3 uses HTTP.
             Self::Parquet => ["http", "https"],
         }
     }
@@ -138,7 +138,7 @@ impl OutputKind {
 /// Parts of an address that hold a password in InfluxDB and elsewhere.
 const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token"];
 
-/// Checks all entries, with paths that lead on from `folder`. What is wrong is given to `add` with the way to it and its name.
+/// Validates all outputs, resolving file paths against `folder`. Errors go to `add` with the setting's path and name.
 pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<OutputConfig> {
     let mut seen = BTreeSet::new();
     let mut names = BTreeSet::from([MQTT_NAME.to_owned()]);
@@ -218,7 +218,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
     outputs
 }
 
-/// Names the files of an entry by their whole paths if they are there, in the working directory or in `folder`.
+/// Expands an output's files to full paths if they exist in the working directory or in `folder`.
 pub(super) fn settle(output: &mut Value, folder: &Path) {
     for key in ["password_file", "token_file", "ca_file", "credentials_file"] {
         let Some(Value::String(file)) = output.get_mut(key).filter(|file| file.as_str() != Some("")) else { continue };
@@ -229,7 +229,7 @@ pub(super) fn settle(output: &mut Value, folder: &Path) {
     }
 }
 
-/// Checks where a target is. A wrong address may hold a password, and is not repeated.
+/// Validates a target's URL. Errors do not quote it, since it may contain a password.
 fn address(kind: OutputKind, text: &str) -> Result<(), String> {
     let schemes @ [plain, secure] = kind.schemes();
     let url = text.parse::<Url>().ok().filter(|url| schemes.contains(&url.scheme()) && url.has_host());

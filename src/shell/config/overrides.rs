@@ -14,7 +14,7 @@ pub struct Overrides {
 
 #[derive(Clone, Debug)]
 struct Setting {
-    /// Who says so, for errors.
+    /// The origin of the override, for errors.
     from: String,
     /// `section.key`.
     path: String,
@@ -89,7 +89,7 @@ impl Overrides {
         Ok(())
     }
 
-    /// Whether anything is said of `path`.
+    /// Whether `path` is overridden.
     pub fn sets(&self, path: &str) -> bool {
         self.set.iter().any(|setting| setting.path == path)
     }
@@ -130,7 +130,7 @@ fn is_of_kubernetes(key: &str, value: &str) -> bool {
         || key.strip_prefix("port_").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
-/// TOML where it is TOML, else the text itself: nobody quotes twice on a command line.
+/// Parses TOML, falling back to a plain string, so that command lines need no nested quotes.
 fn value(text: &str) -> Value {
     format!("v = {text}").parse::<Table>().ok().and_then(|mut table| table.remove("v")).unwrap_or_else(|| text.into())
 }

@@ -1,7 +1,6 @@
 //! Paths as people write them: `~/data`, `$HOME/data`, `data`.
 //!
-//! Something that is there under exactly the given name is always taken, so that a folder which is called `~` in truth stays
-//! in use.
+//! A path that exists literally always wins, so that a folder actually named `~` stays in use.
 
 use std::path::{Path, PathBuf};
 
@@ -46,7 +45,7 @@ fn name_of_variable(part: &str) -> Option<&str> {
     is_name.then_some(name)
 }
 
-/// Where a path leads that is relative to `folder`.
+/// Resolves a path relative to `folder`.
 ///
 /// # Errors
 /// See [`expand`].
@@ -65,12 +64,12 @@ pub(super) fn resolve(text: &str, folder: &Path) -> Result<PathBuf, String> {
 pub fn of_source(text: &str, folder: &Path) -> Result<PathBuf, String> {
     let here = resolve(text, Path::new(""))?;
     let beside = folder.join(&here);
-    // A service starts in `/`, where nobody keeps readings: what is not there yet will appear beside the file.
+    // A service starts in `/`, an unlikely place for readings, so expect a missing file beside the configuration.
     let is_service = || std::env::current_dir().is_ok_and(|dir| dir.parent().is_none());
     Ok(if !here.exists() && (beside.exists() || is_service()) { beside } else { here })
 }
 
-/// A path on the command line that a shell has handed over as it was, as in `--data-dir=~/data`.
+/// Expands a command-line path that the shell left unexpanded, as in `--data-dir=~/data`.
 ///
 /// # Errors
 /// See [`expand`].

@@ -1,4 +1,4 @@
-//! What a node's file may say, with the defaults. `configs/node.toml` documents every field.
+//! The schema and defaults of a node's file. `configs/node.toml` documents every field.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ impl RawNode {
 }
 
 impl RawNode {
-    /// The file that says all this.
+    /// Serializes the configuration as TOML.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("our own types are TOML")
     }

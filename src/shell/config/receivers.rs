@@ -26,7 +26,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
-/// Somebody who is notified of alarms, and how. Secrets are read from their files for each message.
+/// An alarm receiver. Secrets are read from their files for each message.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SendConfig {
@@ -41,7 +41,7 @@ pub struct SendConfig {
     /// Or to the one in this file.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub webhook_file: String,
-    /// Authorities that know its server, as a PEM file; without it, those that the machine trusts.
+    /// A PEM file of CAs for verifying the server. Default: the system's trust store.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ca_file: String,
     /// The HTTP proxy through which its server is reached.
@@ -62,10 +62,10 @@ pub struct SendConfig {
     /// The body of a plain webhook, with `{{field}}` for the fields of a message.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body: String,
-    /// The body for the end of an alarm, if that is another.
+    /// The body for a resolved alarm, if different.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub body_resolved: String,
-    /// False if it gets no ends of alarms.
+    /// False to send no notifications for resolved alarms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub send_resolved: Option<bool>,
     /// Whether a plain webhook or a command gets messages that are due together as one.
@@ -94,7 +94,7 @@ pub struct SendConfig {
     /// It gets a test message at this time of day, on its days.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub test_at: String,
-    /// It gets no alarms, but a request this often while alarms are judged.
+    /// Instead of alarms, it gets a request at this interval while alarms are being evaluated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heartbeat: Option<Span>,
     /// Headers of each request, and those whose values are in files.
@@ -204,7 +204,7 @@ pub(super) fn public_url(text: &str) -> Result<Option<Url>, String> {
     }
 }
 
-/// Checks all receivers, with paths that lead on from `folder`. What is wrong is given to `add` with the way to it.
+/// Validates all receivers, resolving file paths against `folder`. Errors go to `add` with the setting's path.
 pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&str], String)) -> Vec<SendConfig> {
     let mut names = BTreeSet::new();
     let mut sends = sends.to_vec();
@@ -325,7 +325,7 @@ fn check_mail(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
     }
 }
 
-/// Makes the paths of a receiver whole.
+/// Resolves a receiver's file paths.
 fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &str)) {
     let single = [
         ("ca_file", &mut send.ca_file),
@@ -352,7 +352,7 @@ pub(crate) fn read_secret(file: &str) -> Result<String, String> {
     Some(text.trim().to_owned()).filter(|text| !text.is_empty()).ok_or_else(|| format!("{file} is empty"))
 }
 
-/// Programs and files that checked receivers name and that are not there. The gateway starts all the same.
+/// Warns of missing programs and files of validated receivers. The gateway still starts.
 pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
     for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();

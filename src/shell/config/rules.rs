@@ -17,7 +17,7 @@ use sensorctl_core::id::RegionId;
 use sensorctl_core::ledger::rules::{ALARM, Table};
 use sensorctl_core::time::Wall;
 
-/// Most bytes of the rules as `rules show` prints them. With its quotes escaped that must pass between gateways in one piece.
+/// Maximum size of the rules as `rules show` prints them. With quotes escaped, they must pass between gateways unsplit.
 pub const TEXT_BYTES_MAX: usize = 48 * 1024;
 /// Most bytes of a file, with comments.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
@@ -28,7 +28,7 @@ const REGIONS: &str = "regions";
 #[derive(Clone, Debug)]
 pub struct RulesFile {
     pub tables: Vec<Table>,
-    /// What is allowed and probably not meant.
+    /// Warnings about valid but probably unintended rules.
     pub doubts: Vec<String>,
     /// If it began as the output of `rules show`: up to when it had all saved rules.
     pub complete_at: Option<Wall>,
@@ -197,7 +197,7 @@ fn inline(value: &Value) -> Option<String> {
             let pairs = keys.iter().filter_map(|(key, value)| Some(format!("{} = {}", bare(key), inline(value)?)));
             format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
         }
-        // Texts, numbers and truth values of JSON are TOML, but for this character.
+        // JSON strings, numbers and booleans are valid TOML, except for this character.
         plain => plain.to_string().replace('\u{7f}', "\\u007f"),
     })
 }
@@ -207,7 +207,7 @@ fn bare(key: &str) -> String {
     if is_bare { key.to_owned() } else { Value::from(key).to_string() }
 }
 
-/// One rule that two lists do not have alike.
+/// A rule that differs between two lists.
 #[derive(Clone, Copy, Debug)]
 pub struct Difference<'a> {
     pub before: Option<&'a Table>,

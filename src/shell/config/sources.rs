@@ -1,4 +1,4 @@
-//! What a file may say of local sensors: one `[[sources]]` each.
+//! Settings of local sensors: one `[[sources]]` table per source.
 
 pub mod modbus;
 pub mod opcua;
@@ -43,7 +43,7 @@ pub use profiles::ProfileFiles;
 pub use sysfs::{IioSource, W1Source};
 pub use weather::WeatherSource;
 
-/// The settings of one kind of source, and what can be said of them before it starts.
+/// The settings of one kind of source, and what can be derived from them before it starts.
 pub trait Source {
     /// Its name, shown in status.
     fn name(&self) -> &str;
@@ -67,10 +67,10 @@ pub trait Source {
         Vec::new()
     }
 
-    /// Finds what it needs besides: the broker `usual`, files in `folder`. What is wrong is given to `add`.
+    /// Resolves its dependencies: the default broker, and files in `folder`. Errors go to the callback.
     fn meet(&mut self, _usual: Option<&Broker>, _folder: &FsPath, _add: &mut dyn FnMut(&'static str, String)) {}
 
-    /// Whether its sensors speak when they like: then nobody knows whether all have spoken.
+    /// Whether its sensors push at their own pace, so that it is unknown whether all have reported.
     fn listens(&self) -> bool {
         false
     }
@@ -178,7 +178,7 @@ impl SourceConfig {
         self.source().name()
     }
 
-    /// Whether its sensors speak when they like: then nobody knows whether all have spoken.
+    /// Whether its sensors push at their own pace, so that it is unknown whether all have reported.
     pub fn listens(&self) -> bool {
         self.source().listens()
     }
@@ -244,12 +244,12 @@ impl SourceConfig {
         }
     }
 
-    /// What of it is not there, or is not what it has to be, each with the setting. It may come later.
+    /// Missing or unusable files and programs, each with its setting. They may appear later.
     pub(super) fn warnings(&self, folder: &FsPath) -> Vec<Setting> {
         self.source().warnings(folder)
     }
 
-    /// Names its file by the whole path, if that lies in `folder` and not in the working directory.
+    /// Expands its file to the full path, if the file is in `folder` and not in the working directory.
     ///
     /// # Errors
     /// The setting and what is wrong with it.
@@ -259,7 +259,7 @@ impl SourceConfig {
             return Ok(());
         };
         let path = if is_command && !text.contains('/') {
-            // A program without a slash is looked for where the system keeps its programs, and only then beside the file.
+            // A program without a slash is looked up in `PATH` first, and then beside the configuration file.
             match FsPath::new(".").join(folder).join(&text) {
                 beside if lines::program(text).is_none() && beside.is_file() => beside,
                 _ => return Ok(()),
@@ -273,7 +273,7 @@ impl SourceConfig {
         Ok(())
     }
 
-    /// The same source, its file named by the whole path if that lies in `folder` and not in the working directory.
+    /// A copy with its file expanded to the full path, if the file is in `folder` and not in the working directory.
     pub fn settled(&self, folder: &FsPath) -> Self {
         let mut settled = self.clone();
         // What is wrong with it is found when its node's file is checked.
@@ -283,7 +283,7 @@ impl SourceConfig {
     }
 }
 
-/// Reads the sources of a file that need not say anything else, and what in them is doubtful.
+/// Reads a file's sources and their warnings. No other settings are required.
 ///
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
@@ -309,7 +309,7 @@ pub fn parse(toml: &str, path: &FsPath) -> Result<(Vec<SourceConfig>, Vec<String
     check::sources_alone(&raw, &at, path.parent().unwrap_or(FsPath::new("")))
 }
 
-/// A setting and what is to be said of it.
+/// A setting's name and a message about it.
 pub type Setting = (&'static str, String);
 
 /// A setting and what is wrong with it.
@@ -333,7 +333,7 @@ pub fn path(path: &str) -> Finding {
     path.is_empty().then(|| ("path", "is missing".to_owned()))
 }
 
-/// With what the channels of a source begin, which may be nothing.
+/// Validates a source's channel prefix, which may be empty.
 fn prefix(text: &str) -> Finding {
     if text.is_empty() { None } else { channel(text).map(|(_, why)| ("prefix", why)) }
 }
@@ -370,7 +370,7 @@ pub fn not_negative(key: &'static str, value: f64) -> Finding {
     (!(value >= 0.0 && value.is_finite())).then(|| (key, format!("is {value}; it must not be negative")))
 }
 
-/// The way to each source in a file that cannot be read, down to the setting, and why.
+/// The setting path and error of each source that fails to deserialize.
 ///
 /// `serde` reads a source as a whole before its kind is known, and so loses where in it a mistake stands.
 pub(super) fn mistakes(file: &Table) -> Vec<(Path, String)> {

@@ -1,11 +1,11 @@
-//! The text of a file, and characters in it that people do not see or take for others.
+//! Reads a file's text, and detects invisible and confusable characters.
 
 use std::io::Read;
 use std::path::Path;
 
 use crate::config::ConfigError;
 
-/// How files begin that are no UTF-8 text, and what they are. The longer beginnings stand first.
+/// Magic bytes of files that are not UTF-8, with their descriptions. Longer prefixes come first.
 const KINDS: &[(&[u8], &str)] = &[
     (b"\xFF\xFE\0\0", "UTF-32 text; save it as UTF-8"),
     (b"\0\0\xFE\xFF", "UTF-32 text; save it as UTF-8"),
@@ -59,7 +59,7 @@ pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     })
 }
 
-/// What a file is that is no UTF-8 text, by how it begins.
+/// Identifies a file that is not UTF-8 by its first bytes.
 pub(super) fn kind_of(path: &str) -> Option<&'static str> {
     let mut start = Vec::new();
     std::fs::File::open(path).ok()?.take(4).read_to_end(&mut start).ok()?;
@@ -74,7 +74,7 @@ fn decode(bytes: Vec<u8>) -> Result<String, (Option<usize>, String)> {
     if let Some(what) = kind(&bytes) {
         return Err((None, format!("the file is {what}")));
     }
-    // Text in Latin letters without a mark has a zero in every second byte.
+    // Latin text in UTF-16 without a byte order mark has a zero in every second byte.
     if matches!(bytes.as_slice(), [0, 1..=255, ..] | [1..=255, 0, ..]) {
         return Err((None, "the file is UTF-16 text without a byte order mark; save it as UTF-8".into()));
     }
@@ -86,7 +86,7 @@ fn decode(bytes: Vec<u8>) -> Result<String, (Option<usize>, String)> {
     })
 }
 
-/// The first character of a text that nobody sees, by name.
+/// The name of the first invisible character in a text.
 pub(super) fn hidden(text: &str) -> Option<String> {
     text.chars().find_map(hidden_name)
 }
@@ -97,11 +97,11 @@ fn hidden_name(c: char) -> Option<String> {
     Some(format!("{} (U+{:04X})", known.or_else(other)?, u32::from(c)))
 }
 
-/// What in a line that is no TOML looks right to people: a hidden character, a curly quote or another sign outside of
-/// quotes that is not ASCII.
+/// Finds what makes an invalid TOML line look valid: a hidden character, a curly quote, or another non-ASCII character
+/// outside quotes.
 pub(super) fn misleading(line: &str) -> Option<String> {
     let mut inside: Option<char> = None;
-    // Found in a text whose end is missing: perhaps it is the end that was meant.
+    // A character in an unterminated string may have been meant as its closing quote.
     let mut in_text = None;
     for c in line.chars() {
         match inside {

@@ -1,4 +1,4 @@
-//! The token by which a gateway comes in, as its configuration names it: the text itself, or a file that holds it.
+//! A gateway's join token, configured inline or as a file.
 //!
 //! Invariant: what is written about a configuration, such as `config show`, errors and logs, never has the text of a token.
 
@@ -49,7 +49,7 @@ pub enum TokenSource {
 }
 
 impl TokenSource {
-    /// What the setting means, where relative paths may lead to `folder`; `None` if it is empty.
+    /// Parses the setting, resolving relative paths with `folder`; `None` if it is empty.
     ///
     /// # Errors
     /// If it is a path that leads nowhere.

@@ -31,7 +31,7 @@ pub struct RawUnitRule {
 pub struct UnitRules(Arc<[(Pattern, RawUnitRule)]>);
 
 impl UnitRules {
-    /// Reads the rules of a file that need not say anything else.
+    /// Reads a file's unit rules. No other settings are required.
     ///
     /// # Errors
     /// [`ConfigError`] names file, line and what is wrong.
@@ -61,7 +61,7 @@ impl UnitRules {
     }
 }
 
-/// Checks the rules; what is wrong is given to `add` with the way to its key.
+/// Validates the rules. Errors go to `add` with the key's path.
 pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> UnitRules {
     let mut rules = Vec::new();
     for (index, rule) in raw.units.iter().enumerate() {

@@ -16,7 +16,7 @@ use crate::text::{cause, chain};
 /// Longest page, in bytes.
 const PAGE_BYTES_MAX: usize = 16 << 20;
 
-/// A page, and what is known of the way in.
+/// A page and its authentication state.
 pub(crate) struct Page<'a> {
     settings: WebSettings<'a>,
     /// What errors call the server.

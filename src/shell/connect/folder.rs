@@ -9,10 +9,10 @@ use std::time::Duration;
 use sensorctl_runtime::{file, task};
 use tokio::sync::Semaphore;
 
-/// How long a disk may take, which may be a machine that is away.
+/// Timeout for disk operations, since a network disk may be unreachable.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Files in a folder appear as a whole, or not at all.
+/// A folder in which files appear atomically.
 pub struct Folder {
     dir: PathBuf,
     /// Where a file is written first. No other gateway uses that name.
@@ -22,7 +22,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// The folder need not be there yet. `me` is a name that nobody else has who writes to it.
+    /// The folder need not exist yet. `me` must be unique among its writers.
     pub fn new(dir: PathBuf, me: &str) -> Self {
         let fresh = dir.join(format!(".{me}.new"));
         Self { dir, fresh, free: Arc::new(Semaphore::new(1)) }
@@ -75,7 +75,7 @@ impl Folder {
     }
 }
 
-/// What to do about what the operating system says.
+/// Suggests a remedy for an operating system error.
 fn hint(dir: &Path, error: &io::Error) -> String {
     let dir = dir.display();
     match error.kind() {

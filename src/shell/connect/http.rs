@@ -11,7 +11,7 @@ use rustls::RootCertStore;
 use crate::text::chain;
 use crate::tls::{ca_file, pinned};
 
-/// The start of an address that is asked over TLS.
+/// The scheme of URLs that use TLS.
 const SECURE: &str = "https:";
 
 /// A client for the server at `url`. It trusts the authorities in `ca_file`, or those of this machine if that is empty.

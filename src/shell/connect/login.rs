@@ -1,4 +1,4 @@
-//! How a gateway comes in where an output leads.
+//! Credentials for the target of an output.
 
 use crate::config::outputs::OutputConfig;
 

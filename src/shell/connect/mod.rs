@@ -1,4 +1,4 @@
-//! Connections to programs of others that gateways send to or listen to, one file for each protocol.
+//! Clients of the external systems that gateways send to or read from, one file per protocol.
 
 pub(crate) mod device_page;
 pub mod folder;

@@ -1,8 +1,8 @@
 //! Reads registers through `tokio-modbus`: over Modbus TCP, or as RTU on a serial port or over TCP.
 //!
-//! Invariant: an answer counts only for the request that it belongs to. It must come from the device that was asked, and have
-//! the length that was asked for; what comes late is thrown away. An answer in RTU does not name its request, so
-//! nothing is asked while answers of the same form come for another client.
+//! Invariant: a response is accepted only for its own request. It must come from the addressed device and have the
+//! requested length; late responses are discarded. RTU responses do not identify their request, so no request is sent
+//! while responses of the same form arrive for another client.
 
 mod rtu_line;
 
@@ -33,13 +33,14 @@ use rtu_line::{Header, RECEIVED_BYTES_MAX, RtuLine};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a second answer is waited for: on a new RTU connection, and on a line that another client has used.
 const SECOND_ANSWER_WAIT: Duration = Duration::from_millis(250);
-/// How long another client must have been silent, at least. Up to as much is added at random, so that one of two goes on.
+/// Minimum time that another client must have been silent. Jitter of up to the same length breaks ties between two
+/// clients.
 const OTHER_CLIENT_SECS: u64 = 60;
 
 /// Why there is no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Nobody answers.
+    /// No response.
     Silent(String),
     /// The device answers, and refuses.
     Refused(Refusal),
@@ -50,7 +51,7 @@ pub enum Failure {
 pub struct Refusal(pub u8);
 
 impl Refusal {
-    /// Whether less at a time may be answered. Some devices say that they have failed if a request goes across a gap.
+    /// Whether a smaller range may succeed. Some devices report a failure if a request spans a gap.
     pub const fn is_about_range(self) -> bool {
         matches!(self.0, 2..=4)
     }
@@ -75,7 +76,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// [`Failure`], which tells a request without an answer from a server that takes none.
+/// Like [`Failure`], but distinguishes an unanswered request from an unreachable server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReadError {
     /// There is no connection.
@@ -85,21 +86,21 @@ pub(crate) enum ReadError {
     Refused(Refusal),
 }
 
-/// The way to a server.
+/// How a server is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Network { host: String, port: u16, framing: Framing },
     Serial { path: String, baud: u32, parity: Parity, stop_bits: u8 },
 }
 
-/// What a device needs of time.
+/// A device's timing requirements.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    /// For an answer.
+    /// The response timeout.
     pub timeout: Duration,
-    /// Of quiet before a request.
+    /// Delay before a request.
     pub pause: Duration,
-    /// Of quiet after connecting.
+    /// Delay after connecting.
     pub connect_pause: Duration,
 }
 
@@ -123,7 +124,7 @@ impl Device {
     }
 }
 
-/// A server or a serial line. Some take one connection only, so all that a process asks it goes through the same one, in turns.
+/// A server or a serial line. Some accept only one connection, so all requests of a process are serialized over one.
 pub struct Server {
     endpoint: Endpoint,
     line: tokio::sync::Mutex<Line>,
@@ -134,17 +135,17 @@ struct Line {
     link: Option<Link>,
     /// When the last exchange ended.
     used: Option<Instant>,
-    /// Until when each device may still send an answer in RTU that nobody waits for, and that looks like any other.
+    /// Until when each device may still send a late RTU response, which is indistinguishable from a current one.
     late: BTreeMap<u8, Instant>,
     /// Answers that have come for another client, and until when those like them are not trusted.
     foreign: BTreeMap<Header, Instant>,
 }
 
-/// All servers that somebody uses, by address or path.
+/// All servers in use, by address or path.
 static SERVERS: Mutex<BTreeMap<(String, u16), Weak<Server>>> = Mutex::new(BTreeMap::new());
 
 impl Server {
-    /// The server of Modbus TCP at an address. It is connected when it is asked first.
+    /// The Modbus TCP server at an address. Connects on the first request.
     pub fn at(host: &str, port: u16) -> Arc<Self> {
         Self::of(&Endpoint::Network { host: host.to_owned(), port, framing: Framing::Tcp })
     }
@@ -152,7 +153,7 @@ impl Server {
     /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
     ///
     /// # Errors
-    /// Why there is no answer within five seconds, or what the device says instead.
+    /// If there is no response within five seconds, or the device refuses the request.
     pub async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
         let timing = Timing { timeout: Duration::from_secs(5), pause: Duration::ZERO, connect_pause: Duration::ZERO };
         self.ask(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
@@ -182,7 +183,7 @@ impl Server {
             sleep_until(until).await;
         }
         let mut line = self.line.lock().await;
-        // Whoever stops waiting in the middle of an answer leaves no connection behind.
+        // Take the connection, so that cancellation in the middle of a response drops it.
         let mut old = line.link.take().filter(|link| link.endpoint == *endpoint);
         loop {
             let is_old = old.is_some();
@@ -219,13 +220,13 @@ impl Server {
             line.used = Some(Instant::now());
             let why = match answer {
                 Ok(Ok(Ok(words))) => return line.keep(link, Ok(words)),
-                // A converter says so of a device behind it.
+                // A converter returns these codes for a device behind it.
                 Ok(Ok(Err(10 | 11))) => {
                     let why = format!("the server gets no answer from device {unit}");
                     return line.keep(link, Err(ReadError::Unanswered(why)));
                 }
                 Ok(Ok(Err(code))) => return line.keep(link, Err(ReadError::Refused(Refusal(code)))),
-                // Servers hang up on those who say nothing for long.
+                // Servers close idle connections.
                 Ok(Err(LinkError::Closed)) if is_old => continue,
                 Ok(Err(LinkError::Closed)) => "the connection has ended before the answer".to_owned(),
                 Ok(Err(LinkError::Strange(why))) => why,
@@ -255,7 +256,7 @@ impl Line {
         Err(ReadError::Unreachable(why.to_owned()))
     }
 
-    /// Keeps a connection whose exchange has ended in order.
+    /// Retains a connection whose exchange ended cleanly.
     fn keep<T>(&mut self, link: Link, outcome: T) -> T {
         self.link = Some(link);
         outcome
@@ -299,7 +300,7 @@ enum LinkError {
 struct Link {
     endpoint: Endpoint,
     context: Context,
-    /// The same connection, to read what has come unasked.
+    /// A second handle to the connection, for reading unsolicited data.
     input: File,
     /// What `context` has read in RTU.
     received: Arc<Mutex<Vec<u8>>>,
@@ -389,7 +390,7 @@ fn serial_port(path: &str, baud: u32, parity: Parity, stop_bits: u8) -> Result<(
         Parity::Even => tokio_serial::Parity::Even,
         Parity::Odd => tokio_serial::Parity::Odd,
     };
-    // Before the port is opened, which keeps everybody else from doing so.
+    // Do this first, because the port is then opened exclusively.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let input = rustix::fs::open(path, flags, Mode::empty()).map_err(|error| match error {
         Errno::ACCESS => format!("{error}; add this user to the group of the port, usually dialout"),

@@ -1,8 +1,8 @@
 //! Speaks MQTT 3.1.1 with a broker.
 //!
-//! A [`Link`] begins anew with each connection: a broker that was restarted may have forgotten what it was told, and a message
-//! that was being written when a connection broke may be lost. So whoever uses one says everything again on the next. Sources
-//! use a `Subscriber`, whose session the broker may keep.
+//! A [`Link`] starts a clean session on each connection: a restarted broker may have lost its state, and a message in
+//! flight when a connection broke may be lost. Callers therefore republish everything after reconnecting. Sources use a
+//! `Subscriber`, whose session the broker may persist.
 
 mod subscriber;
 
@@ -22,7 +22,7 @@ use sensorctl_runtime::task;
 
 pub(crate) use subscriber::{Incoming, Receipt, Subscriber};
 
-/// A broker notices after one and a half times this that a gateway is gone without a word.
+/// A broker detects a silently lost gateway after 1.5 times this interval.
 const KEEP_ALIVE_S: u16 = 5;
 /// How long a broker may take to answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,25 +33,25 @@ const INCOMING_BYTES_MAX: usize = 8 << 20;
 /// Messages that may wait to be sent.
 const OUTBOX: usize = 64;
 
-/// A message of somebody.
+/// A received message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IncomingMessage {
     /// Where it was published.
     pub topic: String,
     /// The body of the message.
     pub payload: Vec<u8>,
-    /// True if the broker has kept it from before.
+    /// True if it is a retained message.
     pub is_retained: bool,
 }
 
-/// A connection that stands. Dropping it ends it, and the broker publishes the will.
+/// An open connection. Dropping it closes it, and the broker publishes the will.
 pub struct Link {
     client: AsyncClient,
     incoming: mpsc::Receiver<IncomingMessage>,
     task: JoinHandle<String>,
 }
 
-/// What the broker says on behalf of a client that is gone: topic and payload, which it keeps.
+/// The topic and payload of the retained last-will message.
 pub type Will<'a> = (&'a str, &'a str);
 
 impl Link {
@@ -70,7 +70,7 @@ impl Link {
         Ok(Self { client, incoming: received, task })
     }
 
-    /// Listens to topics. What the broker has kept of them comes first.
+    /// Subscribes to a topic filter. Retained messages arrive first.
     ///
     /// # Errors
     /// If the connection has ended.
@@ -78,7 +78,7 @@ impl Link {
         Ok(self.client.subscribe(filter, QoS::AtLeastOnce).await?)
     }
 
-    /// Publishes a message that the broker keeps until the next one on that topic; an empty one ends that.
+    /// Publishes a retained message. An empty payload clears it.
     ///
     /// # Errors
     /// If the connection has ended.
@@ -86,7 +86,7 @@ impl Link {
         Ok(self.client.publish(topic, payload.into(), PublishOptions::at_least_once().retained()).await?)
     }
 
-    /// The next message that the gateway listens to; `None` once the connection has ended.
+    /// The next message on a subscribed topic; `None` once the connection has ended.
     pub async fn hear(&mut self) -> Option<IncomingMessage> {
         self.incoming.recv().await
     }
@@ -137,7 +137,7 @@ async fn connect(options: MqttOptions) -> Result<(AsyncClient, EventLoop, bool),
     Ok((client, events, is_resumed))
 }
 
-/// Waits until the broker has let us in.
+/// Waits until the broker accepts the connection.
 async fn accepted(events: &mut EventLoop) -> Result<bool, String> {
     loop {
         match events.poll().await {
@@ -148,7 +148,7 @@ async fn accepted(events: &mut EventLoop) -> Result<bool, String> {
     }
 }
 
-/// Keeps a connection running until it breaks, and hands over what comes.
+/// Drives a connection until it breaks, and forwards incoming messages.
 async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<IncomingMessage>) -> String {
     loop {
         match events.poll().await {

@@ -1,7 +1,7 @@
 //! Publishes to NATS by `async-nats`, and learns what became of each message.
 //!
-//! A stream answers each message that it has taken. Where no stream takes a subject nobody answers, and a message has
-//! arrived once the server has answered a later question: whether a stream takes that subject.
+//! A stream acknowledges each message that it stores. Subjects without a stream get no acknowledgement: their messages
+//! count as delivered once the server answers a later stream lookup for that subject.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,20 +19,20 @@ use tokio::time::timeout;
 use crate::connect::login::Login;
 use crate::tls::ca_file::{client_config, explain};
 
-/// How long a server may take to let a client in, and to take what is published at a time.
+/// Timeouts for connecting, and for publishing one batch.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A stream that answers within this time need not be asked about.
+/// An acknowledgement within this time makes the stream lookup unnecessary.
 const QUICK_ACK: Duration = Duration::from_millis(250);
 /// Messages that may wait for their answers. The client holds 128 errors of the server, and drops further ones.
 const IN_FLIGHT: usize = 100;
 /// Bytes of the headers of a message, without its id.
 const HEAD_BYTES: usize = 27;
-/// Where JetStream says which streams take a subject.
+/// The JetStream API subject for looking up the streams of a subject.
 const STREAMS: &str = "$JS.API.STREAM.NAMES";
 /// JetStream's errors if it is off, for all or for this client.
 const OFF: [u32; 2] = [10_039, 10_076];
-/// The class of errors that stay: the message itself is wrong.
+/// The class of permanent errors: the message itself is invalid.
 const WRONG: u16 = 400;
 
 /// Where a server is.
@@ -53,18 +53,18 @@ pub struct Server {
 pub struct Message {
     /// The subject to publish on.
     pub subject: String,
-    /// A text by which streams know a message that comes again.
+    /// The id by which streams deduplicate messages.
     pub id: String,
     /// The body of the message.
     pub payload: String,
 }
 
-/// Why messages were not taken.
+/// Why messages were not accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PublishError {
-    /// They may be another time. At this place is the first without an answer. The connection is of no more use.
+    /// A temporary failure, with the index of the first unacknowledged message. The connection is unusable.
     Later(String, usize),
-    /// At least one of them never will be.
+    /// At least one message was rejected permanently.
     Refused(String),
 }
 
@@ -80,13 +80,13 @@ pub(crate) enum Streams {
     Ignored,
 }
 
-/// A connection that stands.
+/// An open connection.
 pub struct Link {
     client: Client,
     answers: Subscriber,
-    /// What the server has objected to.
+    /// Errors from the server.
     errors: mpsc::UnboundedReceiver<String>,
-    /// With what subjects begin on which others answer.
+    /// The prefix of reply subjects.
     inbox: String,
     /// The number of the next answer.
     number: u64,
@@ -95,7 +95,7 @@ pub struct Link {
     plain: BTreeSet<String>,
 }
 
-/// What may come of a request. A stream has taken a message, or takes a subject; or there is an error.
+/// A reply: a stream's acknowledgement, the result of a stream lookup, or an error.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
@@ -116,13 +116,13 @@ struct Objection {
 /// What is known of messages that were published together.
 #[derive(Default)]
 struct Round<'a> {
-    /// Subjects of those without an answer, by its number.
+    /// Subjects of unacknowledged messages, by reply number.
     silent: BTreeMap<u64, &'a str>,
-    /// Subjects that nobody listens to.
+    /// Subjects without subscribers.
     unheard: BTreeSet<&'a str>,
-    /// Subjects of which it was asked whether a stream takes them, by the number of the answer.
+    /// Subjects of stream lookups, by reply number.
     requests: BTreeMap<u64, &'a str>,
-    /// Why each of those was refused that will never be taken.
+    /// The reason for each permanently rejected message.
     refused: Vec<String>,
 }
 
@@ -172,7 +172,7 @@ impl Link {
         Ok(Self { client, answers, errors, inbox, number: 0, streams: Streams::Unknown, plain: BTreeSet::new() })
     }
 
-    /// Says whether the connection still stands.
+    /// Checks that the connection is still open.
     ///
     /// # Errors
     /// If it was broken. What was published before may be lost, also if there is a new one by now.
@@ -185,7 +185,7 @@ impl Link {
         }
     }
 
-    /// Publishes messages in their order, and waits until they are taken.
+    /// Publishes messages in order, and waits until they are accepted.
     ///
     /// # Errors
     /// If a message was not accepted.
@@ -193,7 +193,7 @@ impl Link {
         self.publish_each(messages).await?.into_iter().next().map_or(Ok(()), |why| Err(PublishError::Refused(why)))
     }
 
-    /// The same, and returns the reason for each message that will never be taken.
+    /// Like `publish`, and returns the reason for each permanently rejected message.
     pub(crate) async fn publish_each(&mut self, messages: &[Message]) -> Result<Vec<String>, PublishError> {
         let mut refused = Vec::new();
         for (part, index) in messages.chunks(IN_FLIGHT).zip((0..).step_by(IN_FLIGHT)) {
@@ -240,8 +240,8 @@ impl Link {
         self.ping().await
     }
 
-    /// Finds out which of those subjects no stream takes that nobody has answered for. One is asked about in any case: the
-    /// answer shows that the server has read all messages.
+    /// Looks up which unacknowledged subjects have no stream. At least one lookup is always sent: its reply proves that
+    /// the server has read all messages.
     async fn ask_streams(&mut self, round: &mut Round<'_>) -> Result<(), String> {
         let unanswered = || round.silent.values().chain(&round.unheard).copied();
         let unknown = unanswered().filter(|subject| !self.plain.contains(*subject));
@@ -289,13 +289,13 @@ impl Link {
                 }
             }
             Some(Answer { stream: Some(_), .. }) => drop(round.silent.remove(&number)),
-            // Somebody else who listens has answered.
+            // Another subscriber has replied.
             Some(_) => {}
         }
         Ok(())
     }
 
-    /// JetStream has said which streams take a subject; `None` if it is not there.
+    /// Handles the result of a stream lookup; `None` if JetStream is absent.
     fn on_streams(&mut self, subject: &str, answer: Option<Answer>) -> Result<(), String> {
         let is_off = |answer: &Answer| answer.error.as_ref().is_some_and(|error| OFF.contains(&error.err_code));
         let is_plain = match (answer.filter(|answer| !is_off(answer)), self.streams) {
@@ -324,7 +324,7 @@ impl Link {
     }
 }
 
-/// The server objects to something. A subject that may not be published on costs its own messages, and no others.
+/// Handles a server error. A forbidden subject fails only its own messages.
 fn on_error(round: &mut Round<'_>, why: String) -> Result<(), String> {
     match why.split('"').nth(1).filter(|_| why.to_lowercase().contains("violation for publish")) {
         Some(STREAMS) => {

@@ -1,7 +1,7 @@
 //! Subscribes to values of an OPC UA server. No other file knows the library that does.
 //!
-//! The server looks at its values and tells those that have changed. Of each it keeps the newest, so nothing piles up while the gateway
-//! is behind. Channels are not encrypted.
+//! The server samples its values and publishes changes. It queues only the newest of each, so nothing piles up while
+//! the gateway is behind. Channels are not encrypted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,24 +23,24 @@ use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
-/// How long a server may take to let a client in, and to answer a request.
+/// Timeouts for connecting and for requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A server says this often that nothing has changed, and forgets clients that it has not heard of for three times as long.
+/// The server's keep-alive interval. It drops clients that are silent for three times as long.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// A server tells changes this often, or as often as it looks if that is more rarely than it tells.
+/// The publishing interval, unless the sampling interval is shorter.
 pub const PUBLISHED_EVERY: Duration = Duration::from_secs(1);
 /// Where a variable has its unit.
 const UNIT: &str = "/0:EngineeringUnits";
 /// Where the library may keep certificates. It needs none, and finds no such folder.
 const NOWHERE: &str = "/dev/null/opcua";
 
-/// A value, as its server tells it.
+/// A value reported by the server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DataChange {
     /// The number, or 1 and 0 of a switch.
     pub value: Option<f64>,
-    /// What the server says of it.
+    /// The quality that the server reports.
     pub quality: Quality,
     /// Why it is not good.
     pub note: Option<String>,
@@ -48,7 +48,7 @@ pub struct DataChange {
     pub time: Option<Wall>,
 }
 
-/// What one place of a subscription is.
+/// One item of a subscription.
 pub struct MonitoredItem {
     /// Why the server has no such value.
     pub refused: Option<String>,
@@ -56,14 +56,14 @@ pub struct MonitoredItem {
     pub unit: Option<String>,
 }
 
-/// A subscription that stands. Dropping it ends it.
+/// An active subscription. Dropping it ends it.
 pub struct Link {
     news: Arc<PendingValues>,
     session: SessionDropGuard,
     task: JoinHandle<StatusCode>,
 }
 
-/// The newest values that nobody has read yet, by their places.
+/// The newest unread values, by item index.
 #[derive(Default)]
 struct PendingValues {
     values: Mutex<BTreeMap<usize, DataValue>>,
@@ -71,7 +71,7 @@ struct PendingValues {
 }
 
 impl Link {
-    /// Connects to `url`, which is at this host and port, as somebody with a password or as nobody.
+    /// Connects to `url` at this host and port, with a user and password or anonymously.
     ///
     /// # Errors
     /// Why there is no connection.
@@ -109,7 +109,7 @@ impl Link {
         Ok(Self { news: Arc::default(), session, task })
     }
 
-    /// Has these variables watched, and says what each of them is.
+    /// Subscribes to these variables, and describes each.
     ///
     /// # Errors
     /// If the server refuses all, or does not answer.
@@ -150,7 +150,7 @@ impl Link {
         Ok(refused.zip(units).map(index).collect())
     }
 
-    /// What has changed since the last time, by its place.
+    /// The changes since the last call, by item index.
     ///
     /// # Errors
     /// Why the connection has ended.

@@ -2,7 +2,7 @@
 //!
 //! Source: the Prometheus Remote-Write 1.0 specification.
 
-/// The value by which a series ends: a number that no computation gives.
+/// The staleness marker: a NaN that no computation produces.
 pub const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 
 /// Samples with one name and the same labels.
@@ -37,7 +37,7 @@ pub fn request(all: &[Series]) -> Vec<u8> {
     snap::raw::Encoder::new().compress_vec(&body).expect("a request has far less than 4 GiB")
 }
 
-/// A field that has a length.
+/// Writes a length-delimited field.
 fn field(number: u8, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(number << 3 | 2);
     varint(bytes.len() as u64, out);

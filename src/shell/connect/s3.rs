@@ -21,12 +21,12 @@ use sensorctl_core::time::Wall;
 const REGION: &str = "us-east-1";
 /// How long a file may take on a slow line.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// A key that nothing has: asking for it tells whether the bucket is there and knows who asks.
+/// A nonexistent key, requested to check the bucket and the credentials.
 const NOTHING: &str = "sensorctl-asks-whether-this-bucket-is-there";
 /// Bytes of an answer that are read. Answers are errors or credentials.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// A bucket, and how to come in.
+/// A bucket and its credentials.
 pub struct Bucket {
     builder: AmazonS3Builder,
     config: OutputConfig,
@@ -35,7 +35,7 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Speaks to nobody yet.
+    /// Does not connect yet.
     ///
     /// # Errors
     /// What is wrong with the address or the authorities.
@@ -52,7 +52,7 @@ impl Bucket {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(Connector(http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)?));
         let builder = match endpoint {
-            // No certificate is good for a name with another dot.
+            // Wildcard certificates do not cover bucket names that contain a dot.
             "" => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
             endpoint => builder.with_endpoint(endpoint).with_allow_http(true),
         };
@@ -68,7 +68,7 @@ impl Bucket {
         self.store()?.put(&path, bytes.into()).await.map(drop).map_err(|error| in_words(&error.to_string()))
     }
 
-    /// Asks whether the bucket is there and knows who asks. Whether it may be written is known when that is tried.
+    /// Checks that the bucket exists and accepts the credentials. Write permission shows only on a write.
     ///
     /// # Errors
     /// Why the bucket cannot be used.
@@ -81,7 +81,7 @@ impl Bucket {
         }
     }
 
-    /// A client with the credentials of now. Only with `s3_role` is a metadata service ever asked for them.
+    /// A client with the current credentials. A metadata service is queried only with `s3_role`.
     fn store(&self) -> Result<AmazonS3, String> {
         let build = |builder: AmazonS3Builder| builder.build().map_err(|error| error.to_string());
         let builder = self.builder.clone();

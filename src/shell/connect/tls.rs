@@ -1,4 +1,4 @@
-//! The client's side of TLS, for programs that are not spoken to by HTTP.
+//! Client-side TLS for protocols other than HTTP.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio_rustls::client::TlsStream;
 
 use crate::tls::ca_file::{client_config, explain};
 
-/// Goes on in TLS with the server that is called `host`. An authority in `ca_file` vouches for it, or one that this machine trusts.
+/// Upgrades a stream to TLS, verifying `host` against `ca_file` or the system's trust store.
 ///
 /// # Errors
-/// If nobody does, or the server does not agree.
+/// If the certificate is not trusted, or the handshake fails.
 pub async fn secure(stream: TcpStream, host: &str, ca_file: Option<&Path>) -> Result<TlsStream<TcpStream>, String> {
     let config = client_config(ca_file)?;
     let name = ServerName::try_from(host.to_owned()).map_err(|_| format!("{host:?} cannot stand in a certificate"))?;

@@ -12,10 +12,10 @@ use crate::tls::ca_file::explain;
 
 /// How long a request may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Characters of a refusal that are repeated.
+/// Characters of an error response that are quoted.
 const EXCERPT_MAX: usize = 300;
 
-/// A database, and how to come in.
+/// A database and its credentials.
 pub struct Target {
     client: Client,
     /// The address of the database.
@@ -28,14 +28,14 @@ pub struct Target {
 pub enum Answer {
     /// The database accepted the data.
     Taken,
-    /// It was not, and may be another time.
+    /// A temporary failure; a retry may succeed.
     Later(String),
     /// The database will never accept this data.
     Refused(StatusCode, String),
 }
 
 impl Target {
-    /// Speaks to nobody yet.
+    /// Does not connect yet.
     ///
     /// # Errors
     /// What is wrong with the authorities.
@@ -44,12 +44,12 @@ impl Target {
         Ok(Self { client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)?, url, config })
     }
 
-    /// A request to an address of the target, which does not say who asks.
+    /// An unauthenticated request to the target.
     pub fn request(&self, method: Method, url: Url) -> RequestBuilder {
         self.client.request(method, url)
     }
 
-    /// A request to an address of the target, which says who asks.
+    /// An authenticated request to the target.
     ///
     /// # Errors
     /// If a password cannot be read.
@@ -66,7 +66,7 @@ impl Target {
     }
 }
 
-/// Sends a request, and judges the answer by its status alone.
+/// Sends a request, and classifies the response by its status alone.
 pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     let sent = async { request?.send().await.map_err(|error| explain(&error.without_url())) };
     match sent.await {
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use sensorctl_runtime::task;
 
-    /// Answers with the status that its path names, and says who asked.
+    /// Responds with the status that its path names, and echoes the client's credentials.
     async fn answer(Asked(status): Asked<u16>, headers: HeaderMap) -> (StatusCode, String) {
         let who = headers.get("authorization").map(|who| who.to_str().unwrap().to_owned());
         (StatusCode::from_u16(status).unwrap(), who.unwrap_or_default())

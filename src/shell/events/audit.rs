@@ -17,7 +17,7 @@ use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::roster::{Action, Closed, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 
-/// Who closed or opened the cluster is noted after that change, and is waited for this long.
+/// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stands between what happened and who did it.
 const BY: &str = ", by ";
@@ -29,9 +29,9 @@ pub struct Audit {
 }
 
 struct State {
-    /// The roster of which all is noted.
+    /// The last roster whose changes are all logged.
     done: Option<Arc<Roster>>,
-    /// Time and text of what is noted, without who did it.
+    /// Time and text of logged changes, without the actor.
     noted: BTreeSet<(String, String)>,
     /// Events from before this time may have been noted, and dropped from the full log since.
     since: String,

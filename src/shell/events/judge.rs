@@ -1,7 +1,8 @@
-//! What is worth an event: conditions that begin, stand for a while, and end.
+//! Decides which conditions produce events as they begin, persist and end.
 //!
-//! Decides alone: no clock, no file. A condition with a greater cause is *covered*: the gateways of a region that cannot be
-//! reached, the sensors of a gateway that is lost. Nothing is said of it while that lasts, nor right after.
+//! Pure logic, without clock or file. A condition with a broader cause is *covered*, such as the gateways of an
+//! unreachable region or the sensors of a lost gateway. Its events are suppressed while that cause lasts and shortly
+//! after.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,50 +10,50 @@ use std::time::Duration;
 use crate::api::events::Event;
 use sensorctl_core::time::Mono;
 
-/// What is covered has this long to end by itself once its cause is gone.
+/// Time for a covered condition to clear once its cause is gone.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// What a condition is about: its kind, region, room, gateway and channel.
 type Key = (String, [Option<String>; 4]);
 
-/// Something that is so at the moment.
+/// A currently active condition.
 #[derive(Clone, Debug)]
 pub(super) struct Standing {
-    /// What to say if it stays.
+    /// The event to emit if it persists.
     pub begins: Event,
-    /// What to say once it is over: kind and text.
+    /// Kind and text of the event to emit when it ends.
     pub ends: (&'static str, String),
-    /// How long it must last, and be over, before anything is said.
+    /// Debounce time for both its start and its end.
     pub delay: Duration,
-    /// Whether it has a greater cause.
+    /// Whether a broader cause suppresses it.
     pub covered: bool,
 }
 
 /// What is known of a condition.
 #[derive(Debug)]
 struct State {
-    /// Whether its beginning was said.
+    /// Whether its start was reported.
     is_reported: bool,
-    /// When its beginning, or its end, will be said.
+    /// When its start or end will be reported.
     due: Mono,
-    /// Whether it stood when it was last looked at.
+    /// Whether it was active at the last evaluation.
     stands: bool,
     ends: Option<Event>,
     delay: Duration,
 }
 
-/// Remembers which conditions stand.
+/// Tracks the active conditions.
 #[derive(Debug, Default)]
 pub(super) struct Judge(BTreeMap<Key, State>);
 
 impl Judge {
-    /// One that has said all this, by events in order.
+    /// Restores the state from past events, oldest first.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let begun = || State { is_reported: true, due: Mono::NEVER, stands: true, ends: None, delay: GRACE };
         Self(standing(events).into_iter().map(|event| (key(&event.kind, event), begun())).collect())
     }
 
-    /// Takes all conditions that stand now, and returns what is to be said.
+    /// Takes all currently active conditions, and returns the events to emit.
     pub fn judge(&mut self, now: Mono, standing: Vec<Standing>) -> Vec<Event> {
         let mut new_events = Vec::new();
         let mut over: Vec<Key> = self.0.keys().cloned().collect();
@@ -98,7 +99,7 @@ const ENDS: &[(&str, &str)] = &[
     ("sensor_silent", "sensor_back"),
 ];
 
-/// Those of these events, oldest first, that began something that is not over.
+/// The events whose conditions are still active, oldest first.
 pub fn standing<'a>(events: impl Iterator<Item = &'a Event>) -> Vec<&'a Event> {
     let mut standing: Vec<&Event> = Vec::new();
     for event in events {
@@ -116,7 +117,7 @@ fn key(kind: &str, event: &Event) -> Key {
     (kind.to_owned(), about)
 }
 
-/// The end of what began before a restart and was not seen since.
+/// The end event for a condition that began before a restart and has not been seen since.
 fn over_by((kind, [region, room, gateway, channel]): &Key) -> Event {
     let end = ENDS.iter().find(|(begin, _)| begin == kind).map_or("", |(_, end)| *end);
     let about = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
@@ -152,7 +153,7 @@ mod tests {
         }
     }
 
-    /// What is said at each second, if these stand.
+    /// The events emitted at each second, given these active conditions.
     fn said(judge: &mut Judge, seconds: std::ops::Range<u64>, standing: &[Standing]) -> Vec<String> {
         let at = |second| Mono::ZERO + Duration::from_secs(second);
         seconds.flat_map(|second| judge.judge(at(second), standing.to_vec())).map(|event| event.text).collect()

@@ -1,6 +1,6 @@
 //! What happened in the cluster, as this gateway saw it: one event for each cause.
 //!
-//! [`watch()`] looks at the node and notes what begins and ends; other parts of the program note their own events with
+//! [`watch()`] polls the node and logs conditions that begin and end; other modules log their events with
 //! [`Events::note`].
 
 mod audit;
@@ -27,7 +27,7 @@ pub use watch::watch;
 pub struct Events(Arc<Mutex<Log>>);
 
 impl Events {
-    /// Those that were noted in this data directory; without one they live as long as the process.
+    /// Opens the event log of a data directory. Without one, events stay in memory.
     pub fn open(dir: Option<&Path>) -> Self {
         Self(Arc::new(Mutex::new(dir.map(Log::open).unwrap_or_default())))
     }
@@ -38,7 +38,7 @@ impl Events {
         self.0.lock().expect("no holder panics").add(Event { time: rfc3339(now), ..event })
     }
 
-    /// All that `wanted` takes, oldest first.
+    /// The events that match `wanted`, oldest first.
     pub fn list(&self, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
         let log = self.0.lock().expect("no holder panics");
         log.events().filter(|event| wanted(event)).cloned().collect()

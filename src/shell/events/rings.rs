@@ -1,4 +1,4 @@
-//! Events of alarms: one when an alarm begins to ring or has a new cause, when somebody has seen it, and when it is over.
+//! Alarm events: when an alarm fires, changes its cause, is acknowledged, or ends.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,18 @@ const RINGS: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
 const OVER: &str = "alarm_over";
 
-/// The newest event of each alarm, by its number, and the cause for which it rings.
+/// The newest event and the firing cause of each alarm, by number.
 #[derive(Debug, Default)]
 pub(super) struct Rings(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
 
 impl Rings {
-    /// One that has said all this, by events in order.
+    /// Restores the state from past events, oldest first.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
         Self(numbered.collect(), BTreeMap::new())
     }
 
-    /// Takes the alarms of a region as its gateways have agreed on them, and returns what is to be said. `before` stands
-    /// before each number.
+    /// Takes a region's agreed alarms, and returns the events to emit. `before` is the prefix of each alarm number.
     pub fn look(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
         let mut new_events = Vec::new();
         let rung: BTreeMap<u64, &Alarm> =
@@ -87,9 +86,9 @@ fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
     }
 }
 
-/// Goes on to the next event of an alarm. It says what the alarm was about, as the one before did.
+/// Advances to an alarm's next event, which keeps the subject of the previous one.
 fn next(known: &mut Event, kind: &str) -> Event {
-    // Of an alarm that is no longer listed nobody knows here how it has ended.
+    // It is unknown here how an alarm ended that is no longer listed.
     let (level, what) = if kind == SEEN { ("info", "was seen") } else { ("good", "is over, and had rung for") };
     let about = known.text.split_once(": ").map_or("", |(_, about)| about);
     let text = format!("alarm {} {what}: {about}", known.alarm.as_deref().unwrap_or_default());
@@ -135,7 +134,7 @@ mod tests {
         assert_eq!(look(&mut rings, &alarm(State::Ringing, false)), [format!("alarm 7 rings: {about}")]);
         assert_eq!(look(&mut rings, &alarm(State::Ringing, false)), [""; 0]);
         assert_eq!(look(&mut rings, &alarm(State::Ringing, true)), [format!("alarm 7 was seen: {about}")]);
-        // Who is to be told of the end keeps it on the list.
+        // A pending notification of its end keeps the alarm listed.
         for _ in 0..2 {
             look(&mut rings, &alarm(State::Over, true));
         }

@@ -1,4 +1,4 @@
-//! Looks at the node and its estimates every few seconds, and notes what has begun and ended.
+//! Polls the node and its estimates every few seconds, and logs conditions that begin and end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,14 +25,15 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::runner::NodeHandle;
 
-/// Time between two looks.
+/// The polling interval.
 const INTERVAL: Duration = Duration::from_secs(3);
-/// Gateways die one after the other when their region is cut off. That is known before it is said of one.
+/// The gateways of a partitioned region are declared dead one by one. This delay detects the partition before any is
+/// reported.
 const LOST_AFTER: Duration = Duration::from_secs(6);
 const REGION_LOST_AFTER: Duration = Duration::from_secs(2);
 /// Sensors may be wrong for a moment.
 const SUSPECT_AFTER: Duration = Duration::from_secs(15);
-/// From so many silent sensors of a gateway on they are one event.
+/// This many or more silent sensors of one gateway are reported as one event.
 const SILENT_TOGETHER: usize = 4;
 
 /// Notes what happens until the node stops.
@@ -88,7 +89,7 @@ fn of_deletions(node: &NodeHandle) -> Option<Event> {
     Some(Event { gateway: Some(name.to_string()), ..event("info", "history_full", &node.params().region, text) })
 }
 
-/// What people call a region.
+/// A region's display name.
 fn called<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
     let label = view.regions.iter().find(|known| known.id == *region).and_then(|known| known.label.as_deref());
     label.unwrap_or(region.as_str())
@@ -131,7 +132,7 @@ fn of_gateways(view: &View) -> Vec<Standing> {
     regions.chain(gateways).collect()
 }
 
-/// Whether somebody leads this gateway's region, and its readings are saved.
+/// Conditions on whether this gateway's region has a leader and its readings are checkpointed.
 fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
     let region = &node.params().region;
     if view.cluster.is_none() || !view.in_region {
@@ -150,7 +151,7 @@ fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
     let saved = (!is_saved).then(|| Standing {
         begins: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
         ends: ("saved", format!("{name} commits checkpoints again")),
-        // Who has just started hears of the newest checkpoint a moment later.
+        // A gateway that has just started learns of the newest checkpoint a moment later.
         delay: SUSPECT_AFTER,
         covered: !is_led,
     });

@@ -85,9 +85,9 @@ impl Announced {
         std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(self).expect("our own types are JSON"))
     }
 
-    /// Takes note of a message if it is an announcement, and says whether it is.
+    /// Records a message if it is an announcement, and returns whether it was.
     pub fn hear(&mut self, topic: &str, payload: &[u8]) -> bool {
-        // An empty message takes an announcement back: what it said stays true of readings that still come.
+        // An empty message retracts an announcement, which still applies to readings that arrive later.
         let json = || serde_json::from_slice::<Value>(payload).unwrap_or_default();
         if let Some(base) = topic.strip_suffix("/bridge/devices") {
             json().as_array().into_iter().flatten().for_each(|device| self.device(base, device));
@@ -135,7 +135,7 @@ impl Announced {
         self.sensors.get(channel).into_iter().flat_map(|details| &details.availability).map(|it| &it.topic)
     }
 
-    /// Takes note of a message if its topic is one of those, and says whether it is.
+    /// Records a message if it is on an availability topic, and returns whether it was.
     pub(crate) fn hear_availability(&mut self, topic: &str, message: &Value) -> bool {
         let is_one = self.availability_topics.contains(topic);
         if is_one {

@@ -19,7 +19,7 @@ pub struct Columns {
     pub times: Vec<usize>,
     /// The zone that the header of the times names.
     pub offset: Option<Offset>,
-    /// Columns that say whose values a row has.
+    /// Columns that identify a row's sensor.
     pub keys: Vec<Key>,
     /// In a long table, the column of units.
     pub unit: Option<usize>,
@@ -163,7 +163,7 @@ const COUNTS: &[&str] = &["", "no", "nr", "index", "record", "id", "row", "entry
 const BARE_UNITS: &[&str] =
     &["hPa", "kPa", "mbar", "mV", "mA", "kW", "kWh", "Wh", "ppm", "ppb", "lx", "dB", "km/h", "m/s", "l/min"];
 
-/// Quantities and units that meters tell for each phase, as in `Energy Wh (A)`.
+/// Quantities and units that meters report per phase, as in `Energy Wh (A)`.
 const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "frequency", "phase"];
 const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
 
@@ -238,7 +238,7 @@ pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[Stri
     Some(vec![*all.iter().find(|i| !is_bare(i)).or(all.first())?])
 }
 
-/// Tells what the columns beside the times are. The user has said that those in `sensors` name sensors.
+/// Classifies the columns other than the times. `sensors` are those that the user declared to name sensors.
 pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
     let words: Vec<String> = header.iter().map(|field| words(field)).collect();
     let is_one = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
@@ -364,7 +364,7 @@ pub fn unit_of(header: &str) -> (String, Option<String>) {
 /// Brackets of one kind in which a unit is looked for.
 const BRACKETS_MAX: usize = 8;
 
-/// What stands before the bracket that closes an open one, and behind it.
+/// Splits a text at the matching closing bracket.
 fn enclosed(text: &str, open: char, close: char) -> Option<(&str, &str)> {
     let mut depth = 1;
     let (at, _) = text.char_indices().find(|(_, c)| {

@@ -1,10 +1,10 @@
-//! What a key in JSON says by itself, whatever the make: a unit at its end, or that it names something.
+//! Vendor-independent conventions of JSON keys: unit suffixes and identifiers.
 
 use serde_json::{Map, Value};
 
 use crate::formats::columns;
 
-/// Ends of keys that are units wherever they stand.
+/// Key suffixes that always denote a unit.
 const SUFFIXES: &[(&str, &str)] = &[
     ("_hPa", "hPa"),
     ("_kPa", "kPa"),
@@ -20,7 +20,8 @@ const SUFFIXES: &[(&str, &str)] = &[
     ("_dB", "dB"),
 ];
 
-/// Ends of keys that are units with some makes. Others name phases and directions so; there the key must name the quantity too.
+/// Key suffixes that some vendors use for units, and others for phases and directions. The key must then name the
+/// quantity too.
 const AMBIGUOUS_SUFFIXES: &[(&str, &str, &[&str])] = &[
     ("_C", "°C", &["temp", "dew"]),
     ("_F", "°F", &["temp", "dew"]),

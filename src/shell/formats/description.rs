@@ -44,7 +44,7 @@ impl Description<'_> {
         }
     }
 
-    /// Adds to a reading what says which sensor it is of.
+    /// Adds the sensor's identifying metadata to a reading.
     pub fn label(&self, reading: Reading) -> Reading {
         Reading {
             unit: self.unit.clone(),
@@ -57,7 +57,7 @@ impl Description<'_> {
 
     fn value(&self, number: f64) -> Result<f64, String> {
         let value = match self.scale {
-            // Dividing by a whole number leaves no tail of digits that nobody measured.
+            // Dividing by an integer avoids spurious trailing digits.
             Some(scale) if scale.recip().fract() == 0.0 => number / scale.recip(),
             scale => number * scale.unwrap_or(1.0),
         };
@@ -88,7 +88,8 @@ pub(crate) fn clip(text: &str) -> String {
     text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }
 
-/// What all gateways know a device or a sensor by, so that estimates count it once. It includes the scope of the name.
+/// The identity of a device or sensor across gateways, so that estimates count it once. It includes the scope of the
+/// name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Identity(String);
 

@@ -8,9 +8,9 @@ use sensorctl_core::time::Wall;
 pub struct Sample {
     /// The name of the metric.
     pub metric: String,
-    /// What tells it from others of that name, in the order of the labels' names.
+    /// The labels, sorted by name.
     pub labels: Vec<(String, String)>,
-    /// The number, which may be none.
+    /// The value, which may be NaN.
     pub value: f64,
     /// When it was measured, if the exporter says so.
     pub time: Option<Wall>,
@@ -84,7 +84,7 @@ pub(crate) fn metric_of(line: &str) -> &str {
     &line[..line.find(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c)).unwrap_or(line.len())]
 }
 
-/// Reads a line; `None` if it is empty or a remark.
+/// Parses a line; `None` if it is empty or a comment.
 ///
 /// # Errors
 /// What is wrong with the line.
@@ -111,7 +111,7 @@ pub fn read(line: &str) -> Result<Option<Sample>, String> {
     Ok(Some(Sample { metric: metric.to_owned(), labels, value, time }))
 }
 
-/// Reads `name="value",…}`, and gives what follows. In values, `\` stands before itself, quotes and `n`, a new line.
+/// Parses `name="value",…}`, and returns the rest. In values, `\` escapes itself, quotes and `n` for a newline.
 fn read_labels(mut rest: &str) -> Option<(Vec<(String, String)>, &str)> {
     let mut labels = Vec::new();
     loop {

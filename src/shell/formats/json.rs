@@ -21,7 +21,7 @@ use sensorctl_core::time::{FAST_MAX, Wall};
 
 /// Readings in one request.
 pub const BATCH_MAX: usize = 10_000;
-/// Characters of a text that a complaint about it repeats.
+/// Characters of the input that an error quotes.
 const EXCERPT_MAX: usize = 80;
 
 /// A reading as clients and sources write it.
@@ -50,7 +50,7 @@ pub struct PushReading {
     /// When the sensor was read, RFC 3339; now if absent, or if it cannot be.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
-    /// The device that measured, if several gateways may hear the same one; estimates count it once.
+    /// The measuring device, if several gateways may receive from it; estimates count it once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
     /// The time is that of a recording and may be before 2020. Else such a time is that of a clock that was never set.
@@ -58,12 +58,12 @@ pub struct PushReading {
     pub recorded: bool,
 }
 
-/// What stands for the value.
+/// The content of the `value` field.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Given {
     /// A number.
     Number(f64),
-    /// A word that says that there is none.
+    /// A word that means there is no value.
     Nothing(String),
 }
 
@@ -214,9 +214,9 @@ pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
 
 const TIME: &[u8] = b"\"time\":";
 
-/// A line that says when it was read, as far as it is a reading that says no time.
+/// Adds a timestamp to a line, if it is a reading without one.
 pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
-    // Most lines that say a time are known by this, which is quick.
+    // A fast check that recognizes most lines with a timestamp.
     let has_time = line.windows(TIME.len()).any(|part| part == TIME);
     if has_time {
         return line.into();
@@ -279,13 +279,12 @@ pub fn split(text: &str) -> Result<Vec<String>, String> {
     Ok(readings.into_iter().map(|reading| reading.get().to_owned()).collect())
 }
 
-/// Whether a line that has no end yet is a reading already.
+/// Whether an unterminated line is already a complete reading.
 pub fn is_whole(line: &[u8]) -> bool {
     json(line).is_ok_and(|text| text.starts_with('{') && serde_json::from_str::<IgnoredAny>(&text).is_ok())
 }
 
-/// JSON as `serde_json` reads it. Some programs begin a text with a byte order mark, and some write `NaN`, which is no JSON,
-/// for a value that there is not.
+/// Normalizes JSON for `serde_json`. Some programs write a byte order mark, or the invalid `NaN` for a missing value.
 ///
 /// # Errors
 /// If it is not UTF-8.
@@ -311,7 +310,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
         return Ok(text.into());
     }
     let mut quoted = String::with_capacity(text.len() + 2);
-    // Between the quotes of a text such a word is a part of it.
+    // Leave such words alone inside strings.
     let mut in_text = false;
     let mut rest = text;
     while let Some(c) = rest.chars().next() {

@@ -1,7 +1,7 @@
 //! Readings as InfluxDB's line protocol has them: `weather,room=attic temp=21.5,open=f 1700000000000000000`.
 //!
-//! What is one series with one field in InfluxDB is one channel here. So its name holds the database, and the measurement, all
-//! tags and the field: whoever keeps devices apart there keeps them apart here.
+//! Each field of an InfluxDB series becomes one channel. Its name includes the database, measurement, all tags and the
+//! field, so devices that are distinct in InfluxDB stay distinct.
 
 use std::fmt::Write as _;
 
@@ -12,17 +12,17 @@ use sensorctl_core::reading::DEVICE_BYTES_MAX;
 use sensorctl_core::spelling::is_letter;
 use sensorctl_core::time::Wall;
 
-/// Characters of a line that a complaint about it repeats.
+/// Characters of a line that an error quotes.
 const EXCERPT_MAX: usize = 80;
-/// Lines whose fault is told.
+/// Maximum number of lines whose errors are reported.
 const LISTED_MAX: usize = 10;
 /// Numbers that are taken out of one line.
 const FIELDS_MAX: usize = 10_000;
 
-/// In what the times of a body are counted.
+/// The unit of a body's timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Precision {
-    /// How many of them a millisecond has, or how many milliseconds one has.
+    /// Units per millisecond, or milliseconds per unit.
     ratio: i64,
     is_finer: bool,
 }
@@ -62,7 +62,7 @@ pub struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    /// The lines that somebody writes to a database.
+    /// A parser for a write to `database`.
     pub fn new(body: &'a str, database: &'a str, precision: Precision) -> Self {
         Self { rest: body.trim_start_matches('\u{FEFF}'), database, precision, refused: Vec::new(), refused_count: 0 }
     }
@@ -134,7 +134,7 @@ impl<'a> Lines<'a> {
                 return Err(format!("more than {FIELDS_MAX} fields"));
             }
             let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
-            // A device that writes to one gateway now and to another then is one all the same, if tags tell it from others.
+            // A device that is identified by tags counts once, even if it switches between gateways.
             let device = (!tags.is_empty()).then(|| short(&channel, DEVICE_BYTES_MAX));
             let pushed = PushReading {
                 channel,
@@ -186,11 +186,11 @@ fn line_end(text: &str) -> usize {
         }
         before = c;
     }
-    // A quote without an end costs its own line, and not all that follow.
+    // An unterminated quote invalidates only its own line.
     if in_text { first } else { text.len() }
 }
 
-/// Cuts a text at the first such character that no backslash stands before. What follows is empty if there is none.
+/// Splits at the first unescaped `at`. The second part is empty if there is none.
 fn cut(text: &str, at: char) -> (&str, &str) {
     let mut is_escaped = false;
     for (offset, c) in text.char_indices() {

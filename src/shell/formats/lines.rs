@@ -8,7 +8,7 @@ use tokio_util::codec::{AnyDelimiterCodec, Decoder};
 /// Longest line, in bytes.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Cuts bytes into lines. The lines that are whole are taken from it as from an iterator.
+/// Splits bytes into lines, and yields the complete ones like an iterator.
 pub struct Lines {
     codec: AnyDelimiterCodec,
     bytes: BytesMut,

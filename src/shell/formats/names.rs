@@ -85,7 +85,7 @@ pub(crate) fn short(name: &str, bytes_max: usize) -> String {
     format!("{short}-{}", &digest[..DIGEST_DIGITS])
 }
 
-/// A name in the one spelling that gateways know: `ü` may be written as one character or as two.
+/// Normalizes a name to its composed form: `ü` may be written as one character or as two.
 pub fn composed(name: &str) -> Cow<'_, str> {
     if name.is_ascii() { name.into() } else { ComposingNormalizerBorrowed::new_nfc().normalize(name) }
 }

@@ -20,7 +20,7 @@ use sensorctl_core::time::Wall;
 
 use walk::Walk;
 
-/// Keys that may say when a message was measured, if no profile says.
+/// Default keys for a message's timestamp, if no profile names one.
 const TIME_KEYS: [&str; 4] = ["time", "Time", "timestamp", "ts"];
 
 /// A number somewhere in JSON, and what it is called here.
@@ -52,7 +52,7 @@ pub(crate) struct Decoded {
     pub values: Vec<Measured>,
     /// Whether the time of the values is the message's own.
     pub has_time: bool,
-    /// Fields without a number. What was read under these names before is no longer true.
+    /// Fields without a number, which invalidate earlier readings of these channels.
     pub empty: Vec<Channel>,
     /// Lists whose entries are known by their positions alone.
     pub lists: Vec<Channel>,
@@ -69,7 +69,7 @@ pub(crate) struct Decoded {
 pub(crate) struct Measured {
     pub channel: Channel,
     pub reading: Reading,
-    /// What tells its sensor from the others of the source.
+    /// Identifies its sensor within the source.
     pub key: Arc<str>,
     /// For each list in which only its position names it: the length, and a hash of each label that its entry has.
     pub shape: Vec<u64>,
@@ -186,8 +186,8 @@ pub(crate) fn pick(
     decoded
 }
 
-/// When a message says that it was measured: RFC 3339, or seconds or milliseconds since 1970. A time without a zone, of a clock
-/// that was never set or of one that is ahead does not count.
+/// A message's own timestamp: RFC 3339, or seconds or milliseconds since 1970. Ignored if it has no zone, or comes from
+/// a clock that is unset or ahead.
 fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
     let time_at = |key: &str| {
         let millis = match path::find(message, key)? {
@@ -202,7 +202,7 @@ fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
     }
 }
 
-/// What a field says.
+/// The parsed value of a field.
 struct Number {
     /// The number, or why its sensor has none.
     value: Result<f64, String>,

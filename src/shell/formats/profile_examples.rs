@@ -16,7 +16,7 @@ impl Profiles {
     }
 }
 
-/// Says which example gives something else than it expects, with all `profiles` in effect.
+/// Reports an example whose result is not the expected one, with all `profiles` in effect.
 fn check(profile: &Profile, profiles: &Profiles) -> Result<(), String> {
     for (number, example) in (1..).zip(&profile.example) {
         let mut found = outcome(example, profiles).map_err(|why| format!("[[example]] {number}: {why}"))?;

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// How a device writes a number.
+/// The data type of a register value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Type {
@@ -21,9 +21,9 @@ pub enum Type {
     U64,
     /// 64 bits with a sign.
     I64,
-    /// A number with decimals in 32 bits.
+    /// A 32-bit float.
     F32,
-    /// A number with decimals in 64 bits.
+    /// A 64-bit float.
     F64,
 }
 
@@ -55,7 +55,7 @@ impl Type {
     }
 }
 
-/// In which order a device sends the bytes of a number, of which `a` counts most.
+/// The byte order of a number; `a` is the most significant byte.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
@@ -97,7 +97,7 @@ impl fmt::Display for Order {
     }
 }
 
-/// The number in these registers, which may be no number at all.
+/// Decodes these registers. The result may be NaN.
 pub fn number(words: &[u16], of: Type, order: Order) -> f64 {
     let bits = bits(words, order);
     match of {
@@ -123,12 +123,12 @@ pub fn is_none(words: &[u16], of: Type, order: Order, none: f64) -> bool {
 /// A number times ten to the power that a register holds, as SunSpec scales. `None` if that is no exponent from -10 to 10.
 pub(crate) fn scaled(number: f64, factor: u16) -> Option<f64> {
     let exponent = i32::from(factor as i16);
-    // Dividing leaves no tail of digits that nobody measured.
+    // Dividing avoids spurious trailing digits.
     let power = (exponent.abs() <= 10).then(|| 10_f64.powi(exponent.abs()))?;
     Some(if exponent < 0 { number / power } else { number * power })
 }
 
-/// One bit of these registers; bit 0 counts least.
+/// One bit of these registers; bit 0 is the least significant.
 pub(crate) fn bit(words: &[u16], order: Order, bit: u8) -> f64 {
     (bits(words, order).checked_shr(bit.into()).unwrap_or(0) & 1) as f64
 }

@@ -187,7 +187,8 @@ fn read(model: u16, runs: &[Run], words: &[u16], factors: &[u16], prefix: &str) 
     runs.iter().flat_map(of_run).collect()
 }
 
-/// Each type has a value for that. Before model 701 the 32-bit integers are accumulators, for which it is 0.
+/// Each type has a sentinel for "not implemented". Before model 701 the 32-bit integers are accumulators, whose
+/// sentinel is 0.
 fn is_not_implemented(model: u16, kind: Type, words: &[u16]) -> bool {
     match kind {
         Type::U32 if model < 701 => words == [0, 0],

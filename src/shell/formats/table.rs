@@ -24,7 +24,7 @@ use workbook::Workbook;
 const HEAD_BYTES: usize = 4 * LINE_BYTES_MAX;
 /// Rows in which the header must stand, below a title or the settings of a logger.
 const HEAD_ROWS: usize = 100;
-/// What may stand between columns.
+/// Possible column delimiters.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Formats that are no text, by their first bytes.
 const FORMATS: [(&[u8], &str); 6] = [
@@ -93,7 +93,7 @@ impl Cells<'_> {
     pub fn number(&self, column: usize) -> Result<String, String> {
         self.check_decimals(column)?;
         let content = self.text(column);
-        // Semicolons stand between columns where commas stand before decimals.
+        // Semicolon delimiters imply decimal commas.
         Ok(if self.layout.delimiter == b';' && !content.contains('.') {
             content.replacen(',', ".", 1)
         } else {
@@ -185,7 +185,7 @@ impl LineEnd {
     }
 }
 
-/// Reads rows, each with the number of its line, until `take` says enough.
+/// Reads rows with their line numbers, until `take` returns false.
 ///
 /// # Errors
 /// If the file cannot be read or has no header with these columns.
@@ -203,7 +203,8 @@ pub fn read<const N: usize>(
     read_known(path, find, &missing, |columns, line, cells| take(line, Row { cells, columns }))
 }
 
-/// Reads the rows below a header that `find` knows, with what it has found there; `missing` says that it found none.
+/// Reads the rows below a header that `find` recognizes, along with its result. `missing` is the error if there is
+/// none.
 ///
 /// # Errors
 /// If the file cannot be read or has no such header.
@@ -229,7 +230,7 @@ pub(crate) struct Located<T> {
     pub rows: usize,
     /// Fields of a row.
     pub width: usize,
-    /// Whether the header was known by its names, which is surer than by what stands below it.
+    /// Whether the header was recognized by its names, which is more reliable than by the rows below it.
     pub is_named: bool,
     pub header: T,
 }
@@ -244,7 +245,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` says that it found nothing.
+    /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` is the error if it finds
+    /// nothing.
     pub fn open<T>(
         path: &Path,
         sheet: Option<&str>,
@@ -268,7 +270,7 @@ impl Table {
         self.layout.delimiter == b';'
     }
 
-    /// Reads the rows below the header, each with the number of its line, until `take` says enough.
+    /// Reads the rows below the header with their line numbers, until `take` returns false.
     pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), String> {
         let layout = &self.layout;
         let mut rows = 0;
@@ -303,7 +305,7 @@ impl Table {
         }
     }
 
-    /// Of several delimiters that give a header, that counts which gives the row below it as many fields.
+    /// If several delimiters yield a header, picks the one that gives the next row the same number of fields.
     fn of_text<T>(
         path: &Path,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,

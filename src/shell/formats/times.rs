@@ -26,7 +26,7 @@ const ORDER_NAMES: [&str; 3] = ["ymd", "dmy", "mdy"];
 const SECONDS_MIN: u64 = 100_000_000;
 /// Numbers from here on are milliseconds; a thousand times as much are microseconds, and so on.
 const MILLIS_MIN: u64 = 100_000_000_000;
-/// No clock on a wall is further ahead of UTC.
+/// The maximum UTC offset of any time zone.
 const AHEAD_MAX: SignedDuration = SignedDuration::from_hours(14);
 /// Rows that are further apart than this repeat their time if the clock was set back between them.
 const FAR_APART_MS: i64 = 30 * 60 * 1000;
@@ -44,17 +44,17 @@ impl FromStr for Order {
     }
 }
 
-/// What a text says of a time.
+/// A parsed time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Moment {
     /// One moment, in milliseconds since 1970.
     Sure(i64),
-    /// What a clock on the wall showed.
+    /// A local time without a zone.
     Local(DateTime),
 }
 
 impl Moment {
-    /// What a clock showed: one in UTC, if the moment is sure.
+    /// The civil time; in UTC for an absolute instant.
     fn civil(self) -> DateTime {
         match self {
             Self::Sure(ms) => {
@@ -211,7 +211,7 @@ pub fn zone(text: &str) -> (&str, Option<Offset>) {
     let digits: String = text[at..].chars().skip(1).filter(|c| *c != ':').collect();
     let is_offset = matches!(digits.len(), 1..=4) && digits.bytes().all(|byte| byte.is_ascii_digit());
     let utc = named(before).filter(|(_, hours)| *hours == 0);
-    // Behind a date, it is a part of that.
+    // Directly after a date, this is part of the date.
     let is_behind_time = before.rsplit(['-', '/']).next().is_some_and(|last| last.contains(':'));
     if !is_offset || (utc.is_none() && !is_behind_time) {
         return (text, None);
@@ -222,7 +222,7 @@ pub fn zone(text: &str) -> (&str, Option<Offset>) {
     if offset.is_none() { (text, None) } else { (utc.map_or(before, |(at, _)| text[..at].trim_end()), offset) }
 }
 
-/// What stands behind a time of a clock with twelve hours, and whether it means the afternoon.
+/// Suffixes of 12-hour times, and whether each means the afternoon.
 const HALVES: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("p", true)];
 
 /// Puts a time of day that stands before its date behind it.
@@ -303,7 +303,7 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
         (None, Some(month)) => (c, month as i16 + 1, a),
         (None, None) => match order {
             _ if a.len() == 4 => (a, number(b)?, c),
-            // Whoever writes points and the whole year last begins with the day.
+            // Dotted dates that end in a four-digit year begin with the day.
             None if is_dotted && c.len() == 4 => (c, number(b)?, a),
             Some(Order::Dmy) => (c, number(b)?, a),
             Some(Order::Mdy) => (c, number(a)?, b),
@@ -405,7 +405,7 @@ impl Dates {
     }
 }
 
-/// Tells the two passes of an hour apart that a clock shows twice when it is set back, by the rows of one device.
+/// Disambiguates the hour that repeats when clocks are set back, using the rows of one device.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Passes {
     last: Option<i64>,
@@ -420,7 +420,7 @@ pub struct Passes {
 }
 
 impl Passes {
-    /// When it was that a clock in this zone showed this. `newest_first` is the order of the rows.
+    /// Converts a local time in this zone to an instant. `newest_first` is the order of the rows.
     ///
     /// # Errors
     /// If no clock there has shown it.

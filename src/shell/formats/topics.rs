@@ -20,7 +20,7 @@ pub enum Message {
     Other,
 }
 
-/// The parts of a topic that a filter leaves open, if the filter is about it.
+/// The parts of a topic that match the filter's wildcards, if the filter matches.
 pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
     let mut open = Vec::new();
     let mut rest = topic.split('/');
@@ -41,7 +41,7 @@ pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
     rest.next().is_none().then_some(open)
 }
 
-/// Reads a message that the broker passes on as it comes. One that it has kept may be days old, and is no reading.
+/// Parses a live message. A retained one may be days old, and is not a reading.
 ///
 /// # Errors
 /// What is wrong with the message, if nothing of it can be read.
@@ -54,7 +54,7 @@ pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
     }
 }
 
-/// Takes what was asked for out of a message, as far as it is there.
+/// Extracts those picked values that a message contains.
 ///
 /// # Errors
 /// What is not there, or no number, if nothing else is.

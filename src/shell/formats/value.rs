@@ -11,7 +11,7 @@ use sensorctl_core::reading::UNIT_BYTES_MAX;
 pub enum ParsedValue {
     /// A number, and its unit if one stands behind it.
     Value(f64, Option<String>),
-    /// That there is no value, in this word.
+    /// A word that means there is no value.
     Nothing(String),
 }
 
@@ -123,7 +123,7 @@ fn number_end(text: &str) -> usize {
 /// The number, `None` if it is none.
 ///
 /// # Errors
-/// If its comma may stand before decimals or between thousands.
+/// If its comma could be a decimal or a thousands separator.
 fn number_of(text: &str) -> Result<Option<f64>, String> {
     let text = text.replace('−', "-");
     let value = |text: &str| text.parse::<f64>().ok().filter(|value| value.is_finite());

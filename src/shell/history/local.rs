@@ -1,4 +1,4 @@
-//! One page of the past, from what this gateway keeps itself.
+//! Reads one page of history from this gateway's own store.
 //!
 //! It reads part after part, each of a bounded size, until the page is full. For spans of minutes or hours it reads the
 //! stored rows, and samples only where there are newer ones.
@@ -21,14 +21,14 @@ const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 /// Samples or rows that are read at a time, more or less.
 const PART_RECORDS: usize = 20_000;
-/// Samples that are read at a time of an hour of which others are gone.
+/// Samples read at a time from an hour that is partly pruned.
 const RETAINED_SAMPLES: usize = 200_000;
 /// Channels that the first part is assumed to have.
 const CHANNELS_ASSUMED: usize = 500;
 /// How far back the last value of a counter or a switch is looked for, one step after the other.
 const COUNTER_LOOKBACK: [u64; 4] = [HOUR, 2 * DAY, 32 * DAY, 400 * DAY];
 
-/// A question, understood.
+/// A parsed history query.
 #[derive(Clone)]
 pub(crate) struct HistoryRequest {
     pub pattern: Pattern,
@@ -66,7 +66,7 @@ struct Reader<'a> {
     wanted: SeriesFilter<'a>,
 }
 
-/// What is held of a time.
+/// The stored data of a time range.
 #[derive(Default)]
 struct Part {
     samples: Series,
@@ -86,7 +86,7 @@ impl Reader<'_> {
         let to = later(Span::Hour.start(from), HOUR).min(end).min(until);
         let (recent, _) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, usize::MAX);
         let rows = |kind| {
-            // A row that begins before the time is not of it.
+            // Exclude rows that begin before the range.
             let mut rows =
                 self.store.rows(Due { kind, from, to }, &SummaryQuery { wanted: self.wanted, recent: &recent });
             rows.values_mut().for_each(|rows| rows.retain(|row| row.from >= from));
@@ -126,7 +126,7 @@ impl Reader<'_> {
         let to = later(from, rows.max(1).saturating_mul(row).min(8 * slot)).min(until);
         let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, PART_RECORDS);
         let thinned = || self.store.first_thinned(from, to).is_some();
-        // Of a time whose minutes are gone too, the hours are left.
+        // Where minute rollups are pruned too, hour rollups remain.
         if floor(from) != from || floor(to) == from || (kind == Kind::Minute && thinned()) {
             let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
             return self.finest(from, end.min(until), PART_RECORDS);
@@ -136,7 +136,7 @@ impl Reader<'_> {
         (Part { rows: vec![(rows, kind)], ..Part::default() }, time.to)
     }
 
-    /// The first time from this one on, and before `until`, of which anything may be held.
+    /// The first time from `from` on, and before `until`, for which data may be stored.
     fn next(&self, from: Wall, until: Wall, kind: Kind) -> Option<Wall> {
         let next = self.store.next_time(from, self.unsealed).filter(|next| *next < until)?;
         Some(if kind == Kind::Raw && self.store.first_thinned(next, later(next, 1)).is_none() {
@@ -248,8 +248,8 @@ impl<'a> Summaries<'a> {
         }
     }
 
-    /// Opens the channels that are new, each with its last value before the page: a value may hold on into it, and a
-    /// counter has risen since.
+    /// Opens new channels, each with its last value before the page: that value may still be valid, and is the base of
+    /// a counter's increase.
     fn begin(&mut self, table: &Table) {
         let mut new = BTreeSet::new();
         for (source, rows) in table.iter().filter(|(source, _)| !self.open.contains_key(*source)).collect::<Vec<_>>() {

@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 pub struct Record {
     pub region: RegionId,
     pub sensor: Sensor,
-    /// Of a summary: its mean, or where a counter stood last, at the beginning of the span.
+    /// For a summary: its mean, or a counter's last value, timestamped with the start of the span.
     pub reading: Reading,
     pub is_summary: bool,
     /// The least and the greatest value of a summary.

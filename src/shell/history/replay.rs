@@ -1,5 +1,5 @@
-//! Replays records into fusion and alarms, step by step, by the rules of today. As in the present, a reading counts until its `ttl`
-//! is over, with the calibration record of its time.
+//! Replays records into fusion and alarms, step by step, by the current rules. As in live fusion, a reading is valid
+//! until its `ttl` expires, with the calibration record of its time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -39,7 +39,7 @@ pub(super) fn stored_row(source: &Source, region: &str, row: &Row, length: Kind)
     history_row
 }
 
-/// What the readings of a span come to.
+/// The aggregate of a span's readings.
 pub(super) fn summary_row(
     source: &Source,
     region: &str,

@@ -30,7 +30,7 @@ pub(super) async fn bytes_of(
     headers: &HeaderMap,
     body: Body,
 ) -> Result<Bytes, Failure> {
-    // Whoever may not write takes nothing of the budget.
+    // Routes below the write role never draw on the budget.
     let bytes_max = if role >= Some(Role::Write) { BYTES_MAX } else { SHORT_BYTES_MAX };
     let announced = body.size_hint().lower();
     let mut parts = body.into_data_stream();
@@ -76,9 +76,9 @@ async fn read(budget: &Budget, bytes_max: usize, announced: u64, parts: &mut Bod
     Ok(if all.len() == 0 { first } else { all.into() })
 }
 
-/// Throws away the rest of a refused body while the answer goes out. A connection that is closed before its sender has sent
-/// all is reset, and the sender does not get to read the answer (RFC 9112, section 9.6). One that `waits` for leave to send
-/// sends nothing.
+/// Drains a refused body while the response is sent. Closing before the client has finished would reset the connection,
+/// and the client would miss the response (RFC 9112, section 9.6). A client that `waits` for `100 Continue` sends
+/// nothing.
 pub(super) fn discard(waits: bool, body: Body) {
     if !waits && !body.is_end_stream() {
         let rest = body.into_data_stream().take_while(|part| std::future::ready(part.is_ok()));

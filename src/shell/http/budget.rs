@@ -9,7 +9,7 @@ use crate::http::error::Failure;
 
 /// Bytes that long bodies may take together, packed and unpacked.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A body of at most this many bytes needs no part of the budget, so that uploads keep no sensor from writing.
+/// Bodies up to this size bypass the budget, so that uploads cannot block sensor writes.
 pub(super) const SHORT_BYTES_MAX: usize = 64 * 1024;
 
 /// What is left of the budget.

@@ -10,23 +10,23 @@ use sensorctl_core::fusion::estimate::Subject;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::time::Mono;
 
-/// An estimate as it is drawn: its value, and between which two the truth is.
+/// A chart point: an estimate's value, and its lower and upper bounds.
 pub type Point = [f64; 3];
 
 /// The points that are known.
 #[derive(Clone, Default)]
 pub(in crate::http) struct ChartCache {
     pub lines: Arc<Mutex<BTreeMap<u64, Lines>>>,
-    /// Held by whoever computes some.
+    /// Locked while points are being computed.
     pub filling: Arc<AsyncMutex<()>>,
 }
 
-/// Those of one length.
+/// The points of one step length.
 #[derive(Default)]
 pub(in crate::http) struct Lines {
     pub slots: BTreeSet<u64>,
     pub rooms: BTreeMap<Subject, BTreeMap<u64, Point>>,
-    /// Sensors as they were when this time began.
+    /// The replay state at the start of this interval.
     pub front: Option<(u64, Replay)>,
     /// What the points were computed from: the rules, and a digest of the stamps of all `@history` entries.
     pub basis: Option<(Arc<Rules>, u64)>,

@@ -1,6 +1,6 @@
-//! Sends JSON compressed to whoever takes gzip.
+//! Compresses JSON for clients that accept gzip.
 //!
-//! Only answers that are there as a whole: streams go out line by line as before.
+//! Only complete responses are compressed: streams go out line by line.
 
 use std::io::Write;
 
@@ -19,7 +19,7 @@ const BYTES_MIN: u64 = 1024;
 /// What is longer is compressed on a thread of its own.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
-/// Compresses an answer that is worth it. One with an `ETag` has bytes that somebody checks, and stays as it is.
+/// Compresses a response if worthwhile. One with an `ETag` is left unchanged, since clients verify its bytes.
 pub(super) async fn json(request: Request, next: Next) -> Response {
     let is_wanted = request.method() == Method::GET && takes_gzip(request.headers());
     let answer = next.run(request).await;

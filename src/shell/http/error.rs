@@ -56,7 +56,7 @@ impl Failure {
         self.status == StatusCode::BAD_REQUEST
     }
 
-    /// Adds to what it says.
+    /// Appends to the message.
     pub fn adding(mut self, more: &str) -> Self {
         self.error.message.push_str(more);
         self

@@ -1,4 +1,4 @@
-//! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for programs that make clients.
+//! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for client generators.
 //!
 //! What a route takes and answers is read from the types of its handler, and what it does from the table in `http.md`.
 
@@ -18,7 +18,7 @@ const MANUAL: &str = include_str!("../http.md");
 /// Where schemas stand in the description.
 const SCHEMAS: &str = "/components/schemas";
 
-/// A route, and how its handler tells what it takes and answers.
+/// A route, and the function that describes its handler's request and response.
 pub(super) struct Route {
     pub method: Method,
     pub path: &'static str,
@@ -103,8 +103,8 @@ fn name(method: &Method, path: &str) -> String {
     [method.as_str().to_lowercase()].iter().map(String::as_str).chain(words).collect::<Vec<_>>().join("_")
 }
 
-/// What each method and path does, by the table of `http.md`: in its first column a path stands with its method, or after
-/// one that has the same.
+/// The summary of each method and path, from the table in `http.md`. In its first column, a path without a method
+/// inherits the previous one.
 fn summaries(text: &str) -> BTreeMap<(String, String), String> {
     let mut found = BTreeMap::new();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once(" | "));

@@ -26,7 +26,7 @@ use sensorctl_runtime::runner::NodeHandle;
 const OPEN_MAX: usize = 256;
 /// How long a stream may have nothing to send before an empty part shows that it is still open.
 const POLL: Duration = Duration::from_secs(8);
-/// How long the asker may take to ask for the next part.
+/// How long the requester may take to request the next part.
 const ASKER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The headers of a response that are passed on.
 const HEADERS: [HeaderName; 4] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEADER];
@@ -87,7 +87,7 @@ async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, m
         if !more {
             return;
         }
-        // The next query may come on another way.
+        // The next query may arrive by another route.
         match timeout(ASKER_TIMEOUT, requests.recv()).await {
             Ok(Some(next)) if next.ask == Ask::Part(number + 1) => query = next,
             _ => return,

@@ -179,7 +179,7 @@ async fn guard(
             let method = request.method().clone();
             let path = request.uri().path_and_query().map(ToString::to_string);
             let response = next.run(request).await;
-            // The gateway that the client has asked follows the leaders, and no other.
+            // Only the gateway that the client contacted follows redirects to the leader.
             if connection.forwarded.is_none()
                 && let Some(path) = path
             {

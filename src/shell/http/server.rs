@@ -38,7 +38,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may wait for its next request. Many clients post every 10 or 60 seconds, and do not expect it to
 /// be closed in between.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
-/// While fewer places than these are free, connections end with their answer instead of waiting for the next request.
+/// With fewer free slots than this, connections close after their response instead of being kept alive.
 const FREE_SLOTS_MIN: usize = CONNECTIONS_MAX / 4;
 /// Longest request head, in bytes.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -151,17 +151,17 @@ async fn serve_connection(
     let _ = connection.await;
 }
 
-/// A connection that goes on at once when it has woken itself.
+/// A connection that is polled again immediately when it wakes itself.
 ///
-/// A request's body goes through a channel within its connection, which so wakes itself while it runs. The runtime would
-/// put it at the end of its queue each time, and wake another thread to see to that queue.
+/// A request body passes through a channel inside its connection, so the connection wakes itself while being polled.
+/// Each time, the runtime would requeue it at the back and wake another worker thread.
 struct Eager<F> {
     connection: Pin<Box<F>>,
     flag: Arc<WakeFlag>,
     waker: Waker,
 }
 
-/// Times that a connection goes on before others get their turn.
+/// Consecutive polls of a connection before it yields.
 const TURNS_MAX: usize = 8;
 
 impl<F> Eager<F> {
@@ -188,7 +188,7 @@ impl<F: Future> Future for Eager<F> {
             }
         }
         this.flag.running.store(false, Ordering::SeqCst);
-        // Rung after the last look, or too often.
+        // Woken after the last check, or too often.
         if this.flag.woken.load(Ordering::SeqCst) {
             cx.waker().wake_by_ref();
         }
@@ -196,7 +196,7 @@ impl<F: Future> Future for Eager<F> {
     }
 }
 
-/// Notes that a connection is to go on, and wakes its task unless that runs already.
+/// Flags a connection for another poll, and wakes its task unless it is already running.
 #[derive(Default)]
 struct WakeFlag {
     running: AtomicBool,

@@ -11,7 +11,7 @@ use crate::process::Program;
 pub struct Shutdown {
     closed: CancellationToken,
     restart: CancellationToken,
-    /// The program of this gateway's process; `None` if others run in it.
+    /// The program of this gateway's process; `None` if the process is shared.
     pub(super) program: Option<Arc<Program>>,
 }
 
@@ -31,7 +31,7 @@ impl Shutdown {
         self.closed.cancelled().await;
     }
 
-    /// Closes, and asks for the process to begin anew.
+    /// Closes the API and requests a restart.
     pub(super) fn ask_restart(&self) {
         self.close();
         self.restart.cancel();

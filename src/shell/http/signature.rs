@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::http::error::Failure;
 
-/// What is known of a route so far, as OpenAPI says it.
+/// The OpenAPI description of a route, under construction.
 pub(super) struct Operation<'a> {
     pub request_schemas: &'a mut SchemaGenerator,
     pub response_schemas: &'a mut SchemaGenerator,
@@ -24,7 +24,7 @@ pub(super) struct Operation<'a> {
 
 /// A part of a request.
 pub(super) trait Extractor {
-    /// Tells what clients send for it; nothing if that is not theirs to say.
+    /// Describes what clients send for this extractor; nothing if they do not supply it.
     fn describe(_told: &mut Operation<'_>) {}
 }
 
@@ -114,7 +114,7 @@ impl<T: Extractor, E> Extractor for Result<T, E> {
     }
 }
 
-/// The bytes of a body that is JSON of this type, for whoever reads them in a way of their own.
+/// The raw bytes of a JSON body of this type, for handlers that parse it themselves.
 pub(super) struct JsonBytes<B> {
     pub bytes: Bytes,
     like: PhantomData<fn() -> B>,
@@ -143,7 +143,7 @@ impl<B: JsonSchema> Extractor for JsonBytes<B> {
 impl<A: JsonSchema> Responder for Json<A> {
     fn describe(operation: &mut Operation<'_>) {
         let mut schema = operation.response_schemas.subschema_for::<A>();
-        // Anything is `{}`: not every maker of clients knows `true`.
+        // Write the match-all schema as `{}`: some client generators do not support `true`.
         schema.ensure_object();
         operation.answer =
             Some(json!({ "description": "done", "content": { "application/json": { "schema": schema } } }));

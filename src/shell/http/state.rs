@@ -31,7 +31,7 @@ use sensorctl_runtime::access::Keyring;
 use sensorctl_runtime::runner::NodeHandle;
 use std::path::PathBuf;
 
-/// Time between two looks for something to record.
+/// Interval for polling for changes to record.
 const RECORDS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What the handlers share. Each request clones it many times over, so that is cheap.
@@ -66,7 +66,7 @@ pub struct Parts {
 
 /// Who may use the API, and how the API ends.
 pub struct AuthConfig {
-    /// Keeps out what web pages make browsers ask.
+    /// Rejects cross-site browser requests.
     pub gate: OriginCheck,
     /// Knows who belongs to a closed cluster.
     pub keyring: Arc<Keyring>,
@@ -174,8 +174,8 @@ impl Api {
         }
     }
 
-    /// Asks another gateway; `what` is its address, path and question. In a closed cluster gateways know each other by
-    /// their keys.
+    /// A request to another gateway; `what` is its address, path and query. In a closed cluster gateways authenticate
+    /// each other by key.
     pub(super) fn get(&self, what: &str) -> reqwest::RequestBuilder {
         let scheme = if self.keyring.roster().closed().api { "https" } else { "http" };
         self.http.get(format!("{scheme}://{what}"))

@@ -1,4 +1,4 @@
-//! Requests that last, such as watches, leave room for others.
+//! Limits long-lived requests, such as watches, to leave room for others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ const LASTING_MAX: usize = 384;
 #[derive(Clone)]
 pub(super) struct StreamLimit {
     free: Arc<Semaphore>,
-    /// Whether the last request that wanted one got none.
+    /// Whether the last request for a slot was refused.
     full: Arc<AtomicBool>,
 }
 
@@ -32,7 +32,7 @@ impl Default for StreamLimit {
     }
 }
 
-/// Gives a request its place until its answer has ended, or refuses it if there is none.
+/// Reserves a slot for a request until its response ends, or refuses it if none is free.
 pub(super) async fn hold(
     places: &StreamLimit,
     request: Request,
@@ -47,7 +47,7 @@ pub(super) async fn hold(
         discard(waits, request.into_body());
         let why = format!("{LASTING_MAX} watches and streams of readings are open, which is the most; close some");
         let mut refusal = Failure::busy(why).into_response();
-        // A connection that is kept would take a place from others.
+        // Keeping the connection alive would occupy a connection slot.
         refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         return refusal;
     };

@@ -16,7 +16,7 @@ use sensorctl_runtime::access::{Identity, Keyring, Kind, Token};
 use std::sync::Arc;
 
 impl Closed {
-    /// Somebody who knows the gateway by its key, and shows this one.
+    /// A client that authenticates the gateway by key, and presents this key.
     fn client(&self, shows: Option<&Keyring>) -> reqwest::Client {
         let key = self.keyring.key();
         by_key::client(move |shown| *shown == key, shows).build().unwrap()

@@ -1,4 +1,4 @@
-//! TLS on the API's port, and towards other gateways. Keys count here, whatever the certificates around them say.
+//! TLS on the API's port, and towards other gateways. Only keys are verified, not the certificates that carry them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -73,7 +73,7 @@ impl Tls {
         Ok((Either::Right(stream), Some(Secured { key })))
     }
 
-    /// What is shown to a client that has called this address of the machine.
+    /// The TLS configuration for a client that connected to this local address.
     fn config_at(&self, addr: IpAddr) -> Arc<ServerConfig> {
         let mut certificate = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         if certificate.0.len() < ADDRS_MAX && certificate.0.insert(addr) {
@@ -104,7 +104,7 @@ fn config(
     let config = config.expect("the provider has suites for each version");
     let config = config.with_client_cert_verifier(Arc::new(clients));
     let mut config = config.with_cert_resolver(Arc::new(CertificateResolver { own, certificate }));
-    // A session that goes on later would outlive the removal of its key.
+    // A resumed session would outlive the removal of its key.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config)
@@ -114,7 +114,7 @@ fn hints() -> Vec<DistinguishedName> {
     vec![DistinguishedName::in_sequence(NO_AUTHORITY)]
 }
 
-/// Chooses what a client is shown.
+/// Chooses the certificate for a client.
 #[derive(Debug)]
 struct CertificateResolver {
     own: Arc<CertifiedKey>,
@@ -129,7 +129,7 @@ impl ResolvesServerCert for CertificateResolver {
     }
 }
 
-/// Lets clients prove any key, or none. What a key may do is judged with each request.
+/// Accepts any client key, or none. Keys are authorized per request.
 #[derive(Debug)]
 struct AnyClient {
     schemes: WebPkiSupportedAlgorithms,

@@ -1,8 +1,8 @@
-//! Diagnosis of this gateway's own sensors: their readings are judged on their way in, and those of a faulty one marked.
+//! Diagnosis of this gateway's own sensors: readings are checked on intake, and those of faulty sensors are marked.
 //!
-//! A sensor is judged by its own past when a reading arrives. It is compared with its peers, the sensors that measure the
-//! same, beside the readings: every two seconds and once for each group, so that no reading waits for it. [`store`] keeps
-//! what was learned across restarts.
+//! Each arriving reading is checked against its sensor's past. The comparison with peers, the sensors that measure the
+//! same thing, runs in the background every two seconds, once per group, so that no reading waits for it. [`store`]
+//! persists the learned state across restarts.
 
 mod store;
 
@@ -40,7 +40,7 @@ const COMPARISONS_MIN: u32 = 24;
 /// After a start, the node may lack the channel of a stored sensor for this long: a crash has lost its last readings.
 const RETURNS_WITHIN: Duration = Duration::from_secs(6 * 3600);
 
-/// Judges readings of own sensors. Cheap to clone.
+/// Checks the readings of local sensors. Cheap to clone.
 #[derive(Clone)]
 pub struct Diagnoser(Arc<Shared>);
 
@@ -57,11 +57,11 @@ struct Shared {
 #[derive(Default)]
 struct Sensors {
     by_channel: BTreeMap<Channel, Box<Sensor>>,
-    /// What was learned before the start, of sensors that have not spoken since.
+    /// Restored state of sensors that have not reported since the start.
     stored: BTreeMap<Channel, Learned>,
     /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
     awaited: BTreeMap<Channel, Mono>,
-    /// Whether a lasting fault has begun or ended, or a sensor has gone, since all that was saved.
+    /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.
     has_news: bool,
     /// Whether a task compares them with their peers.
     are_compared: bool,
@@ -72,7 +72,7 @@ struct Sensors {
 struct Sensor {
     diagnosis: Diagnosis,
     limits: Limits,
-    /// What rules, name and unit say of it.
+    /// Derived from the rules, its name and its unit.
     setup: Setup,
     /// When its last reading came.
     read_at: Mono,
@@ -96,12 +96,12 @@ struct Setup {
 }
 
 impl Diagnoser {
-    /// Judges the sensors of `node`, and forgets what it has learned when it ends.
+    /// Diagnoses the sensors of `node`, without persisting the learned state.
     pub fn new(node: NodeHandle, fuser: Fuser, config: FusionConfig) -> Self {
         Self::open(node, fuser, config, None)
     }
 
-    /// The same, but what it learns is kept in the data directory, if there is one.
+    /// Like `new`, but persists the learned state in the data directory, if there is one.
     pub(crate) fn open(node: NodeHandle, fuser: Fuser, config: FusionConfig, dir: Option<&Path>) -> Self {
         let now = node.clock().now().mono;
         let dir = if config.diagnose { dir } else { None };
@@ -113,8 +113,8 @@ impl Diagnoser {
         Self(Arc::new(Shared { node, fuser, config, sensors, levels, store: store.map(AsyncMutex::new) }))
     }
 
-    /// Takes the good quality from readings of faulty sensors, whose notes say why; and says in which steps sensors
-    /// measure that state no uncertainty.
+    /// Downgrades readings of faulty sensors, with the reason in their notes. Also sets the resolution of sensors that
+    /// state no uncertainty.
     pub fn mark(&self, readings: &mut [(Channel, Reading)]) {
         if !self.0.config.diagnose {
             return;
@@ -166,7 +166,7 @@ impl Diagnoser {
         }
     }
 
-    /// Writes down what was learned.
+    /// Persists the learned state.
     pub(crate) async fn save(&self) {
         self.0.save(|_, _| true).await;
     }
@@ -197,7 +197,7 @@ impl Diagnoser {
         let _ = self.0.drop_gone().await;
     }
 
-    /// The faults that stand, by channel.
+    /// The active faults, by channel.
     pub fn standing(&self) -> Vec<StandingFault> {
         let now = self.0.node.clock().now().wall;
         let mut sensors = self.0.sensors();
@@ -217,7 +217,7 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
     loop {
         ticks.tick().await;
         let Some(shared) = shared.upgrade() else { return };
-        // A node that has stopped answers nobody, and is sent no readings either.
+        // A stopped node answers no requests and receives no readings.
         if shared.drop_gone().await.is_err() {
             return;
         }
@@ -232,7 +232,7 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
 }
 
 impl Sensors {
-    /// The groups and directions in which most sensors have just leapt.
+    /// The groups and directions in which most sensors have just jumped.
     fn shared_jumps(&self, now: Mono) -> Vec<Jump> {
         let mut counts: BTreeMap<Jump, usize> = BTreeMap::new();
         for jump in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(|sensor| sensor.jump()) {
@@ -242,7 +242,7 @@ impl Sensors {
     }
 }
 
-/// A doubted leap within a group.
+/// A suspect jump within a group.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Jump {
     group: u64,
@@ -295,7 +295,7 @@ impl Sensor {
         Some(Jump { group, size, is_up: by > 0.0 })
     }
 
-    /// Takes a comparison, once for each reading. Whether its lasting fault is another one than the last time.
+    /// Applies a comparison, once per reading. Returns whether the lasting fault has changed.
     fn compare(&mut self, comparison: Option<Comparison>) -> bool {
         if let Some(comparison) = comparison.filter(|comparison| self.compared != Some(comparison.time)) {
             self.compared = Some(comparison.time);
@@ -374,7 +374,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes down what was learned, if that `is_due` by the store and by whether there are news.
+    /// Persists the learned state if `is_due`, which gets the store and whether there are unsaved changes.
     async fn save(&self, is_due: impl FnOnce(&Store, bool) -> bool) {
         let Some(store) = &self.store else { return };
         let mut store = store.lock().await;
@@ -454,10 +454,10 @@ impl Shared {
     }
 }
 
-/// Tells the sensors beside a battery's voltage whether that is low.
+/// Propagates a battery's low-voltage state to its sibling sensors.
 fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel, reading: &Reading, is_low: bool) {
     let folder = &voltage.as_str()[..voltage.as_str().rfind('/').map_or(0, |slash| slash + 1)];
-    // The channels of a place stand together, among those of the places within it.
+    // Channels with the same parent path are contiguous, interleaved with those of nested paths.
     let within = sensors.range_mut::<str, _>((Bound::Included(folder), Bound::Unbounded));
     let within = within.take_while(|(other, _)| other.as_str().starts_with(folder));
     for (_, sensor) in within.filter(|(other, _)| *other != voltage && !other.as_str()[folder.len()..].contains('/')) {
@@ -465,7 +465,7 @@ fn note_battery(sensors: &mut BTreeMap<Channel, Box<Sensor>>, voltage: &Channel,
     }
 }
 
-/// The note has the fault's word first: estimates give it as the reason why they do not use a reading.
+/// The note starts with the fault's name, which estimates use as the reason for rejecting the reading.
 fn mark_faulty(reading: &mut Reading, verdict: &Verdict) {
     let mut note = format!("{}: {}", verdict.fault.as_str(), verdict.why);
     while note.len() > NOTE_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! The way of readings into the node, for everything that brings some: sources, HTTP requests, streams and recordings.
+//! The intake path of all readings: from sources, HTTP requests, streams and recordings.
 //!
 //! [`crate::formats`] parses them, [`recording`] reads recorded ones, [`diagnosis`] marks those of faulty sensors, and
 //! [`Intake`] gives them to the node.
@@ -34,9 +34,9 @@ const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Readings of a source on their way to the node.
 pub struct Sensed {
-    /// When the source gave them.
+    /// When the source produced them.
     pub at: Mono,
-    /// What it gave.
+    /// The readings.
     pub readings: Readings,
     /// A query that is answered once the node has these readings.
     pub question: Option<SourceQuery>,
@@ -71,8 +71,7 @@ impl Intake {
         Self { units, ..self }
     }
 
-    /// Gives a client's readings to the node, after all that were given before. The answer comes once they are as safe as
-    /// `ack` asks.
+    /// Submits a client's readings to the node, in order. The reply comes once they reach the `ack` level.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped, or is about to.
@@ -114,7 +113,7 @@ impl Intake {
         }
     }
 
-    /// Gives what the sources say to the node until it stops, or the last source does.
+    /// Forwards the sources' readings until the node or the last source stops.
     pub async fn run(&self, sensed: mpsc::Receiver<Sensed>) {
         tokio::select! {
             () = self.forward(sensed) => {}
@@ -127,7 +126,7 @@ impl Intake {
             self.units.apply(&mut readings);
             self.diagnoser.mark(&mut readings);
             if matches!(question, Some(SourceQuery::Past(_))) {
-                // The newest first: then the node tells others of that one alone, and keeps them all.
+                // Newest first, so that the node gossips only that one but stores them all.
                 readings.reverse();
             }
             if self.node.sense(readings).await.is_err() {
@@ -154,7 +153,7 @@ impl Intake {
         self.diagnoser.drop_gone().await;
     }
 
-    /// Writes down what was learned of the own sensors.
+    /// Persists the learned state of the local sensors.
     pub(crate) async fn save_learned(&self) {
         self.diagnoser.save().await;
     }
@@ -164,7 +163,7 @@ impl Intake {
         &self.diagnoser
     }
 
-    /// The faults of own sensors that stand, by channel.
+    /// The active faults of local sensors, by channel.
     pub fn standing_faults(&self) -> Vec<StandingFault> {
         self.diagnoser.standing()
     }
@@ -172,7 +171,7 @@ impl Intake {
 
 /// Answers a source after all that the node was given before.
 async fn reply(node: NodeHandle, question: SourceQuery) {
-    // Whoever does not wait any more has stopped, as a node has that does not answer.
+    // Errors only mean that the source or the node has stopped.
     match question {
         SourceQuery::Past(answer) => {
             while is_congested(&node).await.unwrap_or(false) && !node.is_leaving() {
@@ -194,7 +193,7 @@ async fn is_congested(node: &NodeHandle) -> Result<bool, AskError> {
 
 /// Whether everything that the node has taken is on disk.
 async fn is_kept(node: &NodeHandle) -> Result<bool, AskError> {
-    // Before its first stamp it writes nothing down.
+    // The node persists nothing before its first stamp.
     if !node.inspect(|node, _| node.start().is_some()).await? {
         return Ok(false);
     }

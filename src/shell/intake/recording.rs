@@ -42,7 +42,7 @@ pub struct Row {
     pub sensor: String,
 }
 
-/// Reads rows until `take` says enough. Rows that make no sense are given to `take` as errors.
+/// Reads rows until `take` returns false. Invalid rows are passed to it as errors.
 ///
 /// # Errors
 /// If the file cannot be read, has no such header, or has no row for this node.
@@ -86,7 +86,7 @@ pub fn is_recording(path: &Path) -> bool {
     read.is_ok() && (is_known || rows == 0)
 }
 
-/// What a setting says of a name. Both may write an accent in their own way.
+/// Looks a name up in a setting, ignoring differences in Unicode normalization.
 fn said_of<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
     let in_other_spelling = || setting.iter().find(|(key, _)| composed(key) == name).map(|(_, said)| said);
     setting.get(name).or_else(|| if name.is_ascii() { None } else { in_other_spelling() })

@@ -1,6 +1,6 @@
 //! What Home Assistant has to know of a value to show it: its MQTT discovery.
 //!
-//! Each value has a message of its own that the broker keeps. An empty one takes the value away.
+//! Each entity has its own retained message. An empty one removes the entity.
 
 use serde_json::{Map, Value, json};
 
@@ -8,7 +8,7 @@ use crate::outputs::published::REFRESH_INTERVAL;
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::id::Hash;
 
-/// Gateways whose state tells Home Assistant whether anybody sends. More than these hardly fail at once.
+/// Maximum number of gateways in an entity's availability list. More than these rarely fail at once.
 const GATEWAYS_MAX: usize = 10;
 
 /// A value without a new message for this long is unavailable: a broker that lost power has published no will.
@@ -19,15 +19,15 @@ const EXPIRE_AFTER_S: u64 = 3 * REFRESH_INTERVAL.as_secs();
 pub struct Entity {
     /// The topic of its value.
     pub topic: String,
-    /// What people read.
+    /// The display name.
     pub name: String,
     /// The unit of its value.
     pub unit: Option<String>,
     /// What kind of quantity it is.
     pub kind: Kind,
-    /// True for the sign beside a value that tells whether a sensor is rejected.
+    /// True for the binary sensor that shows whether a sensor is rejected.
     pub is_doubt: bool,
-    /// True for the sign that tells whether an alarm rings.
+    /// True for the binary sensor that shows whether an alarm is firing.
     pub is_alarm: bool,
     /// True while its sensors are dead, or nobody knows its state.
     pub is_unavailable: bool,
@@ -35,26 +35,26 @@ pub struct Entity {
 
 /// The device that holds all entities of a cluster.
 pub struct Device<'a> {
-    /// With what the topics begin.
+    /// The topic prefix.
     pub prefix: &'a str,
     /// The cluster's name.
     pub cluster: &'a str,
-    /// Where Home Assistant listens.
+    /// Home Assistant's discovery prefix.
     pub discovery: &'a str,
 }
 
 impl Device<'_> {
-    /// By which Home Assistant knows the device, whatever it is called.
+    /// The device's stable id in Home Assistant.
     pub fn id(&self) -> String {
         format!("sensorctl-{}", short(self.prefix))
     }
 
-    /// The topics of all that was ever told of this device.
+    /// The filter that matches all discovery topics of this device.
     pub fn topics(&self) -> String {
         format!("{}/+/{}/+/config", self.discovery, self.id())
     }
 
-    /// Where and how an entity is announced. Somebody sends while one of `gateways` is online.
+    /// The discovery topic and payload of an entity. It is available while one of `gateways` is online.
     pub fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
         let id = entity.id();
         let component = if entity.is_doubt || entity.is_alarm { "binary_sensor" } else { "sensor" };

@@ -42,7 +42,7 @@ impl Reply {
         Self { status: StatusCode::from_u16(status).unwrap(), body: body.to_owned(), retry_after: None }
     }
 
-    /// Whether the target has examined the data and found fault with it, and the body has one of these phrases.
+    /// Whether the target rejected the data itself, with one of these phrases in the body.
     pub fn objects(&self, phrases: &[&str]) -> bool {
         matches!(self.status.as_u16(), 400 | 409 | 422 | 500) && phrases.iter().any(|it| self.body.contains(it))
     }

@@ -21,7 +21,7 @@ use crate::outputs::output::{Down, Outcome, Output, Refusal};
 use crate::outputs::points::{Point, PointKind};
 use sensorctl_runtime::clock::Clock;
 
-/// What estimates are called there, and readings.
+/// The measurement names of estimates and readings.
 const ESTIMATE: &str = "sensorctl_estimate";
 const READING: &str = "sensorctl_reading";
 /// The database, unless the address names one.
@@ -40,14 +40,14 @@ pub struct Influx {
     target: Target,
     /// Where lines are written to.
     write: Url,
-    /// What makes the database, in version 1.
+    /// The URL that creates the database, in version 1.
     make: Option<Url>,
     clock: Clock,
     is_slow: AtomicBool,
 }
 
 impl Influx {
-    /// Speaks to nobody yet.
+    /// Does not connect yet.
     ///
     /// # Errors
     /// What is wrong with the settings.
@@ -80,7 +80,7 @@ impl Influx {
     }
 }
 
-/// Where lines go, and what makes the database for them.
+/// The URLs for writing and for creating the database.
 fn addresses(url: &Url) -> (Url, Option<Url>) {
     let mut write = url.clone();
     write.set_path(&format!("{}/write", url.path().trim_end_matches('/').trim_end_matches("/write")));
@@ -146,7 +146,7 @@ fn gzip(text: &str) -> Vec<u8> {
     encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all")
 }
 
-/// Each point as a line. All numbers are written as such: the first one fixes the type of a field for ever.
+/// Encodes each point as a line. All numbers are floats, since the first write fixes a field's type permanently.
 fn lines(points: &[Point]) -> String {
     let mut text = String::new();
     for point in points {

@@ -74,7 +74,7 @@ pub(crate) struct OutputHandle {
     sender: Option<Sender>,
 }
 
-/// Starts what is configured. Those that cannot send say so to `problems`.
+/// Starts the configured outputs. They report failures to `problems`.
 pub fn start(
     mqtt: Option<MqttConfig>,
     outputs: Vec<OutputConfig>,
@@ -196,8 +196,8 @@ fn channel(config: &OutputConfig, node: &NodeHandle) -> Channel {
     delivery::channel(&params.region, &target(&format!("{}{}", config.s3_endpoint, config.url), &params.addr))
 }
 
-/// A text that is the same on all gateways that speak to the same target. An address of the machine itself is another target on each
-/// machine; `addr` is where others reach the gateway.
+/// A key that is equal on all gateways with the same target. A local address is a different target on each machine;
+/// `addr` is the gateway's advertised address.
 fn target(url: &str, addr: &str) -> String {
     let host = url.parse().ok().and_then(|url: Url| url.host_str().map(str::to_owned)).unwrap_or_default();
     let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();

@@ -63,7 +63,7 @@ impl Monitor {
         self.report(Problem::Failing, &format!("cannot be reached: {why}{waiting}"));
     }
 
-    /// The target refuses this gateway, and will until somebody acts.
+    /// The target refuses this gateway until an operator intervenes.
     pub fn on_denied(&self, why: &str) {
         self.record_failure(why);
         self.report_now(Problem::Failing, &format!("fails: {why}"));

@@ -1,7 +1,7 @@
-//! Tells an MQTT broker every estimate and alarm, and Home Assistant how to show them.
+//! Publishes every estimate and alarm to an MQTT broker, with Home Assistant discovery.
 //!
-//! The broker keeps the newest message of each topic, so whoever comes later sees everything at once. Nothing old is sent after an
-//! outage: Home Assistant takes no old values.
+//! Messages are retained, so late subscribers see everything at once. There is no backfill after an outage: Home
+//! Assistant accepts no old values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,14 +35,14 @@ use sensorctl_core::view::Liveness;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-/// Time between two looks at what is new.
+/// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// First wait before the next connection, and the longest.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// A connection that has stood for this long was no accident.
+/// A connection that lasts this long counts as stable.
 const STOOD: Duration = Duration::from_secs(30);
-/// What Home Assistant shows is taken away if there has been nothing to send for it for this long.
+/// A Home Assistant entity is removed after this long without anything to send for it.
 const ABSENT_MAX: Duration = Duration::from_secs(60);
 /// Messages of the broker that may wait: one for each gateway and each entity when a connection begins.
 const INBOX: usize = 100_000;
@@ -78,7 +78,7 @@ struct Session<'a> {
     rights: Rights,
     table: Table,
     last_published: LastPublished,
-    /// What Home Assistant was told, by topic, and since when there is nothing to send for it.
+    /// The published discovery messages by topic, and since when each has had nothing to send.
     announced: BTreeMap<String, (String, Option<Mono>)>,
 }
 
@@ -174,7 +174,7 @@ impl<'a> Session<'a> {
             Some(("status", gateway)) if !gateway.is_empty() => {
                 let is_online = text == "online";
                 if !is_online && gateway == self.node.params().node.as_str() {
-                    // The will of a connection that the broker had not missed yet.
+                    // The will of an earlier connection, whose loss the broker has only now detected.
                     return Ok(self.link.keep(&received.topic, "online").await?);
                 }
                 self.table.on_status(gateway, is_online);
@@ -280,7 +280,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Tells Home Assistant what is new, and takes away what is gone.
+    /// Announces new entities to Home Assistant, and removes those that are gone.
     async fn announce(&mut self, configs: BTreeMap<String, String>, now: Mono) -> Result<(), Ended> {
         let mut gone = BTreeSet::new();
         for (topic, (_, absent)) in &mut self.announced {
@@ -337,7 +337,7 @@ impl<'a> Session<'a> {
         self.node.inspect(read).await
     }
 
-    /// For each alarm rule, how many of its alarms ring in the cluster.
+    /// The number of firing alarms in the cluster, per rule.
     async fn alarms(&self) -> Result<Vec<Topic>, AskError> {
         let known = |node: &Node, now| (node.view(now), node.alarm_rules(), node.rules_in_use().clone());
         let (view, rules, agreed) = self.node.inspect(known).await?;

@@ -1,4 +1,4 @@
-//! Tells a NATS server, each estimate and each reading by a message of its own.
+//! Publishes each estimate and reading to NATS as a separate message.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -17,14 +17,14 @@ use sensorctl_core::id::Hash;
 
 /// Where servers listen, unless the address says otherwise.
 const PORT: u16 = 4222;
-/// Digits of the text by which streams know a message.
+/// Length of the id by which streams deduplicate messages.
 const ID_DIGITS: usize = 32;
 
 /// One or several NATS servers.
 pub struct Nats {
     config: OutputConfig,
     servers: Vec<Server>,
-    /// What the server knows this gateway by.
+    /// This gateway's client name.
     name: String,
     /// The connection that was good last.
     link: Mutex<Option<Link>>,
@@ -33,7 +33,7 @@ pub struct Nats {
 }
 
 impl Nats {
-    /// Speaks to nobody yet, and later as this gateway.
+    /// Does not connect yet. `gateway` will identify the client.
     ///
     /// # Errors
     /// What is wrong with the settings.
@@ -44,7 +44,7 @@ impl Nats {
         Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 
-    /// A connection that stands.
+    /// Returns an open connection.
     async fn link(&self, old: Option<Link>) -> Result<Link, String> {
         if let Some(mut link) = old
             && link.ping().await.is_ok()
@@ -76,7 +76,7 @@ impl Nats {
             Ok(refused) => refused,
             Err(PublishError::Later(why, _) | PublishError::Refused(why)) => return Outcome::RetryLater(why.into()),
         };
-        // Whoever only asks whether the server is there keeps no connection.
+        // A mere connectivity test does not keep the connection.
         *current = (!points.is_empty()).then_some(link);
         refused.first().map_or(Outcome::Accepted, |why| Outcome::PartlyAccepted(refused.len(), why.clone()))
     }
@@ -107,7 +107,7 @@ fn server(url: &str, ca_file: &str) -> Option<Server> {
     })
 }
 
-/// What is said of a point; nothing if there is no estimate any more.
+/// The message for a point; `None` if its estimate no longer exists.
 fn message(point: &Point) -> Option<Message> {
     point.quality.number()?;
     let labels = point.labels.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));

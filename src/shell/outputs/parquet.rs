@@ -1,7 +1,7 @@
 //! Parquet files in a folder or in S3: one for each block of the history, and one for each run of checkpoints.
 //!
-//! A file's name says what it holds, so it does not matter who writes it, or how often. Files are never refused for good: every
-//! error is one of the way to their destination.
+//! File names are determined by their content, so any gateway may write a file, any number of times. Files are never
+//! rejected permanently: every error is a transport error.
 
 use tokio::sync::Mutex;
 
@@ -32,7 +32,7 @@ pub struct Parquet {
 
 enum Target {
     Folder(Folder),
-    /// With what the keys begin with.
+    /// A bucket and a key prefix.
     Bucket(Box<Bucket>, String),
 }
 
@@ -117,7 +117,7 @@ fn day(from: Wall) -> String {
     time.unwrap_or(jiff::Timestamp::MAX).strftime("date=%Y-%m-%d").to_string()
 }
 
-/// The file of a block. Readers leave out files that begin with a dot or a line.
+/// The file name of a block. Readers skip names that begin with a dot or an underscore.
 fn name(block: &Header) -> String {
     let gateway = block.node.as_str().trim_start_matches(['.', '_']);
     format!("{gateway}-{}-{:06}.parquet", &block.store.to_string()[..STORE_DIGITS], block.number)

@@ -1,7 +1,7 @@
-//! What databases are told: the estimates of committed checkpoints, and readings.
+//! The points sent to databases: the estimates of committed checkpoints, and readings.
 //!
-//! All gateways hold the same checkpoints, and a gateway's keepers the same readings. So it does not matter which of them sends: it
-//! is the same to the bit, and what comes twice changes nothing.
+//! All gateways store the same checkpoints, and a gateway's history replicas the same readings. Any of them may send:
+//! the points are bit-identical, and duplicates change nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use sensorctl_core::system::{NodeInfo, node_channel};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-/// What a point is of, by name and in the order of names. None is empty.
+/// A point's labels, sorted by name. None is empty.
 pub type Labels = Arc<[(&'static str, String)]>;
 
 /// An estimate or a reading at a time.
@@ -30,14 +30,14 @@ pub struct Point {
     pub labels: Labels,
     /// When the checkpoint was taken that holds the estimate, or the sensor was read.
     pub at: Wall,
-    /// The value, if there is one. That of an estimate can be believed.
+    /// The value, if there is one. An estimate has one only if it is reliable.
     pub value: Field,
     /// Its standard uncertainty.
     pub sigma: Field,
-    /// 1 if it can be believed. 0 if the sensors contradict each other or say too little, or the source does not stand behind its
-    /// value.
+    /// 1 if reliable. 0 if the sensors are inconsistent or insufficient, or the source does not report its value as
+    /// good.
     pub quality: Field,
-    /// The same in a word, for those who read words.
+    /// The quality as a word, for targets that accept text.
     pub word: Quality,
     /// The value of a reading as its sensor's calibration record corrects it.
     pub calibrated: Field,
@@ -176,7 +176,7 @@ pub fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimat
 }
 
 fn numbers(estimates: &[Estimate]) -> BTreeMap<&Subject, Numbers> {
-    // Each sensor counts its own, and there is no estimate.
+    // Counters are per sensor, and have no estimate.
     let worthy = estimates.iter().filter(|estimate| estimate.kind != Kind::Counter);
     worthy.map(|estimate| (&estimate.subject, numbers_of(estimate))).collect()
 }

@@ -30,7 +30,7 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Speaks to nobody yet.
+    /// Does not connect yet.
     ///
     /// # Errors
     /// What is wrong with the settings.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sensorctl_core::time::Mono;
 
-/// Programs that listen may store every message: values follow each other no faster than this.
+/// Minimum interval between values, since subscribers may store every message.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// An unchanged value is sent again after this time, so that subscribers can tell it from an abandoned one.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -17,16 +17,16 @@ pub struct Publication {
     pub topic: String,
     /// The body of the message.
     pub payload: String,
-    /// What somebody may wait for: a message with another one of these is sent at once.
+    /// The state that subscribers may be waiting for: a change of it is sent at once.
     pub state: String,
 }
 
-/// What was told last on each topic.
+/// The last message published on each topic.
 #[derive(Debug, Default)]
 pub struct LastPublished(BTreeMap<String, (Publication, Mono)>);
 
 impl LastPublished {
-    /// Those sayings that are to be sent now.
+    /// The publications that are due now.
     pub fn news(&mut self, sayings: Vec<Publication>, now: Mono) -> Vec<Publication> {
         let is_news = |saying: &Publication| match self.0.get(&saying.topic) {
             None => true,

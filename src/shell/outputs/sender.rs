@@ -1,8 +1,8 @@
-//! Who speaks for the cluster: one gateway of all that reach the same broker.
+//! Elects one sender among the gateways that reach the same broker.
 //!
-//! The broker is the judge. It keeps one message that names the sender, and it says `offline` for each gateway whose connection
-//! ends. Whoever sees that the sender is gone names itself. If two do so at a time, the broker passes both messages on to all in
-//! one order, and the last one counts. So there is one sender, also while gateways cannot hear each other.
+//! The broker arbitrates. It retains one message that names the sender, and publishes `offline` for each gateway that
+//! disconnects. A gateway that sees the sender gone claims the role. Concurrent claims reach all gateways in the same
+//! order, and the last one wins. So there is one sender even while gateways are partitioned from each other.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 
 use sensorctl_core::time::Mono;
 
-/// What the broker has kept is there after this time.
+/// Time allowed for retained messages to arrive.
 const SETTLED: Duration = Duration::from_secs(1);
-/// The sender says this often that it is there.
+/// Interval at which the sender renews its claim.
 pub const REPEATED: Duration = Duration::from_secs(10);
-/// A sender that has said nothing for this long is gone: a broker that was off cannot tell.
+/// A sender that is silent for this long is gone: a broker that was down cannot report that.
 const SILENT: Duration = Duration::from_secs(30);
-/// A gateway that hears more of the cluster than the sender takes its place after this time.
+/// A gateway that sees more of the cluster than the sender takes over after this time.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 
 /// The message that names the sender.
@@ -25,23 +25,23 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 pub struct Claim {
     /// The gateway that sends.
     pub gateway: String,
-    /// Gateways that it hears, itself included.
+    /// The number of gateways that it sees, itself included.
     pub hears: usize,
 }
 
-/// What a broker says of the gateways that reach it.
+/// The state of the gateways, as the broker reports it.
 #[derive(Debug)]
 pub struct Table {
     me: String,
     connected: Mono,
     online: BTreeMap<String, bool>,
     claim: Option<(Claim, Mono)>,
-    /// Since when this gateway hears more than the sender.
+    /// Since when this gateway has seen more gateways than the sender.
     better_since: Option<Mono>,
 }
 
 impl Table {
-    /// As a connection of gateway `me` begins.
+    /// The initial state for a new connection of gateway `me`.
     pub fn new(me: &str, now: Mono) -> Self {
         Self { me: me.to_owned(), connected: now, online: BTreeMap::new(), claim: None, better_since: None }
     }
@@ -51,7 +51,7 @@ impl Table {
         self.online.insert(gateway.to_owned(), is_online);
     }
 
-    /// A gateway says that it sends; `None` if that is no longer known.
+    /// Handles a sender's claim; `None` if the sender is no longer known.
     pub fn on_claim(&mut self, claim: Option<Claim>, now: Mono) {
         self.claim = claim.map(|claim| (claim, now));
     }
@@ -66,7 +66,7 @@ impl Table {
         self.claim.as_ref().is_some_and(|(claim, _)| claim.gateway == self.me)
     }
 
-    /// What this gateway is to say now, if it is the sender or ought to be. It hears `hears` gateways.
+    /// The claim to publish now, if this gateway is or should be the sender. It sees `hears` gateways.
     pub fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
         let own = Claim { gateway: self.me.clone(), hears };
         let Some((claim, published)) = &self.claim else {

@@ -22,7 +22,7 @@ use sensorctl_core::time::Wall;
 const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// How long output is read after the command has ended. A process that it left behind may hold the pipe for ever.
 const REST_TIMEOUT: Duration = Duration::from_millis(200);
-/// Characters of output that a complaint repeats.
+/// Characters of output that an error quotes.
 const EXCERPT_MAX: usize = 80;
 
 pub async fn run(config: ExecSource, feed: &Feed) {
@@ -59,7 +59,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
         tokio::select! {
             _ = &mut reading => child.wait().await,
             status = child.wait() => {
-                // All that the command wrote stands in the pipes; their end is not waited for.
+                // All of the command's output is already in the pipes; do not wait for EOF.
                 let _ = timeout(REST_TIMEOUT, reading).await;
                 status
             }
@@ -124,7 +124,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
     }
 }
 
-/// The number of what is no JSON.
+/// Parses non-JSON output as a number.
 fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), String> {
     let content = match config.field {
         Some(field) => text

@@ -1,4 +1,4 @@
-//! What every source is given: a way to send, to fail, and to be looked at.
+//! The interface through which a source sends readings, reports failures and exposes its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -25,7 +25,7 @@ use sensorctl_runtime::clock::Clock;
 const SKIPPED_MAX: usize = 100;
 const OTHERS: &str = "(others)";
 
-/// One source's way to the node.
+/// One source's connection to the node.
 pub struct Feed {
     name: String,
     kind: &'static str,
@@ -53,7 +53,7 @@ struct State {
     is_refusing: bool,
     readings: u64,
     failures: u64,
-    /// What keeps a part of the input away while the rest comes.
+    /// A fault that blocks part of the input while the rest arrives.
     fault: Option<String>,
     /// What was left out of the input: why, and how often.
     skipped: BTreeMap<String, (String, u64)>,
@@ -104,7 +104,7 @@ impl Feed {
         self.send_beside(readings, Vec::new()).await;
     }
 
-    /// Sends the readings of lines. A line that is none is refused alone.
+    /// Sends the readings of lines. Invalid lines are rejected individually.
     pub async fn send_lines(&self, lines: impl IntoIterator<Item = Line>) {
         let (readings, refused) = self.read_lines(lines);
         self.send_beside(readings, refused).await;
@@ -119,7 +119,7 @@ impl Feed {
     pub async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
         self.send_asking(readings, refused, Some(SourceQuery::Past(answer))).await;
-        // It is not asked if there are no readings.
+        // No query is sent if there are no readings.
         let _ = taken.await;
     }
 
@@ -214,7 +214,7 @@ impl Feed {
         (readings, refused)
     }
 
-    /// Takes note of a failure, and says so on the source's channels, or on `channel` before there are any.
+    /// Records a failure, and publishes it on the source's channels, or on `channel` if there are none yet.
     pub async fn fail(&self, channel: &str, why: impl Into<String>) {
         let why = why.into();
         {
@@ -232,7 +232,7 @@ impl Feed {
         self.all_offline(readings, &why).await;
     }
 
-    /// Takes note that what the source listens to cannot be reached. What its sensors have said stays true meanwhile.
+    /// Records that the source's upstream is unreachable. Earlier readings stay valid meanwhile.
     pub fn lose(&self, why: &str) {
         let mut state = self.state.lock().expect("no holder panics");
         state.failures += 1;
@@ -242,20 +242,20 @@ impl Feed {
         state.error = Some(why.to_owned());
     }
 
-    /// It can be reached again.
+    /// Records that the upstream is reachable again.
     pub fn find(&self) {
         if self.state.lock().expect("no holder panics").error.take().is_some() {
             info!("works again");
         }
     }
 
-    /// Says that some sensors have gone, unless that has been said.
+    /// Reports sensors as gone, unless already reported.
     pub(super) async fn offline(&self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str) {
         let readings = self.tracker().fail(|channel, known| !known.is_bad && has_gone(channel, known), why, self.now());
         self.send_bad(readings).await;
     }
 
-    /// Says that no sensor answers. `configured` are bad readings for those that may never have done so.
+    /// Reports all sensors as offline. `configured` are bad readings for those that may never have responded.
     pub(super) async fn all_offline(&self, configured: Readings, why: &str) {
         let mut readings: BTreeMap<_, _> = configured.into_iter().collect();
         readings.extend(self.tracker().fail(|_, known| known.is_fed || known.is_listed, why, self.now()));
@@ -280,7 +280,7 @@ impl Feed {
         *count += 1;
     }
 
-    /// Says what keeps a part of the input away, or that nothing does. Readings of the rest do not end that.
+    /// Sets or clears a fault that blocks part of the input. Readings from the rest do not clear it.
     pub(super) fn set_fault(&self, fault: Option<String>) {
         let mut state = self.state.lock().expect("no holder panics");
         if state.fault != fault

@@ -35,7 +35,7 @@ pub async fn run(config: HwmonSource, feed: &Feed) {
     }
 }
 
-/// What a file of the kernel says.
+/// A sensor read from a sysfs file.
 #[derive(Clone, Debug)]
 struct Sensor {
     /// Its file, by a path that stays the same when devices are numbered anew.
@@ -123,7 +123,7 @@ fn read_device(device: &Path) -> Vec<Sensor> {
     sensors.collect()
 }
 
-/// Files such as `temp1_input`, with their stem and type. A power that is only told as an average is that.
+/// Files such as `temp1_input`, with their stem and type. Power falls back to its average if only that is exposed.
 fn inputs(folder: &Path) -> Vec<(PathBuf, String, &'static str)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut found = Vec::new();

@@ -40,13 +40,13 @@ pub struct Peer {
 
 /// Decides who may write readings.
 pub trait Admission: Send + Sync {
-    /// Opens a connection as its client wants it, and says whether that is with TLS.
+    /// Opens a connection with or without TLS, as the client chooses, and returns which.
     fn open(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, bool)>>;
 
     /// Checks a client that has the token in these headers, or none. The error says why it may not write.
     fn check<'a>(&'a self, peer: Peer, headers: &'a HeaderMap) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Whether a client that was let in would be let in again.
+    /// Whether an admitted client would still be admitted.
     fn is_still_allowed(&self, peer: Peer, headers: &HeaderMap) -> bool;
 }
 

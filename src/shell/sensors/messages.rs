@@ -2,7 +2,7 @@
 //!
 //! Remembers what one message says about others: announced units, and which devices and bridges are offline.
 //!
-//! Invariant: a value that may be old is never a good reading of now.
+//! Invariant: a possibly stale value never becomes a good, current reading.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -169,7 +169,7 @@ impl Messages {
         self.filters.iter().find_map(|filter| topics::matched(filter, topic))
     }
 
-    /// Whether an id has lately come again after another, which those of messages do not.
+    /// Whether an id has recently recurred after a different one, which message ids do not.
     fn has_returning_ids(&mut self, origin: &Origin<'_>) -> bool {
         let Some(id) = &origin.unclear_id else { return false };
         if self.recent_ids.len() >= CHANNELS_MAX && !self.recent_ids.contains_key(&origin.topic) {
@@ -183,7 +183,7 @@ impl Messages {
         recent.iter().collect::<BTreeSet<_>>().len() < recent.len()
     }
 
-    /// Takes note of a message if it is an announcement, and says whether it is.
+    /// Records a message if it is an announcement, and returns whether it was.
     async fn hear_announcement(&self, message: &IncomingMessage, feed: &Feed) -> bool {
         let abandoned = {
             let mut announced = feed.announced();

@@ -57,7 +57,7 @@ pub fn start(configs: &[SourceConfig], node: &NodeId, clock: Clock, out: &mpsc::
     start_from(&Positions::default(), configs, node, clock, out)
 }
 
-/// Does the same, and goes on reading files at their places.
+/// Like `start`, and resumes files at their stored positions.
 pub fn start_from(
     positions: &Positions,
     configs: &[SourceConfig],
@@ -68,7 +68,7 @@ pub fn start_from(
     start_guarded(&listener::everybody(), positions, configs, node, clock, out)
 }
 
-/// Does the same. Sources that devices connect to let in whom `admission` does.
+/// Like `start_from`. Listening sources authorize devices through `admission`.
 pub(crate) fn start_guarded(
     admission: &PendingAdmission,
     positions: &Positions,

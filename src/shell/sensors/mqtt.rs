@@ -25,15 +25,15 @@ const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that has lasted so long has worked.
 const STABLE: Duration = Duration::from_secs(10);
-/// After a longer time without a connection, what the broker has queued is not of now.
+/// After a longer disconnection, queued messages are not treated as current.
 const AWAY_MAX_MS: i64 = 60_000;
 /// After a longer time without a connection, the last values of rare reporters can no longer be relied on.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(300);
-/// The queue has been sent when nothing has come for so long, and at the latest after the second.
+/// The queue counts as drained after this long without a message, or at the latest after the second duration.
 const QUEUE_GAP: Duration = Duration::from_millis(500);
 const QUEUE_MAX: Duration = Duration::from_secs(30);
 
-/// What the broker knows a source by, and what it was asked for.
+/// A source's identity at the broker, and its subscriptions.
 #[derive(Serialize, Deserialize)]
 struct Session {
     /// Gateways of other clusters may have the same name, and a broker keeps only one connection of each name.

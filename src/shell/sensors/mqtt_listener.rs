@@ -63,9 +63,9 @@ struct Shared {
 
 /// Why a connection has ended.
 enum End {
-    /// The client has said so, or has connected again.
+    /// The client has disconnected cleanly, or has reconnected.
     Left,
-    /// It has gone without a word.
+    /// The client has vanished without disconnecting.
     Lost,
     /// It is not served, for this reason.
     Refused(String),
@@ -140,7 +140,7 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         && !matches!(end, End::Left)
         && !replaced.is_cancelled()
     {
-        // Whatever a will says, its client wants to be missed.
+        // Any will, whatever its payload, means that the client's loss should be reported.
         shared.feed.offline(|_, known| known.client.as_ref() == Some(&name) && !known.sleeps, "it is offline").await;
         shared.take(will.topic, &will.message, Age::New, &name).await;
     }
@@ -237,7 +237,7 @@ impl Client {
 
     async fn on_publish(&mut self, message: Publish, shared: &Shared, name: &str) -> Result<(), End> {
         if message.qos != QoS::ExactlyOnce || self.received.insert(message.pkid) {
-            // A device asks to retain what it measures now.
+            // Devices set the retain flag on live measurements too.
             let age = self.replay.as_mut().map_or(Age::New, |replay| replay.age(&message, Instant::now()));
             shared.take(String::from_utf8_lossy(&message.topic).into_owned(), &message.payload, age, name).await;
         }

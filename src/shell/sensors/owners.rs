@@ -14,7 +14,7 @@ struct Owner {
     source: Weak<String>,
     /// The `device` of its readings.
     sensor: Option<Arc<str>>,
-    /// What the source knows the sensor by.
+    /// The sensor's key within the source.
     key: Option<Arc<str>>,
 }
 

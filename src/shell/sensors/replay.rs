@@ -38,7 +38,7 @@ pub async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
         let reading = config.clone();
         let refusing = feed.clone();
         let span = Span::current();
-        // Files and decompression block; the reader ends when nobody takes its rows any more.
+        // File reads and decompression block. The reader ends when the receiver is dropped.
         let reader = task::spawn_blocking(move || {
             let _entered = span.enter();
             read(&reading, &rows, &refusing).map_err(|error| format!("{}: {error}", reading.path))
@@ -90,7 +90,7 @@ fn read(config: &ReplaySource, rows: &mpsc::Sender<Row>, feed: &Feed) -> Result<
         return Err(format!("its rows are not in order of time, and more than {SORTED_MAX}: sort them by timestamp"));
     }
     sorted.sort_by_key(|row| row.recorded_ms);
-    // It ends early when nobody takes its rows any more.
+    // Ends early if the receiver is dropped.
     let _ = sorted.into_iter().all(|row| rows.blocking_send(row).is_ok());
     end
 }
@@ -106,7 +106,7 @@ fn is_in_order(path: &Path, config: &ReplaySource) -> bool {
         }
         in_order
     });
-    // What is wrong with the file is said when it is played.
+    // Errors in the file are reported during playback.
     in_order || end.is_err()
 }
 

@@ -45,11 +45,11 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
     }
 }
 
-/// What is taken of an exporter, and how it is called here.
+/// The series selected from an exporter, and their channels.
 struct Selection {
     metrics: Vec<Pattern>,
     prefix: String,
-    /// What all gateways know the exporter by.
+    /// The exporter's identity across gateways.
     address: Identity,
     /// The channel and the unit of each series.
     series: BTreeMap<String, (Channel, Option<String>)>,
@@ -65,7 +65,7 @@ impl Selection {
         Self { metrics, prefix, address, series: BTreeMap::new(), channels: BTreeSet::new() }
     }
 
-    /// The readings in a text, and what is wrong with it. Bad lines of metrics that nobody has named are given to `skip`.
+    /// Parses a page into readings and errors. Bad lines of metrics that are not configured by name go to `skip`.
     fn read(&mut self, text: &str, now: Wall, skip: impl Fn(&str, &str)) -> (Readings, Vec<String>) {
         let mut samples = BTreeMap::new();
         let mut refused = Vec::new();

@@ -109,13 +109,13 @@ pub async fn port() -> (TcpListener, String) {
     (listener, addr)
 }
 
-/// An address for a source to listen on. Nobody else gets its port while the listener on the neighbouring address lives.
+/// An address for a source to listen on. Its port is reserved while the listener on the neighbouring address lives.
 pub async fn free_address() -> (TcpListener, String) {
     let (reservation, addr) = port().await;
     (reservation, addr.replace("127.0.0.1", "127.0.0.2"))
 }
 
-/// Connects as soon as somebody listens.
+/// Connects as soon as the port is open.
 pub async fn connect(addr: &str) -> TcpStream {
     until(async || TcpStream::connect(addr).await.ok()).await
 }

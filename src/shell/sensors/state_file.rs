@@ -31,7 +31,7 @@ impl StateFile {
         serde_json::from_slice(&std::fs::read(self.0.as_ref()?).ok()?).ok()
     }
 
-    /// Says whether the state is on disk.
+    /// Writes the state, and returns whether it is on disk.
     pub async fn write(&self, state: &(impl Serialize + Sync)) -> bool {
         let bytes = serde_json::to_vec(state).expect("our own types are JSON");
         let file = self.clone();

@@ -24,7 +24,8 @@ impl<T: Send + 'static> Reader<T> {
         Self { read, late: BTreeMap::new() }
     }
 
-    /// Reads all devices at once: what they say `within` this time, and a complaint about each that does not answer.
+    /// Reads all devices concurrently. Returns the results that arrive `within` this time, and an error for each late
+    /// device.
     pub async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
         let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
         let deadline = Instant::now() + within;
@@ -48,7 +49,7 @@ impl<T: Send + 'static> Reader<T> {
     }
 }
 
-/// Sends what a bus has given. `none` says why it may have no sensor, on `channel` if it never had one.
+/// Sends a bus's readings. `none` is the error if it has no sensor, published on `channel` if it never had one.
 pub async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
     if readings.is_empty() && silent.is_empty() {
         feed.fail(channel, none).await

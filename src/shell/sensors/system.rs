@@ -38,7 +38,7 @@ fn read(system: &System, components: &[Component], time: Wall) -> Readings {
     let own = |value: f64, unit: &str| Reading { unit: Some(unit.into()), machine: true, ..Reading::new(value, time) };
     let percent = |value: f64| own((value * 100.0).round() / 100.0, "%");
     let mut readings = Vec::new();
-    // The first look has nothing to compare with.
+    // The first sample has nothing to compare with.
     let load = f64::from(system.global_cpu_usage());
     if load.is_finite() {
         readings.push(("cpu/load".to_owned(), percent(load)));
@@ -48,7 +48,7 @@ fn read(system: &System, components: &[Component], time: Wall) -> Readings {
         readings.push(("memory/used".to_owned(), percent(used * 100.0)));
     }
     for component in components {
-        // Thousandths are what the kernel tells; the library's shorter numbers have a tail behind them.
+        // Round to the kernel's thousandths: the library's `f32` adds spurious digits.
         let celsius = component.temperature().map(|value| (f64::from(value) * 1000.0).round() / 1000.0);
         let celsius = celsius.filter(|value| value.is_finite());
         if let Some(celsius) = celsius {

@@ -138,7 +138,7 @@ async fn a_driver_that_does_not_answer_silences_no_other_and_its_sensor_is_bad()
     let (out, mut sensed) = mpsc::channel(16);
     let sources = start(&[config], &gateway(), Clock::default(), &out);
     assert_eq!(sensed.recv().await.unwrap().readings.len(), 2);
-    // A pipe without a writer: whoever opens it waits.
+    // Opening a pipe without a writer blocks.
     let pipe = dir.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(&pipe, chip.join("temp1_input")).unwrap();
@@ -253,7 +253,7 @@ async fn a_command_ends_with_all_that_it_started_and_waits_for_none_of_it() {
     tokio::time::timeout(TIMEOUT, ended).await.expect("what the command started ends with it");
 }
 
-/// Whether a process has ended and nobody has asked how.
+/// Whether a process has exited and has not been reaped.
 fn is_zombie(pid: i32) -> bool {
     fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") Z "))
 }
@@ -446,7 +446,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     assert_eq!((bad.len(), &bad[0][..]), (3, "line 3: its node is empty"));
     assert!(bad[1].starts_with("line 5: value 1 may be 1.5"), "{bad:?}");
     assert!(bad[2].starts_with("line 6: value \"1,234\": 1,234 may mean 1.234 or 1234"), "{bad:?}");
-    // The place of a row counts blank lines and lines inside of quotes, however they end.
+    // A row's line number counts blank lines and lines inside quotes, with any line ending.
     for end in ["\n", "\r\n"] {
         let lines = ["timestamp,node,sensor,value,note", "", "1,a,temp,1,\"x", "y\"", "1,,temp,1", "", "1,,temp,1"];
         let places = ["line 5: its node is empty", "line 7: its node is empty"];

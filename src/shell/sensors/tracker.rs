@@ -29,7 +29,7 @@ pub const AHEAD_MAX_MS: i64 = 20;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Known {
-    /// The name under which its device is called offline.
+    /// The name under which its device is reported offline.
     pub device: String,
     pub bridge: Option<String>,
     /// Whether its device disconnects between its reports.
@@ -81,7 +81,7 @@ struct Stated {
 }
 
 impl Known {
-    /// A reading without a value. It keeps all by which groups know the sensor.
+    /// A reading without a value. It keeps all metadata that groups match the sensor by.
     fn fail(&mut self, why: &str, now: Wall) -> Reading {
         self.is_bad = true;
         Reading {
@@ -177,7 +177,7 @@ impl Tracker {
         known.is_fed = true;
     }
 
-    /// The readings that say that some sensors have gone.
+    /// The bad readings that report sensors as gone.
     pub fn fail(&mut self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str, now: Wall) -> Readings {
         let gone = self.known.iter_mut().filter(|(channel, known)| has_gone(channel, known));
         gone.map(|(channel, known)| (channel.clone(), known.fail(why, now))).collect()
@@ -286,7 +286,8 @@ impl Tracker {
         }
     }
 
-    /// Makes room for one more channel. Passing cars, whose tyres a radio receiver hears once, would take all.
+    /// Makes room for one more channel. Otherwise one-off senders, such as the tyre sensors of passing cars, would use
+    /// up all channels.
     fn make_room(&mut self, now: Wall) -> Option<()> {
         if self.known.len() >= CHANNELS_MAX {
             let limit_ms = |known: &Known| SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));

@@ -15,7 +15,7 @@ use sensorctl_core::time::{Mono, Now};
 use sensorctl_core::view::Condition;
 use sensorctl_runtime::runner::NodeHandle;
 
-/// How often a gateway looks at itself to tell the others.
+/// How often a gateway evaluates and publishes its health.
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// How long a refused reading from the future is shown.
 const FUTURE_REFUSAL_REPORTED_FOR: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const INTAKE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Tells how the local sources are doing.
 pub type SourcesStatus = Arc<dyn Fn() -> Vec<SourceStatus> + Send + Sync>;
 
-/// Everything by which a gateway judges itself. Cheap to clone.
+/// The inputs of a gateway's health check. Cheap to clone.
 #[derive(Clone)]
 pub struct Health {
     node: NodeHandle,
@@ -45,7 +45,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// Judges this node, its sources and its outputs. `set_aside` says why its store was replaced, if it was.
+    /// Monitors this node, its sources and its outputs. `set_aside` is the reason why its store was replaced, if it
+    /// was.
     pub fn new(
         node: NodeHandle,
         sources: SourcesStatus,
@@ -57,7 +58,7 @@ impl Health {
         Self { node, sources, intake, outputs, set_aside: set_aside.map(Into::into), future_refusals }
     }
 
-    /// Tells the other gateways what is wrong with this one, until its node stops.
+    /// Publishes this gateway's problems until its node stops.
     pub async fn publish(self) {
         let mut turns = tokio::time::interval(REPORT_EVERY);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

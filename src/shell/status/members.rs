@@ -24,7 +24,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     view.members.sort_by(|a, b| a.node.cmp(&b.node));
 
     if is_cut_off(params, &view) {
-        // What was heard last of other regions says nothing about the present.
+        // The last known state of other regions is stale.
         for member in view.members.iter_mut().filter(|it| it.region != params.region && it.liveness == Liveness::Alive)
         {
             member.liveness = Liveness::Suspect;
@@ -36,7 +36,7 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     view
 }
 
-/// A gateway of the roster of which no entry is held. `None` if none is to be expected.
+/// A gateway on the roster that has no stored entry. `None` if no entry is expected.
 fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> {
     let home = &node.params().region;
     let region = node.region_of(name);
@@ -88,7 +88,7 @@ pub(super) fn is_cut_off(params: &Params, view: &View) -> bool {
     if has_top || remote().any(|member| is_alive(member) && member.last_heard.is_some()) {
         return false;
     }
-    // A gateway to which nobody here has a link may go on counting as alive. A site has links to its hub only.
+    // A gateway without a link from here may still count as alive. A site has links to its hub only.
     let is_site = !params.initial_voters.contains_key(&params.region);
     let lost = remote().filter(|member| !is_alive(member)).count();
     remote().any(|member| member.liveness == Liveness::Dead) && (is_site || 2 * lost > remote().count())

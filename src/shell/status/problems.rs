@@ -1,4 +1,4 @@
-//! Outputs that cannot be reached, for people who ask how the gateway is.
+//! Unreachable outputs, for status reports.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use sensorctl_core::time::Mono;
 
-/// A target that is started again is no trouble yet.
+/// A grace period, so that a restarting target is not reported.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);
 
-/// What is wrong with each output, by a name of it and the trouble. Cheap to clone.
+/// The problems of outputs, keyed by output and kind of problem. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Problems(Arc<Mutex<BTreeMap<String, Problem>>>);
 
-/// From when until when a trouble is shown, and its reason.
+/// The period in which a problem is shown, and its reason.
 type Problem = (Range<Mono>, String);
 
 impl Problems {
@@ -23,13 +23,13 @@ impl Problems {
         self.set(output, format!("{output} cannot be reached: {why}"), now);
     }
 
-    /// Something is wrong, in a sentence.
+    /// Records a problem, described in a sentence.
     pub fn set(&self, problem: &str, sentence: String, now: Mono) {
         self.lock().entry(problem.to_owned()).or_insert((now + REPORTED_AFTER..Mono::NEVER, String::new())).1 =
             sentence;
     }
 
-    /// Something has gone wrong, and is shown from now until then.
+    /// Shows a problem from now until `until`.
     pub(crate) fn show_until(&self, problem: &str, sentence: String, until: Mono) {
         self.lock().insert(problem.to_owned(), (Mono::ZERO..until, sentence));
     }

@@ -28,7 +28,7 @@ pub fn matching(node: &Node, pattern: &Pattern, now: Wall) -> Vec<ReadingRow> {
         .collect()
 }
 
-/// Whether a reading's gateway is there; a node that answers is.
+/// The liveness of a reading's gateway. The responding node is always alive.
 fn liveness(node: &Node, origin: &NodeId) -> Option<String> {
     let liveness = if *origin == node.params().node { Some(Liveness::Alive) } else { node.liveness_of(origin) };
     liveness.map(|liveness| liveness.as_str().to_owned())

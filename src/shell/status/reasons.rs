@@ -17,7 +17,7 @@ use sensorctl_runtime::runner::NodeHandle;
 
 /// The last resort, if no top is left that could help.
 const RECOVER: &str = "stop the gateways, and run `sensorctl cluster recover` on one";
-/// A metered region hears of global checkpoints this much later.
+/// A metered region learns of global checkpoints this much later.
 const METERED_DELAY: Duration = Duration::from_secs(60);
 
 /// Why this gateway takes no readings yet; `None` if it does.
@@ -44,7 +44,7 @@ fn not_joined(node: &NodeHandle, view: &View) -> String {
     [waiting].into_iter().chain(unreachable).chain(failed).chain(view.declined.clone()).collect::<Vec<_>>().join("; ")
 }
 
-/// Everything that is wrong, as this node sees it and as the others say of themselves.
+/// All problems, both as this node sees them and as other gateways report their own.
 pub(crate) fn all(node: &NodeHandle, roster: &Roster, health: &Health, view: &View, now: Now) -> Vec<String> {
     let view = &without_closed(node, roster, view);
     let mut reasons = of_cluster(node, view, now);
@@ -209,7 +209,7 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         }
         let silent = |age| format!("region {id} has committed nothing new for {age}, as far as is known here");
         match &region.checkpoint {
-            // The top's leader judges that, since it alone gets the news.
+            // The top-level leader decides that, since it alone receives the region reports.
             _ if view.quiet && !region.stale => {}
             None => reasons.push(format!("nothing recent has been heard from region {id}")),
             Some(checkpoint) if view.quiet => reasons.push(silent(duration(age_of(checkpoint, now)))),
@@ -222,7 +222,7 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     reasons
 }
 
-/// Says so if half of a region's voters or more are gone, with the way out.
+/// Reports that half or more of a region's voters are gone, with the remedy.
 fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
     let id = &region.id;
     let all = region.voters.len();
@@ -251,7 +251,7 @@ fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
 #[doc(hidden)]
 pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
 
-/// Says so if the top works, and would not without one more region.
+/// Reports that the top level works, but would not survive the loss of another region.
 fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<String> {
     let voting: Vec<&RegionView> = view.regions.iter().filter(|region| !region.top_voters.is_empty()).collect();
     let working: Vec<&RegionView> = voting.iter().copied().filter(|region| !has_lost_majority(view, region)).collect();
@@ -312,7 +312,7 @@ fn is_gone(view: &View, voter: &Voter) -> bool {
         .is_some_and(|member| member.store != voter.store || matches!(member.liveness, Liveness::Dead | Liveness::Left))
 }
 
-/// Whether the region bears the loss of another voter, and what is odd about rules.
+/// Notes on whether the region tolerates the loss of another voter, and on questionable rules.
 pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
     let voters = &view.group.voters;
     let alive: Vec<&str> =
@@ -336,7 +336,7 @@ pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'st
     is_api_open.then_some("whoever reaches the API can change this cluster. Close it: sensorctl secure api")
 }
 
-/// What is wrong with the other gateways, as they have said themselves.
+/// The problems that other gateways report about themselves.
 fn of_others(node: &NodeHandle, view: &View) -> Vec<String> {
     let own = &node.params().node;
     let alive = view.members.iter().filter(|member| member.node != *own && member.liveness != Liveness::Left);

@@ -12,7 +12,7 @@ use sensorctl_runtime::runner::AskError;
 /// Digits behind the first one of an uncertainty.
 const DIGITS: i32 = 2;
 
-/// All estimates that are worth a look.
+/// All estimates worth showing.
 ///
 /// # Errors
 /// [`AskError::Stopped`] if the node has stopped.
@@ -20,7 +20,7 @@ pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
     Ok(worthy(fuser.estimates_of(candidates, true).await?, false))
 }
 
-/// All subjects but the single sensors that would not be shown anyway, which among thousands are most.
+/// All subjects except single sensors that would not be shown anyway, which are the majority in large clusters.
 pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
     let mut ruled = BTreeSet::new();
     for (key, region) in groups.subjects_without(|_, _, _| true) {
@@ -34,8 +34,8 @@ pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
     })
 }
 
-/// The estimates that say something which no other does. Those of a single sensor are among them if `single` is true, or if
-/// they say more than its reading.
+/// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to
+/// the reading.
 pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     // A derived value does not stand for its inputs, and their values do not belong beside its own.
     let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
@@ -65,7 +65,7 @@ fn size(fused: &EstimateView) -> u64 {
     fused.estimate.n + fused.estimate.stale
 }
 
-/// Whether a sensor that stands alone has more to tell than its reading.
+/// Whether a single sensor's estimate adds information to its reading.
 fn says_something(fused: &EstimateView) -> bool {
     let is_sure = fused.contributions.iter().any(|part| part.sigma.is_some());
     is_sure || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
@@ -97,7 +97,7 @@ fn by_place(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     fused.into_iter().filter(is_room).collect()
 }
 
-/// A number without the digits that mean nothing beside its uncertainty.
+/// Rounds a number to the precision that its uncertainty supports.
 pub fn rounded(value: f64, sigma: Option<f64>) -> f64 {
     let size = sigma.filter(|sigma| *sigma > 0.0).unwrap_or_else(|| value.abs() * 1e-6);
     let decimals = DIGITS.saturating_sub(size.log10().floor() as i32);

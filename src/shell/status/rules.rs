@@ -58,7 +58,7 @@ impl Reports {
         self.gateways.iter().filter(|gateway| number(gateway) < self.newest).map(|gateway| &gateway.node).collect()
     }
 
-    /// How many alarms ring, by rule, and whether all regions have said so.
+    /// The number of firing alarms per rule, and whether all regions have reported.
     pub fn ringing(&self) -> (BTreeMap<&str, u64>, bool) {
         let mut ringing = BTreeMap::new();
         for (rule, count) in self.leaders.iter().filter_map(|(_, report)| report.as_ref()).flat_map(|it| &it.ringing) {
@@ -137,8 +137,8 @@ impl Reports {
         }
     }
 
-    /// Rules that the files of gateways do not have alike. Alarms are shared by all, and groups by those of a region. Other
-    /// settings may be meant for one gateway.
+    /// Rules that differ between the gateways' files. Alarms are shared by all gateways, and groups within a region.
+    /// Other settings may be meant for one gateway.
     fn add_differences(&self, found: &mut Findings) {
         let names: BTreeSet<&String> = self.reporting().flat_map(|(_, report)| report.file.keys()).collect();
         let mut reasons = Vec::new();

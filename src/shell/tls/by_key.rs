@@ -1,4 +1,4 @@
-//! The client of gateways, which it knows by their keys and not by the certificates around those.
+//! A client that authenticates gateways by their keys rather than their certificates.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,11 +16,12 @@ use crate::tls::{certificate, provider};
 use sensorctl_core::id::Hash;
 use sensorctl_runtime::access::Keyring;
 
-/// Who offers this protocol knows gateways by their keys, and is shown this gateway's own, whatever browsers see.
+/// Clients that offer this ALPN protocol authenticate gateways by key, and get the gateway's own certificate even if
+/// browsers get another.
 pub const BY_KEY: &[u8] = b"sensorctl";
 
-/// An HTTP client for gateways. Over TLS it talks to those whose keys `accepts` knows, as the gateway that `keyring` belongs
-/// to or as nobody.
+/// An HTTP client for gateways. Over TLS it trusts the keys that `accepts` allows, and authenticates with `keyring` if
+/// there is one.
 pub fn client(
     accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static,
     keyring: Option<&Keyring>,
@@ -51,13 +52,13 @@ fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Opti
     config
 }
 
-/// Why a server was not told anything: its key is none of those that are known.
+/// The server's key is unknown, so nothing was sent to it.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("another machine answers there, or a gateway with a new key; it was told nothing")]
 pub struct UnknownKey;
 
 impl UnknownKey {
-    /// Whether a request came to nothing because of this.
+    /// Whether a request failed with this error.
     pub fn is_why(error: &reqwest::Error) -> bool {
         matches!(cause(error), Some(Error::InvalidCertificate(CertificateError::Other(OtherError(why)))) if why.is::<Self>())
     }

@@ -1,7 +1,7 @@
-//! What the API shows to those who come over TLS: a certificate that the gateway makes of its own key, or one from a file.
+//! The API's TLS certificate: made from the gateway's own key, or read from a file.
 //!
-//! The gateway's own key signs its own certificate. That is in two parts, so that programs can keep one of them: a root,
-//! which names the key alone, and what it signs, which has the names and addresses of now.
+//! The self-signed chain has two parts, so that programs can pin one: a root that names only the key, and a leaf with
+//! the current names and addresses.
 
 use std::fs;
 use std::net::IpAddr;
@@ -48,7 +48,7 @@ pub fn read(path: &Path) -> Result<CertifiedKey, String> {
 #[derive(Debug)]
 pub(crate) struct CertificateFile {
     path: PathBuf,
-    /// As it was read last, and when it had been written then.
+    /// The last certificate read, and the file's modification time then.
     held: Mutex<(Option<SystemTime>, Option<Arc<CertifiedKey>>)>,
 }
 
@@ -57,7 +57,7 @@ impl CertificateFile {
         Self { path, held: Mutex::default() }
     }
 
-    /// The certificate as it is now. While the file makes no sense, what it said before.
+    /// The current certificate, or the previous one while the file is invalid.
     pub fn get(&self) -> Option<Arc<CertifiedKey>> {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
         let mut current = self.held.lock().unwrap_or_else(PoisonError::into_inner);
@@ -102,8 +102,8 @@ pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[Ip
     Arc::new(CertifiedKey::new(vec![leaf.der().clone(), certificate.der().clone()], identity.signing().clone()))
 }
 
-/// Dates that no clock of a gateway or client leaves, and a number that no other certificate has: browsers refuse two with
-/// the same.
+/// Uses a validity period that covers any gateway's or client's clock, and a unique serial number, since browsers
+/// reject duplicates.
 fn named(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);

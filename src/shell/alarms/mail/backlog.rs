@@ -105,7 +105,7 @@ impl Backlog {
         }
         let receiver = receiver.to_owned();
         let mut state = self.state.clone().lock_owned().await;
-        // The lock goes with the write, so that a caller that is cancelled lets no second write begin.
+        // The lock moves into the write task, so that cancelling the caller cannot let a second write begin.
         offload(async move {
             let mut queues = state.queues.clone();
             for Deferred { to, mail, refusal } in deferred {

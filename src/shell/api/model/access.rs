@@ -10,7 +10,7 @@ use sensorctl_core::id::Hash;
 pub struct GatewayKeys {
     /// `sensorctl/roster/v1`.
     pub schema: String,
-    /// False if everybody may use the cluster. Then nobody is listed.
+    /// False if the cluster is open. The list is then empty.
     pub closed: bool,
     /// Every gateway that belongs to it, by name.
     pub gateways: Vec<GatewayKey>,
@@ -30,12 +30,12 @@ pub struct GatewayKey {
     pub pin: String,
     /// Where its API is, if that is known.
     pub api: Option<String>,
-    /// True if it may be stolen: it never votes, and lets nobody in.
+    /// True if it is at risk of theft: it never votes, and cannot admit others.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub outpost: bool,
-    /// When it was let in.
+    /// When it was admitted.
     pub since: String,
-    /// The gateway that let it in.
+    /// The gateway that admitted it.
     pub by: String,
 }
 
@@ -51,10 +51,10 @@ pub struct WantedToken {
     /// With `join`, the region that the gateway has to belong to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
-    /// With `join`, how many gateways may use it: one, if nothing is said.
+    /// With `join`, how many gateways may use it. Default: one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uses: Option<u32>,
-    /// For how long it counts. If nothing is said, that is an hour with `join`, and for good otherwise.
+    /// How long it is valid. Default: an hour with `join`, otherwise forever.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_ms: Option<u64>,
     /// With `join`, whether the gateway comes in as an outpost.
@@ -65,19 +65,19 @@ pub struct WantedToken {
     pub metered: bool,
 }
 
-/// Its answer.
+/// The response to `POST /v1/tokens`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MadeToken {
     /// `sensorctl/token/v1`.
     pub schema: String,
-    /// The token itself. Nobody can show it again.
+    /// The token itself. It cannot be retrieved again.
     pub token: String,
     /// What its holder may do.
     pub may: String,
     /// Its name, if it is a client's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Until when it counts, in milliseconds since 1970, if that is limited.
+    /// When it expires, if it does, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until_ms: Option<u64>,
 }
@@ -89,7 +89,7 @@ pub struct Invitation {
     pub schema: String,
     /// Where this gateway's API is, if others can reach it.
     pub api: Option<String>,
-    /// What follows the address. Nobody can show it again.
+    /// The path of the link. It cannot be retrieved again.
     pub path: String,
     /// Until when it works, in milliseconds since 1970; null in an open cluster, where browsers need no link.
     pub until_ms: Option<u64>,
@@ -103,9 +103,9 @@ pub struct Tokens {
     /// False if the cluster is open: tokens mean nothing there.
     #[serde(default)]
     pub closed: bool,
-    /// The tokens that still count, the oldest first.
+    /// The valid tokens, oldest first.
     pub tokens: Vec<TokenRow>,
-    /// From `sensorctl token ls`: the gateways that did not tell when tokens were last used there.
+    /// From `sensorctl token ls`: the gateways that did not report when tokens were last used there.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
 }
@@ -171,7 +171,7 @@ pub struct KeyRow {
     pub region: String,
     /// `alive`, `suspect` or `dead`.
     pub liveness: String,
-    /// The key that it says it has; none if its version is too old.
+    /// The key that it advertises; none if its version is too old.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub key: Option<Hash>,

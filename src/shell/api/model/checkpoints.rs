@@ -17,7 +17,7 @@ pub struct Checkpoints {
 pub struct CheckpointRow {
     /// `region:NAME` or `top`.
     pub group: String,
-    /// Place in its ledger.
+    /// Index in its ledger.
     pub index: u64,
     /// SHA-256 of the document.
     pub hash: String,
@@ -40,7 +40,7 @@ pub struct Latest {
     pub schema: String,
     /// The node that answered.
     pub node: String,
-    /// Whether a quorum confirmed, after the question came, that nothing newer is committed.
+    /// Whether a quorum confirmed, after the request arrived, that nothing newer is committed.
     pub linearizable: bool,
     /// Null before the first.
     pub checkpoint: Option<CheckpointRow>,

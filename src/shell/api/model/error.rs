@@ -17,7 +17,7 @@ pub struct ApiError {
     pub kind: String,
     /// For people.
     pub message: String,
-    /// The way out, for people.
+    /// A suggested remedy, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
     /// With kind `redirect`: HTTP address of the node to ask instead.

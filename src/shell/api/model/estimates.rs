@@ -27,20 +27,20 @@ pub struct PastEstimates {
     pub schema: String,
     /// The earliest time.
     pub since: String,
-    /// Until before this time.
+    /// The end of the range, exclusive.
     pub until: String,
-    /// Length of the times of which the mean values are fused.
+    /// Length of the intervals whose means are fused.
     pub every_ms: u64,
     /// Ascending by time.
     pub estimates: Vec<PastEstimate>,
-    /// Gateways and regions whose readings are missing, since nobody who keeps them answers.
+    /// Gateways and regions whose readings are missing, since none of their history replicas responds.
     pub silent: Vec<String>,
 }
 
-/// An estimate of a time.
+/// The estimate for one interval.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PastEstimate {
-    /// When the time begins.
+    /// The start of the interval.
     pub time: String,
     /// The estimate.
     #[serde(flatten)]
@@ -54,7 +54,7 @@ pub struct EstimateRow {
     pub quantity: String,
     /// A region, or the name that a rule gives the group.
     pub group: String,
-    /// What people call that group, if its rule says so.
+    /// The group's label, if its rule sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// `amount`, `direction`, `state`, `counter` or `alarm`.
@@ -68,7 +68,7 @@ pub struct EstimateRow {
     pub unit: Option<String>,
     /// Standard uncertainty.
     pub sigma: Option<f64>,
-    /// Holds the truth while at most `tolerates` sensors are wrong: a statement of safety, and wider than two sigma.
+    /// Contains the true value while at most `tolerates` sensors are wrong. A safety bound, wider than two sigma.
     pub interval: Option<(f64, f64)>,
     /// Sensors with a fresh reading.
     pub n: u64,
@@ -76,7 +76,7 @@ pub struct EstimateRow {
     pub used: u64,
     /// The sensors that are not part of the value.
     pub rejected: Vec<RejectedRow>,
-    /// Rejected ones that are not named.
+    /// Number of rejected sensors that are not listed.
     #[serde(default)]
     pub unnamed: u64,
     /// Sensors whose last reading is too old.
@@ -97,7 +97,7 @@ pub struct EstimateRow {
     /// Over time, if smoothing is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smoothed: Option<SmoothedRow>,
-    /// The sensor whose value it is, if it is that of one.
+    /// The source sensor, if the value comes from a single one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<FromRow>,
     /// The part of `sigma` that the sensors have in common. Without it or a reference, `sigma` only tells how well they agree.
@@ -160,7 +160,7 @@ pub struct ContributionRow {
     pub channel: String,
     /// Its value in the group's unit.
     pub value: Option<f64>,
-    /// Its standard uncertainty, staleness and place included.
+    /// Its standard uncertainty, including staleness and location.
     pub sigma: Option<f64>,
     /// Its share of the estimate, 0 to 1.
     pub weight: f64,
@@ -172,6 +172,6 @@ pub struct ContributionRow {
     pub diagnosis: Option<crate::api::baselines::DiagnosisRow>,
     /// Age of its reading.
     pub age_ms: u64,
-    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it.
+    /// Why it is excluded: `stale`, `outlier`, or its fault.
     pub reason: Option<String>,
 }

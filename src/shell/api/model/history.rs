@@ -10,24 +10,24 @@ use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 
-/// Answer to `GET /v1/history`: readings within a time, by time.
+/// Response to `GET /v1/history`: the readings of a time range, in time order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryPage {
     /// `sensorctl/history/v1`.
     pub schema: String,
     /// The node that was asked.
     pub answered_by: String,
-    /// The beginning of the time that was asked for.
+    /// The start of the requested range.
     pub since: String,
-    /// Its end, which does not belong to it.
+    /// The end of the range, exclusive.
     pub until: String,
-    /// If readings are summed up: the length of each row's time.
+    /// If readings are aggregated: the length of each row's interval.
     pub every_ms: Option<u64>,
-    /// The readings, or what they come to.
+    /// The readings or their aggregates.
     pub rows: Vec<HistoryRow>,
     /// Ask again with this as `since` for more; null if that is all.
     pub next: Option<String>,
-    /// Gateways whose readings nobody could be asked for.
+    /// Gateways for whose readings no replica could be reached.
     pub silent: Vec<String>,
     /// For each of them, the time from which on readings may be missing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -37,10 +37,10 @@ pub struct HistoryPage {
     pub covered_until: BTreeMap<String, String>,
 }
 
-/// A reading of the past, or what those of some time come to.
+/// A past reading, or the aggregate of an interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryRow {
-    /// When the sensor was read, or when the time begins that is summed up.
+    /// When the sensor was read, or the start of the aggregated interval.
     pub time: String,
     /// Its gateway.
     pub node: String,
@@ -48,7 +48,7 @@ pub struct HistoryRow {
     pub region: String,
     /// The sensor.
     pub channel: String,
-    /// The value, or what `summary` says of all values.
+    /// The value, or the aggregate that `summary` names.
     pub value: Option<f64>,
     /// Unit of all values.
     pub unit: Option<String>,
@@ -59,7 +59,7 @@ pub struct HistoryRow {
     /// Why not good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// The smallest of the values that are summed up.
+    /// The smallest aggregated value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
     /// The largest.
@@ -68,7 +68,7 @@ pub struct HistoryRow {
     /// The last value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<f64>,
-    /// The number of readings that are summed up.
+    /// The number of aggregated readings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The number of readings that are left out: not good, or in a unit that cannot be converted.
@@ -119,7 +119,7 @@ pub struct DamagedBlock {
 pub struct Tails {
     /// `sensorctl/history-tails/v1`.
     pub schema: String,
-    /// For each chain its pieces, as in the message `HISTORY_RETURN`.
+    /// The segments of each chain, as in the message `HISTORY_RETURN`.
     #[schemars(with = "Vec<Map<String, Value>>")]
     pub tails: Vec<HistoryReturn>,
 }

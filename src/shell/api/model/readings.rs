@@ -16,7 +16,7 @@ pub struct Readings {
     pub as_of: Option<u64>,
     /// By node and channel.
     pub readings: Vec<ReadingRow>,
-    /// What other regions were asked for, where their readings stay with them.
+    /// Queries forwarded to regions whose readings are not replicated outside them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forwarded: Vec<Forwarded>,
 }

@@ -15,10 +15,10 @@ pub struct Status {
     pub healthy: bool,
     /// What is wrong, one sentence each.
     pub reasons: Vec<String>,
-    /// What is as it was set up and yet worth knowing, one sentence each.
+    /// Noteworthy conditions that match the configuration, one sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
-    /// How many alarms of each rule are ringing, as the leaders of regions have said last.
+    /// The number of firing alarms per rule, as last reported by the region leaders.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub ringing: std::collections::BTreeMap<String, u64>,
     /// With `rejected=true`: the sensors, `NODE:CHANNEL`, that fusion leaves out of the readings which this gateway has.
@@ -45,7 +45,7 @@ pub struct Status {
     /// Whether that gateway passes on requests to `/via/NAME/…`. An older version does not.
     #[serde(default)]
     pub forwards: bool,
-    /// What that one keeps of the past, if it keeps a history.
+    /// That gateway's history storage, if it stores history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryUse>,
 }
@@ -63,16 +63,16 @@ pub struct DiskUse {
     pub written_bytes: Option<u64>,
     /// What is free where its data directory lies; absent in memory.
     pub free_bytes: Option<u64>,
-    /// How large the documents of its ledger will be, at the present pace, once the old ones are thinned.
+    /// Projected size of its ledger documents at the current rate, once old ones are pruned.
     pub ledger_bytes: u64,
     /// How much they grow in a year after that.
     pub ledger_bytes_a_year: u64,
-    /// What its history takes; absent if it keeps none.
+    /// Disk usage of its history; absent if it stores none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history: Option<HistoryUse>,
 }
 
-/// What the history of a gateway takes.
+/// Disk usage of a gateway's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HistoryUse {
     /// Bytes on disk.
@@ -83,16 +83,16 @@ pub struct HistoryUse {
     pub written_bytes: u64,
     /// The time from which on it has deleted no readings, if it has sealed any.
     pub since: Option<String>,
-    /// The same for values that are summed up for each minute.
+    /// The same for per-minute rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minutes_since: Option<String>,
     /// The same for each hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hours_since: Option<String>,
-    /// In how many days the oldest readings go, if it grows as before; absent until it holds a day.
+    /// Days until the oldest readings are deleted, at the current growth rate; absent until it stores a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_in_days: Option<u64>,
-    /// In `/v1/disk`: the bytes that the readings will take which rules `keep`.
+    /// In `/v1/disk`: the projected bytes of the readings that rules `keep`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention_bytes: Option<u64>,
 }
@@ -109,7 +109,7 @@ pub struct ClusterRef {
 /// A committed checkpoint and how old it is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckpointAge {
-    /// Place in its ledger.
+    /// Index in its ledger.
     pub index: u64,
     /// Its identity.
     pub hash: String,
@@ -117,7 +117,7 @@ pub struct CheckpointAge {
     pub age_ms: u64,
 }
 
-/// A gateway: what others see of it, and what it says of itself. `GET /v1/node` is the one that answers.
+/// A gateway's status, both as peers see it and self-reported. `GET /v1/node` returns that of the responding gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct NodeStatus {
     /// Its name.
@@ -126,7 +126,7 @@ pub struct NodeStatus {
     pub region: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub liveness: String,
-    /// Time since the answering node last heard it directly.
+    /// Time since the responding node last received a message directly from it.
     pub last_heard_ms: Option<u64>,
     /// Its wall clock against the answering node's.
     pub clock_offset_ms: Option<i64>,
@@ -158,7 +158,7 @@ pub struct OwnStatus {
     pub term: Option<u64>,
     /// Entries it holds.
     pub entries: Option<u64>,
-    /// Index of the newest committed checkpoint it knows. Others may have heard of it, too.
+    /// Index of the newest committed checkpoint it knows. Peers may know this index too.
     pub checkpoint_index: Option<u64>,
     /// Age of that checkpoint.
     pub checkpoint_age_ms: Option<u64>,
@@ -182,7 +182,7 @@ pub struct OwnStatus {
 pub struct RegionStatus {
     /// Its name.
     pub id: String,
-    /// What people call it, if a configuration says so.
+    /// Its label, if configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Its leader.

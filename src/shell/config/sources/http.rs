@@ -10,7 +10,7 @@ use crate::config::{Span, paths};
 use crate::formats::topics::Pick;
 use crate::tls::ca_file;
 
-/// A page of JSON, and what is taken of it.
+/// A JSON endpoint and the values to extract from it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpSource {
@@ -20,7 +20,7 @@ pub struct HttpSource {
     pub url: String,
     /// Its certificate, or the authority that has signed that.
     pub ca_file: String,
-    /// With which the gateway logs in there.
+    /// The user name for logging in.
     pub user: String,
     /// The file that holds the password.
     pub password_file: String,
@@ -28,9 +28,9 @@ pub struct HttpSource {
     pub token_file: String,
     /// The numbers that are taken; every one if there are none.
     pub pick: Vec<Pick>,
-    /// With what the channels begin if nothing is picked; the source's name if empty.
+    /// The channel prefix if nothing is picked; the source's name if empty.
     pub prefix: String,
-    /// What all gateways that read the device know it by; its address if empty.
+    /// The device's identity across gateways; its address if empty.
     pub device: String,
     /// Time between readings.
     pub interval: Span,
@@ -133,7 +133,7 @@ impl WebSettings<'_> {
     pub(super) fn url(&self, example: &str) -> Finding {
         let why = match self.url.parse::<reqwest::Url>() {
             _ if self.url.is_empty() => format!("is missing; write {example}"),
-            // The text may hold a password: it is not repeated.
+            // Do not quote the text: it may contain a password.
             Ok(url) if !url.username().is_empty() || url.password().is_some() => {
                 "holds a user or a password, which would be shown to others; write user and password_file".to_owned()
             }
@@ -154,7 +154,7 @@ impl WebSettings<'_> {
     }
 }
 
-/// Names `ca_file`, `password_file` and `token_file` by their whole paths. What is wrong with them is given to `add`.
+/// Resolves `ca_file`, `password_file` and `token_file` to full paths. Errors go to `add`.
 pub(super) fn find_files(url: &str, files: [&mut String; 3], folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
     let has_tls = url.parse().is_ok_and(|url: reqwest::Url| url.scheme() == "https");
     for (key, text) in

@@ -131,7 +131,7 @@ pub struct FileSource {
     pub path: String,
     /// Begin at its start instead of its end, at the first start of the gateway.
     pub from_start: bool,
-    /// Time between looks.
+    /// The polling interval.
     pub interval: Span,
     /// Unit of readings that have none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -181,7 +181,7 @@ impl Source for FileSource {
         }
         let why = match std::fs::metadata(&self.path) {
             Ok(about) if about.is_dir() => Some(format!("names {:?}, which is a folder", self.path)),
-            // A look into a pipe would take something from it.
+            // Inspecting a pipe would consume its data.
             Ok(about) if !about.is_file() => None,
             Ok(_) => text::kind_of(&self.path).map(|what| format!("names {:?}: it is {what}", self.path)),
             Err(error) => Some(format!("names {:?}, which cannot be read yet: {error}", self.path)),

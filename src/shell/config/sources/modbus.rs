@@ -1,4 +1,4 @@
-//! What a file may say of a Modbus device.
+//! Settings of a Modbus device.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,17 +36,17 @@ pub struct ModbusSource {
     pub stop_bits: u8,
     /// The number of the device behind that server, or on that line.
     pub unit: u8,
-    /// What all gateways that read the device know it by; its address if empty.
+    /// The device's identity across gateways; its address if empty.
     pub device: String,
     /// How long it may take to answer.
     pub timeout: Span,
-    /// Quiet before each request.
+    /// Delay before each request.
     pub pause: Span,
-    /// Quiet after connecting.
+    /// Delay after connecting.
     pub connect_pause: Span,
     /// Whether its SunSpec models are found and read.
     pub sunspec: bool,
-    /// With what the channels of those begin; the source's name if empty.
+    /// The prefix of SunSpec channels; the source's name if empty.
     pub prefix: String,
     /// Time between readings.
     #[serde(alias = "every")]
@@ -110,7 +110,7 @@ pub enum Parity {
     Odd,
 }
 
-/// A number of a device. One of the first four says where it is.
+/// A value to read from a device. One of the first four fields gives its address.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Register {
@@ -130,7 +130,7 @@ pub struct Register {
     pub channel: String,
     /// Its unit.
     pub unit: String,
-    /// How the device writes it.
+    /// Its data type.
     #[serde(rename = "type")]
     pub kind: Type,
     /// In which order its bytes come.
@@ -142,7 +142,7 @@ pub struct Register {
     /// What the device writes if it has no value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub none: Option<f64>,
-    /// The one bit of the number that is the value; bit 0 counts least.
+    /// The single bit to use as the value; bit 0 is the least significant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bit: Option<u8>,
     /// The register of the same table that holds a power of ten by which the number is multiplied too.
@@ -236,7 +236,7 @@ impl Register {
 }
 
 impl ModbusSource {
-    /// What is wrong with the way to the device.
+    /// Validates the connection settings.
     fn connection(&self) -> Finding {
         let pauses = [("pause", self.pause), ("connect_pause", self.connect_pause)];
         if let Some((key, pause)) = pauses.into_iter().find(|(_, pause)| pause.0 > Duration::from_secs(60)) {
@@ -303,7 +303,8 @@ impl Source for ModbusSource {
     }
 }
 
-/// What to write for a number of a manual, where 40001 is the first holding register, and 400001 too.
+/// Suggests the setting for a register number from a manual, where 40001 and 400001 both mean the first holding
+/// register.
 pub fn meant(table: Table, number: u32) -> Option<String> {
     let tables = [(1, Table::Discrete), (3, Table::Input), (4, Table::Holding)];
     let mut tables = tables.into_iter().filter(|(_, other)| other.has_bits() == table.has_bits());

@@ -16,17 +16,17 @@ pub struct MqttSource {
     pub name: String,
     /// The broker; empty for that of `[mqtt]`.
     pub server: String,
-    /// With which the gateway logs in there.
+    /// The user name for logging in.
     pub user: String,
     /// The file that holds the password.
     pub password_file: String,
     /// The authority that has signed the broker's certificate.
     pub ca_file: String,
-    /// Topics to listen to; `+` and `#` stand for others.
+    /// Topics to subscribe to; `+` and `#` are wildcards.
     pub topics: Vec<String>,
     /// The numbers that are taken; every one if there are none.
     pub pick: Vec<Pick>,
-    /// The broker that all this names.
+    /// The broker resolved from these settings.
     #[serde(skip)]
     pub broker: Option<Broker>,
     /// Unit of readings that have none.
@@ -41,7 +41,7 @@ pub struct MqttSource {
     /// The longest time between two reports of its devices; as their profiles say if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval: Option<Span>,
-    /// What all gateways know the broker by; its address if empty.
+    /// The broker's identity across gateways; its address if empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub broker_name: String,
 }
@@ -105,7 +105,7 @@ pub struct MqttListenerSource {
     pub name: String,
     /// Where devices connect.
     pub listen: String,
-    /// Topics that are read; `+` and `#` stand for others.
+    /// Topics that are read; `+` and `#` are wildcards.
     pub topics: Vec<String>,
     /// The numbers that are taken; every one if there are none.
     pub pick: Vec<Pick>,

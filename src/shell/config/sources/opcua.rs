@@ -1,4 +1,4 @@
-//! What a file may say of an OPC UA server.
+//! Settings of an OPC UA server.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::config::mqtt::Broker;
 use crate::config::sources::{Finding, ReadingDefaults, Source, channel, interval};
 use crate::config::{Span, paths};
 
-/// With what addresses begin, and the port of OPC UA.
+/// The URL scheme and default port of OPC UA.
 const SCHEME: &str = "opc.tcp://";
 const PORT: u16 = 4840;
 
@@ -26,7 +26,7 @@ pub struct OpcuaSource {
     pub user: String,
     /// The file that holds its password. It is read at each connection.
     pub password_file: String,
-    /// How often the server looks at its values.
+    /// The server's sampling interval.
     #[serde(alias = "every")]
     pub interval: Span,
     /// What is read.
@@ -54,7 +54,7 @@ impl Default for OpcuaSource {
     }
 }
 
-/// A number of a server.
+/// A numeric variable on a server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Variable {
@@ -165,7 +165,7 @@ fn is_node(text: &str) -> bool {
     }
 }
 
-/// Reads `[opc.tcp://]HOST[:PORT][/PATH]`: the whole address, and where it leads.
+/// Parses `[opc.tcp://]HOST[:PORT][/PATH]` into the full URL, host and port.
 pub fn server(text: &str) -> Result<(String, String, u16), String> {
     if text.is_empty() {
         return Err("is missing; write the address of the server".to_owned());
@@ -174,7 +174,7 @@ pub fn server(text: &str) -> Result<(String, String, u16), String> {
     let whole = if text.contains("://") { text.to_owned() } else { format!("{SCHEME}{text}") };
     let mut url: Url = whole.parse().map_err(|_| wrong())?;
     if !url.username().is_empty() || url.password().is_some() {
-        // The text may hold a password: it is not repeated.
+        // Do not quote the text: it may contain a password.
         return Err("holds a user or a password; write them into user and a file that password_file names".to_owned());
     }
     let host = url.host_str().filter(|host| !host.is_empty() && whole.starts_with(SCHEME)).ok_or_else(wrong)?;

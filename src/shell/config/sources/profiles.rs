@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::{paths, text};
 use crate::formats::profile::Profiles;
 
-/// Files of profiles, and what they said when the configuration was read.
+/// Profile files, and their content when the configuration was read.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -22,7 +22,7 @@ impl ProfileFiles {
         self.files.is_empty()
     }
 
-    /// Reads them, and names them by their whole paths. The error follows the name of the setting.
+    /// Reads the files and resolves their paths. The error is worded to follow the setting's name.
     pub(super) fn load(&mut self, folder: &Path) -> Result<(), String> {
         self.loaded = Profiles::default();
         for file in &mut self.files {

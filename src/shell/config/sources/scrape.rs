@@ -19,7 +19,7 @@ pub struct ScrapeSource {
     pub url: String,
     /// The authority that has signed its certificate.
     pub ca_file: String,
-    /// With which the gateway logs in there.
+    /// The user name for logging in.
     pub user: String,
     /// The file that holds the password.
     pub password_file: String,
@@ -27,7 +27,7 @@ pub struct ScrapeSource {
     pub token_file: String,
     /// The metrics that are taken; `*` stands for anything.
     pub metrics: Vec<String>,
-    /// With what all channels begin.
+    /// The prefix of all channels.
     pub prefix: String,
     /// Time between readings.
     pub interval: Span,

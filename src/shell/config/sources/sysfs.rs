@@ -37,7 +37,7 @@ macro_rules! bus {
                 Path::new(&self.root).join($folder)
             }
 
-            /// What to say if there are none.
+            /// The message for a bus without devices.
             pub(crate) fn none(&self) -> String {
                 format!("{} shows no sensor; {}", self.folder().display(), $advice)
             }

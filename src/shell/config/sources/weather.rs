@@ -12,7 +12,7 @@ pub struct WeatherSource {
     pub name: String,
     /// Where stations connect.
     pub listen: String,
-    /// With what all channels begin; the source's name if empty.
+    /// The prefix of all channels; the source's name if empty.
     pub prefix: String,
     /// Unit of readings that have none.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,4 @@
-//! A connection that only listens, and acknowledges a message when its user says so. Until then the broker keeps the message.
+//! A subscribe-only connection with manual acknowledgements. The broker keeps a message until it is acknowledged.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ enum Request {
     Acknowledge(Receipt),
 }
 
-/// A connection that stands. Dropping it ends it.
+/// An open connection. Dropping it closes it.
 pub(crate) struct Subscriber {
     /// Whether the broker has kept the session, and sends what came meanwhile.
     pub is_resumed: bool,
@@ -75,7 +75,7 @@ impl Subscriber {
         self.request(Request::Acknowledge(receipt));
     }
 
-    /// All that has come, and at least one; none once the connection has ended. Safe to cancel.
+    /// Waits for at least one item and returns all that have arrived; empty once the connection has ended. Cancel-safe.
     pub async fn next(&mut self) -> Vec<Incoming> {
         let mut all = Vec::new();
         self.incoming.recv_many(&mut all, INBOX).await;
@@ -99,7 +99,7 @@ impl Drop for Subscriber {
     }
 }
 
-/// Hands requests to the library. `ask` is told the filter of each subscription, in their order.
+/// Passes requests to the library. The filter of each subscription is sent to `ask`, in order.
 async fn send(
     client: &AsyncClient,
     mut requests: mpsc::UnboundedReceiver<Request>,

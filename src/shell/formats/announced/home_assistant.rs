@@ -91,7 +91,8 @@ pub(super) fn word(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// The keys at which a template looks. `None` if it computes: then the unit is not that of the number in the message.
+/// The keys that a template selects. `None` if it computes a value, since the unit is then not that of the number in
+/// the message.
 fn selected_keys(template: &str) -> Option<Vec<&str>> {
     let mut steps = template.trim().strip_prefix("{{")?.strip_suffix("}}")?.split('|').map(str::trim);
     let path = steps.next()?;

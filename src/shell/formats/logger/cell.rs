@@ -4,7 +4,7 @@ use crate::formats::value::{self, ParsedValue};
 
 /// From here on, a 64-bit float does not hold every integer.
 const EXACT_MAX: f64 = (1u64 << 53) as f64;
-/// What stands between thousands in any style.
+/// Thousands separators that are valid in any number style.
 const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '’'];
 
 /// What a cell holds.
@@ -16,13 +16,13 @@ pub enum Content {
     Switch(bool),
     /// No value, in this word.
     Nothing(String),
-    /// A number that can be read in two ways, and the way out.
+    /// An ambiguous number, with a hint for resolving it.
     Ambiguous(String),
     /// Anything else, and why it is no number.
     Text { why: String, is_word: bool },
 }
 
-/// What stands before decimals in those numbers of a column or table that leave no doubt.
+/// The decimal separators seen in the unambiguous numbers of a column or table.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DecimalMarks {
     pub point: bool,
@@ -48,7 +48,7 @@ impl DecimalMarks {
         cell.iter().any(|byte| (*byte == b'.' && !self.point) || (*byte == b',' && !self.comma))
     }
 
-    /// These, or the others if no number has told.
+    /// These separators, or `others` if none was seen.
     pub fn or(self, others: Self) -> Self {
         if self == Self::default() { others } else { self }
     }
@@ -152,7 +152,7 @@ fn split(text: &str) -> (&str, &str, &str) {
     (&text[..text.len() - unsigned.len()], digits, &unsigned[digits.len()..])
 }
 
-/// Digits with a point before the decimals and nothing between thousands, if they can be read with these marks.
+/// Normalizes digits to a decimal point and no thousands separators, if they parse with these separators.
 fn plain(digits: &str, decimal: char, group: char) -> Option<String> {
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));

@@ -35,7 +35,7 @@ pub struct Header {
     /// The name of each column.
     pub names: Vec<String>,
     pub columns: Columns,
-    /// The columns that the user has said to name sensors.
+    /// The columns that the user declared to name sensors.
     pub sensors: Vec<usize>,
     /// Columns that must not vary within a channel.
     pub identifiers: Vec<usize>,
@@ -155,7 +155,7 @@ impl Head<'_> {
         let mut sensors: Vec<usize> =
             self.options.sensor_columns.iter().filter_map(|name| columns::position(&names, name)).collect();
         if at.is_none() && sensors.is_empty() {
-            // Without a header, the words before the first column of values say whose they are.
+            // Without a header, the text columns before the first value column identify the sensor.
             let others = (0..sample.len()).filter(|i| !times.contains(i) && !times::is_date(&sample[*i]));
             let has_values =
                 |i: &usize| self.rows[first..].iter().filter_map(|row| row.get(*i)).any(|text| cell::is_value(text));

@@ -30,7 +30,7 @@ use series::Series;
 /// Rows from which is learned whether dates need an order, and whether a column has names or values.
 const LEARNED_ROWS: u64 = 1000;
 
-/// What the user says of a table.
+/// The user's settings for a table.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     /// The column of times, or those of date and time of day; none if their names tell.
@@ -39,11 +39,11 @@ pub struct Settings {
     pub zone: Option<TimeZone>,
     /// What comes first in dates.
     pub order: Option<Order>,
-    /// What stands before each channel.
+    /// The channel prefix.
     pub prefix: String,
 }
 
-/// All that `import` says of a table.
+/// All options of `import` for a table.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -105,7 +105,7 @@ pub struct Logger {
     has_day_numbers: bool,
     /// Whether a time named no zone.
     is_local: bool,
-    /// What stands before the decimals of each column.
+    /// The decimal separators of each column.
     marks: Vec<DecimalMarks>,
     /// Columns that have cells and no header.
     unnamed: BTreeSet<usize>,
@@ -117,7 +117,7 @@ pub struct Logger {
 }
 
 impl Logger {
-    /// Looks through a table.
+    /// Scans a table.
     ///
     /// # Errors
     /// If it cannot be read, or in more than one way. The text names the way out.
@@ -125,7 +125,7 @@ impl Logger {
         Self::new(path, Options { settings, ..Options::default() }, false)
     }
 
-    /// Looks through a table, which may also be a recording or what `get -o csv` wrote.
+    /// Scans a table, which may also be a recording or the output of `get -o csv`.
     ///
     /// # Errors
     /// As [`Logger::open`].
@@ -161,7 +161,7 @@ impl Logger {
         self.origins.get(channel).map(String::as_str)
     }
 
-    /// Gives each reading to `take` until that says enough, and what cannot be read as an error.
+    /// Passes each reading or parse error to `take`, until it returns false.
     ///
     /// # Errors
     /// If the file cannot be read.

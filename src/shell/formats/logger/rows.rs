@@ -35,7 +35,7 @@ pub(super) enum Field<'a> {
 }
 
 impl Logger {
-    /// Shows all cells of all rows, until `each` says enough.
+    /// Visits all cells of all rows, until `each` returns false.
     pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), String> {
         self.devices.values_mut().for_each(|device| device.passes = Passes::default());
         let mut begun = false;
@@ -50,7 +50,7 @@ impl Logger {
         fatal.map_or(Ok(()), Err)
     }
 
-    /// Shows all cells of a row. Returns whether more are wanted.
+    /// Visits all cells of a row. Returns whether to continue.
     ///
     /// # Errors
     /// If the table as a whole is to be read in another way.
@@ -115,7 +115,7 @@ impl Logger {
                     return Content::Number { value, unit: None, rounded: None };
                 }
                 let text = cells.text(column);
-                // Semicolons stand between columns where commas stand before decimals.
+                // Semicolon delimiters imply decimal commas.
                 let default = DecimalMarks { point: false, comma: self.table.has_semicolons() && text.contains(',') };
                 cell::read(&text, self.marks[column].or(default))
             }

@@ -1,4 +1,4 @@
-//! What the cells of one channel hold, from which follows whether they are readings.
+//! Statistics of one channel's cells, which decide whether they are readings.
 
 use crate::formats::logger::cell::Content;
 use sensorctl_core::id::Channel;

@@ -18,7 +18,7 @@ use sensorctl_core::time::Wall;
 const DEPTH_MAX: usize = 8;
 /// Numbers that are taken out of one message, and other fields that are named.
 const FIELDS_MAX: usize = 1000;
-/// Keys by which the entries of a list name themselves, if no profile says.
+/// Default keys that identify list entries, if no profile names one.
 const ID_KEYS: &[&str] = &["id", "Id", "ID", "serial", "mac", "address", "gatewayId", "name"];
 
 /// A position in a message.
@@ -128,7 +128,7 @@ impl<'a> Walk<'a> {
         named.iter().for_each(|(name, _)| *uses.entry(name).or_default() += 1);
         let probe_id = if at.names.is_empty() { profile.probe_id.as_deref() } else { None };
         for ((key, found), (name, unit)) in fields.iter().zip(&named) {
-            // `temp_C` and `temp_F` keep their ends.
+            // `temp_C` and `temp_F` keep their suffixes.
             let name = spelled(if keeps_keys || uses[name.as_str()] > 1 { key } else { name });
             let inner = Cursor { unit: unit.clone(), ..at.below(&name, key) };
             if id_key == Some(key.as_str()) || profile.headers.matches(&inner.path) {
@@ -203,7 +203,7 @@ impl<'a> Walk<'a> {
         if pick.is_none() && found.is_string() && at.names.last().is_some_and(|name| is_identifier(name)) {
             return Err("it is a name".to_owned());
         }
-        // Some makes send null for every setting that they have not heard of yet.
+        // Some vendors send null for every setting whose value is not known yet.
         if found.is_null() && pick.is_none() && !profile.null_is_failure {
             return Err("it has no value".to_owned());
         }

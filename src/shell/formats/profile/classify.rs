@@ -15,7 +15,7 @@ use crate::formats::path;
 
 static UNKNOWN: LazyLock<Profile> = LazyLock::new(Profile::default);
 
-/// How a message has come.
+/// The transport context of a message.
 pub(crate) struct Envelope<'a> {
     pub transport: Transport,
     /// The topic, or the path of a page.
@@ -42,7 +42,7 @@ pub(crate) struct Availability {
     pub is_online: bool,
 }
 
-/// What a message carries besides.
+/// What a message carries besides availability.
 pub(crate) enum Content<'a> {
     Data(Origin<'a>),
     /// No measurements, for this reason. `pick` reads it all the same.
@@ -55,15 +55,15 @@ pub(crate) enum Content<'a> {
 pub(crate) struct Origin<'a> {
     pub profile: &'a Profile,
     pub topic: String,
-    /// The name under which it is called offline.
+    /// The name under which it is reported offline.
     pub device: String,
-    /// The base topic of the bridge that speaks for it.
+    /// The base topic of its bridge.
     pub bridge: Option<String>,
-    /// With what its channels begin.
+    /// The prefix of its channels.
     pub prefix: String,
-    /// With what the paths of its fields begin.
+    /// The prefix of its field paths.
     pub path: String,
-    /// What tells it from other devices of the source. Unlike `identity`, this survives a change of address.
+    /// Identifies it within the source. Unlike `identity`, this survives a change of address.
     pub key: Identity,
     pub identity: Identity,
     /// An id that may be that of the message, or of one of several devices on its topic.
@@ -102,7 +102,7 @@ impl Origin<'_> {
 }
 
 impl Profiles {
-    /// What the first rule that fits says of a message.
+    /// Classifies a message by the first matching rule.
     pub fn classify(&self, envelope: &Envelope<'_>, message: &Value) -> (Option<Availability>, Content<'_>) {
         let levels: Vec<&str> = envelope.topic.split('/').collect();
         let rules = self.iter().flat_map(|profile| profile.message.iter().map(move |rule| (profile, rule)));

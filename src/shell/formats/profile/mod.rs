@@ -48,7 +48,7 @@ impl Profiles {
         Ok(own)
     }
 
-    /// What the first profile that knows it says of an input of a chip, or of a point of a maker.
+    /// Describes a chip's input or a vendor's point, using the first profile that knows it.
     pub fn describe(&self, transport: Transport, keys: [&str; 2], number: Option<f64>) -> Description<'_> {
         let path = format!(".{}", keys.join("."));
         let mut applying = self.iter().filter(|profile| profile.message.iter().any(|rule| rule.source == transport));

@@ -1,4 +1,4 @@
-//! What a profile's file may say. The manual's page on profiles describes each key.
+//! The schema of profile files. The manual's page on profiles describes each key.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -189,7 +189,7 @@ impl Profile {
         }
     }
 
-    /// Checks what the types cannot say.
+    /// Checks constraints that the types cannot express.
     pub(super) fn check(&self) -> Result<(), String> {
         if self.message.is_empty() {
             return Err("it applies to nothing; write a [[message]], or `extends`".to_owned());

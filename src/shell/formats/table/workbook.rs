@@ -35,7 +35,7 @@ impl Workbook {
         sheets.map(|sheet| sheet.name.clone()).collect()
     }
 
-    /// Reads the rows that are not empty, each with its number, until `take` says enough.
+    /// Reads the non-empty rows with their numbers, until `take` returns false.
     pub fn rows(&mut self, sheet: &str, mut take: impl FnMut(u64, &ByteRecord) -> bool) -> Result<(), String> {
         let is_1904 = self.0.has_1904_epoch();
         let mut cells = self.0.worksheet_cells_reader(sheet).map_err(unreadable)?;

@@ -1,4 +1,4 @@
-//! Judges who asks, in a closed cluster. An open one answers everybody.
+//! Authorizes requests in a closed cluster. An open cluster allows all.
 //!
 //! A client proves who it is by a token, a browser by the one in its cookie, a gateway by its key, and the gateway's owner by a
 //! secret in the data directory. Without any of these it counts where a request comes from: programs on this machine and those
@@ -28,7 +28,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// What this gateway lets whom do.
+/// This gateway's access policy.
 #[derive(Debug)]
 pub(crate) struct Access {
     node: NodeId,
@@ -41,14 +41,14 @@ pub(crate) struct Access {
     cookie: String,
     /// Who has sent wrong tokens.
     tries: Mutex<AuthFailures>,
-    /// Who needs a token once the API is closed.
+    /// Clients that would need a token if the API were closed.
     callers: Mutex<Callers>,
     /// The data directory, as an absolute path. A gateway without one knows no owner.
     dir: Option<PathBuf>,
     pub uses: TokenUses,
 }
 
-/// Why a request was let in.
+/// How a request was authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
     /// It has the token with this id, or that token's cookie.
@@ -79,7 +79,7 @@ pub(crate) struct Connection {
     pub forwarded: Option<Role>,
 }
 
-/// Who sent a request, as far as its connection and its head tell without any token.
+/// A request's sender, as identified by its connection and headers without a token.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
     access: Arc<Access>,
@@ -169,7 +169,7 @@ impl Caller {
         }
     }
 
-    /// Whether a request that was let in would be let in again at this time.
+    /// Whether an authorized request would still be authorized at this time.
     pub fn is_still_allowed(&self, headers: &HeaderMap, needs: Role, now: Wall) -> bool {
         let roster = self.access.keyring.roster();
         let proof = self.authenticate(&roster, headers, needs, now);
@@ -200,7 +200,7 @@ impl Caller {
             return if has >= needs { Ok(Proof::None) } else { Err(Refusal::TooSmall { has, needs }) };
         }
         if let Some(text) = token_of(headers) {
-            // From this machine's own proxy a request comes in the clear, however it came there.
+            // A local proxy forwards requests in plaintext, however it received them.
             if self.secured.is_none() && !self.is_from_here() {
                 return Err(Refusal::InTheClear);
             }
@@ -213,7 +213,7 @@ impl Caller {
                 None => Err(Refusal::Unknown),
             };
         }
-        // Without TLS a cookie may come from anybody on its way. One that has ended is no attempt to guess.
+        // Without TLS, anyone on the path could have sent the cookie. An expired one does not count as a guess.
         let session = self.secured.and_then(|_| session_of(headers, &self.access.cookie)).map(|token| token.id());
         if let Some(id) = session.filter(|id| roster.role(id, now) >= Some(needs)) {
             return Ok(Proof::Token(id));
@@ -222,7 +222,7 @@ impl Caller {
         if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
             return Ok(Proof::None);
         }
-        // Whoever has stolen an outpost is on its machine.
+        // The thief of an outpost has local access to it.
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
             return Err(Refusal::NoToken(needs));
         }
@@ -250,8 +250,7 @@ impl Caller {
 
     /// The answer to a refused request. A program on this machine learns where the owner's secret is.
     fn answer(&self, refusal: Refusal) -> Response {
-        // A right token is never refused for too many wrong ones: another program behind the same address may go on asking with
-        // a token that was removed.
+        // A valid token is never rate-limited: another program at the same address may keep retrying a removed token.
         let is_wrong = matches!(refusal, Refusal::Unreadable(_) | Refusal::ForGateways | Refusal::Unknown);
         let refusal = if is_wrong && !self.may_try_again() { Refusal::TooMany } else { refusal };
         let mut answer = refusal.answer(&self.access.node);
@@ -291,7 +290,7 @@ fn prepare_owner(dir: &Path) {
     }
 }
 
-/// The token that a request brings. Other credentials are for somebody else, such as a proxy.
+/// The request's token. Other credentials are meant for another party, such as a proxy.
 fn token_of(headers: &HeaderMap) -> Option<&str> {
     headers.get_all(AUTHORIZATION).iter().find_map(|value| {
         let (scheme, text) = value.to_str().ok()?.trim().split_once(' ')?;

@@ -38,7 +38,7 @@ impl AuthFailures {
     }
 }
 
-/// What one customer has: an IPv4 address, or the first half of an IPv6 address with all that follows.
+/// One subscriber's network: an IPv4 address, or an IPv6 /64 prefix.
 fn network(addr: IpAddr) -> IpAddr {
     match addr.to_canonical() {
         IpAddr::V6(v6) => Ipv6Addr::from_bits(v6.to_bits() & (u128::MAX << 64)).into(),

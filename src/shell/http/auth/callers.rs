@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use sensorctl_core::time::Mono;
 
-/// How long somebody is remembered.
+/// How long a caller is remembered.
 const KEPT: Duration = Duration::from_secs(24 * 3600);
-/// Addresses that are remembered: more than anybody reads.
+/// Maximum number of remembered addresses; more than an operator would read.
 const ADDRS_MAX: usize = 1000;
 
-/// Machines that asked without being known, with the time of the last request and the number of all.
+/// Unauthenticated clients, with the time of their last request and their request count.
 #[derive(Debug, Default)]
 pub(crate) struct Callers {
     by_addr: HashMap<IpAddr, (Mono, u64)>,
@@ -31,7 +31,7 @@ impl Callers {
         *count += 1;
     }
 
-    /// Who asked in the last day, the latest first: address, time since the last request, number of requests.
+    /// The callers of the last day, latest first: address, time since the last request, number of requests.
     pub fn recent(&mut self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
         self.drop_old(now);
         let mut all: Vec<_> =

@@ -1,4 +1,4 @@
-//! The names of this machine, as its own files have them: nobody outside can add one.
+//! This machine's names, read from local files so that outsiders cannot add any.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,7 @@
-//! Refuses what web pages elsewhere make a browser ask.
+//! Rejects cross-site browser requests.
 //!
-//! Who reaches the API from this machine needs no password, and in an open cluster nobody does. A browser reaches whatever
-//! its user reaches. Two ways lead
-//! from a page to the API, and three headers that no page can change tell of them:
+//! Local clients need no password, and in an open cluster no client does. A browser can reach whatever its user can. A
+//! page has two ways to reach the API, revealed by three headers that it cannot change:
 //!
 //! - *Forged requests.* A page may send forms and simple requests to any address. `Sec-Fetch-Site` says that another site
 //!   sent the request; browsers from before 2023, and all of them where neither TLS nor loopback is in use, say so by
@@ -40,7 +39,7 @@ const PROXY_HEADERS: [HeaderName; 6] = [
 /// Domains that exist on local networks alone, so that no stranger owns a name in them (RFC 6761, 6762 and 8375).
 const LOCAL_DOMAINS: [&str; 10] =
     ["localhost", "local", "internal", "home.arpa", "lan", "home", "corp", "intranet", "private", "test"];
-/// Characters of a header's value that a refusal repeats.
+/// Characters of a header's value that a refusal quotes.
 const EXCERPT_MAX: usize = 100;
 
 /// Knows the names by which browsers may call the API.
@@ -86,7 +85,7 @@ impl OriginCheck {
         })
     }
 
-    /// Judges a request by its head, and by the address from which it came.
+    /// Checks a request by its headers and source address.
     fn judge(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Refused> {
         self.check_page(head)?;
         let from_here = peer.is_some_and(|peer| peer.to_canonical().is_loopback());
@@ -165,7 +164,7 @@ pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(name))
 }
 
-/// Whether this may come from a page that gave its own name the gateway's address.
+/// Whether this may be a DNS rebinding request.
 ///
 /// Browsers add `Accept-Language` to every request, and a page cannot remove it. They add the `Sec-Fetch` headers where TLS
 /// has proved the name, or where it means the browser's own machine, and a page cannot add these.
@@ -174,7 +173,7 @@ fn may_be_rebound(headers: &HeaderMap) -> bool {
     browser && !headers.contains_key(SEC_FETCH_MODE)
 }
 
-/// The host names, with ports, that a request gives for the gateway: in `Host`, and in the address if that is whole.
+/// The hosts, with ports, that a request names: in `Host`, and in the URI if it is absolute.
 fn hosts(head: &Parts) -> impl Iterator<Item = String> {
     let stated = head.headers.get_all(HOST).iter().map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
     head.uri.authority().map(ToString::to_string).into_iter().chain(stated).filter(|host| !host.is_empty())

@@ -17,9 +17,9 @@ pub(super) enum Refusal {
     NoToken(Role),
     /// It comes from this machine, and only the gateway's owner may administer without a token.
     NotOwner,
-    /// Others on its way could read the token.
+    /// The token was sent unencrypted.
     InTheClear,
-    /// This is no whole token.
+    /// The token is malformed.
     Unreadable(TokenError),
     /// The token is for new gateways.
     ForGateways,

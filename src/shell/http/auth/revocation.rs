@@ -15,7 +15,7 @@ use sensorctl_runtime::clock::Clock;
 /// Time between two checks of a caller.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// A caller that was let in for a request that lasts.
+/// The authorized caller of a long-lived request.
 pub(crate) struct Admitted {
     pub caller: Caller,
     pub headers: HeaderMap,

@@ -25,7 +25,7 @@ pub(crate) enum Permission {
     Acknowledge,
 }
 
-/// Links that nobody has used yet: hashes of their secrets, and until when they work.
+/// Unused links: hashes of their secrets, with their expiry.
 #[derive(Debug, Default)]
 pub(crate) struct Links(Mutex<BTreeMap<Hash, (Mono, Permission)>>);
 
@@ -55,7 +55,7 @@ pub(crate) fn cookie_of(cluster: &str) -> String {
     format!("__Host-sensorctl-{}", Hash::of(cluster.as_bytes()).short())
 }
 
-/// The token of the session that a browser goes on with.
+/// The session token in a browser's cookie.
 pub(crate) fn session_of(headers: &HeaderMap, cookie: &str) -> Option<Token> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok()).flat_map(|all| all.split(';'));
     let mut values = cookies.filter_map(|one| one.trim().split_once('=')).filter(|(name, _)| *name == cookie);

@@ -44,7 +44,7 @@ impl TokenUses {
         self.times().used.get(token).copied()
     }
 
-    /// Writes the file if it lags too far behind. Only tokens that `exist` stay in it.
+    /// Writes the file if it lags too far behind. Only tokens for which `exists` is true stay in it.
     pub fn save_if_due(&self, exists: impl Fn(&Hash) -> bool) {
         let mut times = self.times();
         let lags = |(token, used): (&Hash, &Wall)| times.saved.get(token).is_none_or(|saved| *saved + LAG_MAX <= *used);

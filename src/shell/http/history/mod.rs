@@ -23,7 +23,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::lost::{self, LOST_DISK_OF};
 use sensorctl_runtime::task;
 
-/// Queries that read at a time in this process, and that may be under way at all.
+/// Limits per process on queries that read concurrently, and on all queries in flight.
 static READERS: Semaphore = Semaphore::const_new(2);
 static QUEUE: Semaphore = Semaphore::const_new(256);
 
@@ -69,7 +69,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
     let damaged = damaged(api, &request);
-    // What is left of a damaged block are the means of its minutes, and others have its readings.
+    // A damaged block leaves only its minute means, while other gateways have its readings.
     rows.retain(|(_, row)| {
         request.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
     });
@@ -90,7 +90,8 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     if let Some(next) = next {
         rows.retain(|(time, _)| *time < next);
     }
-    // Both this gateway and another may have told of a time. Of sums, that of more readings counts.
+    // This gateway and another may both return a row for the same time. Among aggregates, the one with more readings
+    // wins.
     rows.sort_by(|(at, a), (bt, b)| (at, &a.node, &a.channel, b.count).cmp(&(bt, &b.node, &b.channel, a.count)));
     rows.dedup_by(|(at, a), (bt, b)| (&*at, &a.node, &a.channel) == (&*bt, &b.node, &b.channel));
     Ok(HistoryPage {

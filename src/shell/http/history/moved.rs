@@ -1,4 +1,4 @@
-//! The past of gateways that have moved. It moves with them, and belongs to the region in which it was measured.
+//! The history of gateways that changed region. It moves with them, but belongs to the region in which it was measured.
 
 use crate::api::model::HistoryPage;
 use crate::history::local::HistoryRequest;

@@ -1,4 +1,4 @@
-//! The part of a page of the past that other gateways have: those of this region one by one, other regions as a whole.
+//! Fetches the remote part of a history page: from each gateway of this region, and from other regions as a whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -37,12 +37,12 @@ pub(super) struct Answers {
     pub pages: Vec<Page>,
     /// The gateways and regions whose readings may be missing, each from a time on.
     pub missing: BTreeMap<String, Wall>,
-    /// Gateways that have answered for themselves, and whose corrections do not come here. What is left here of their past,
-    /// from a time as their keeper, may have been struck out since.
+    /// Gateways that answered for themselves and whose corrections do not reach this one. Data left here from when this
+    /// gateway was their history replica may have been struck out since.
     pub superseded: BTreeSet<String>,
 }
 
-/// Asks all others. Of the gateways in `damaged` this one has lost something.
+/// Queries all other gateways. `damaged` lists those whose local copy has lost data.
 pub(super) async fn ask(
     api: &Api,
     request: &HistoryRequest,

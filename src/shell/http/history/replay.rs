@@ -18,8 +18,8 @@ use sensorctl_core::time::Wall;
 /// Rows that are read at a time.
 const PAGE_ROWS: usize = 20_000;
 
-/// Reads the summaries of a period that begins with a span, as far as `takes` wants them. `resumed` is a replay up to that
-/// beginning; without one, the values that hold on into the period are read too.
+/// Reads the summaries that `takes` selects, for a period that starts on a span boundary. `resumed` is a replay up to
+/// that start; without one, earlier values that are still valid are read too.
 ///
 /// Returns the replay, and the gateways and regions whose readings may be missing.
 pub(in crate::http) async fn load(

@@ -1,8 +1,8 @@
-//! The page that browsers get at `/`: files inside this program, for everybody. They hold nothing about the cluster, and ask
-//! the API for that as any client does.
+//! The web page at `/`: embedded files, served without authentication. They contain no cluster data, and query the API
+//! like any client.
 //!
-//! Readings may carry names and units that somebody else has chosen. The policy sent with each file lets no text become
-//! markup or a script, and lets nothing come from or go to another site.
+//! Names and units in readings are untrusted. The content security policy of each file prevents text from becoming
+//! markup or script, and blocks traffic with other sites.
 
 mod bundle;
 
@@ -55,7 +55,7 @@ const UPLOT: &str = concat!(
     include_str!("vendor/uPlot.iife.min.js"),
     "export default uPlot;\n"
 );
-/// Where the style stands in [`INDEX`]. It is sent inside of the page, which saves the browser a question.
+/// The stylesheet link in [`INDEX`]. The style is inlined there, which saves a request.
 const STYLE_LINK: &str = "<link rel=\"stylesheet\" href=\"page/page.css\">";
 
 macro_rules! modules {
@@ -87,7 +87,7 @@ static PACKED: LazyLock<BTreeMap<&str, Bytes>> = LazyLock::new(|| {
     FILES.iter().map(|file| (file.path, gzip(file.text.as_bytes(), Compression::best()).into())).collect()
 });
 
-/// Answers what no route does: with a file of the page, or that there is nothing.
+/// The fallback handler: serves a file of the page, or 404.
 pub(super) async fn or_no_such_path(
     State(api): State<Api>,
     method: Method,

@@ -27,9 +27,9 @@ use sensorctl_runtime::runner::QueryError;
 
 pub use links::compress;
 
-/// Requests of one client request that are under way at a time.
+/// Concurrent remote requests per client request.
 pub const AT_ONCE: usize = 32;
-/// Bytes of an answer that are taken whole.
+/// Maximum size of a buffered response.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A request to another gateway.
@@ -87,7 +87,7 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
         match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
             Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),
-            // All ways may lead through gateways of an older version.
+            // Every route may pass through gateways of an older version.
             Err(QueryError::Failed(why)) => why,
         }
     } else {

@@ -22,7 +22,7 @@ use sensorctl_runtime::task;
 pub const TIMEOUT: Duration = Duration::from_secs(5);
 /// Gateways of a region that are tried in turn.
 const TRIES: usize = 3;
-/// Time between two looks for new regions while a client watches.
+/// Interval for polling for new regions while a client watches.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// First and longest delay before the stream of a region is opened again.
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region
     };
     let present =
         view.regions.iter().filter(|region| is_wanted(&region.id)).map(|region| Region::of(api, &view, region));
-    // Nobody can be asked there, so each answer names them as missing.
+    // No gateway there can be queried, so every response lists these regions as missing.
     let absent = absent.into_keys().filter(is_wanted).map(|id| Region {
         id,
         gateways: Vec::new(),

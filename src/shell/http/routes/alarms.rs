@@ -1,4 +1,4 @@
-//! `GET /v1/alarms`: what waits and rings in all regions. `POST /v1/alarms/{id}/seen`: somebody has seen it.
+//! `GET /v1/alarms` lists the pending and firing alarms of all regions. `POST /v1/alarms/{id}/seen` acknowledges one.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub(super) async fn list(
         silences,
     };
     if !here {
-        // Only its leader knows how a region's values are at this moment. Otherwise what was agreed on last is shown.
+        // Only the leader has a region's current values. Without it, the last agreed state is shown.
         let leader = leader_of(&view, &region).filter(|leader| *leader != api.node.params().node);
         let own = async { remote::json::<AlarmList>(&api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
         let others = regions::ask::<AlarmList>(&api, regions::others(&api).await?, TIMEOUT, |_| HERE.to_owned());
@@ -138,7 +138,7 @@ fn silence_row(silence: &Silence) -> SilenceRow {
     SilenceRow { id, alarm, about, region, from, until, comment, by }
 }
 
-/// Somebody has seen the alarm `NUMBER` of this region, or `REGION:NUMBER`.
+/// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
 pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
     let (region, number) = id.rsplit_once(':').map_or((None, id.as_str()), |(region, number)| (Some(region), number));
     let wrong = || Failure::bad_request(format!("{id:?} is no alarm; write its number, as in `sensorctl alarms`"));

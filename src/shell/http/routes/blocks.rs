@@ -1,7 +1,7 @@
-//! `GET /v1/history/blocks…`: the sealed blocks that a history is made of, for those who check that nobody changed them.
+//! `GET /v1/history/blocks…`: the sealed blocks of the history, for integrity checks.
 //!
-//! Headers and payloads are handed out as they stand on disk. Those of chains that are not held here come from gateways
-//! that hold them.
+//! Headers and payloads are returned exactly as on disk. Chains not stored here are fetched from gateways that store
+//! them.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use sensorctl_core::system::Chain;
 use sensorctl_runtime::history::Damage;
 use sensorctl_runtime::task;
 
-/// Headers of one answer, unless told otherwise and at most.
+/// Default and maximum number of headers per response.
 const LIMIT: u64 = 1000;
 const LIMIT_MAX: u64 = 10_000;
 /// How long another gateway may take.
@@ -209,7 +209,7 @@ fn silent(chain: &Voter) -> Failure {
     Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }
 
-/// Reads from the disk without keeping others waiting.
+/// Reads from disk without blocking other tasks.
 async fn read<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
     let done = task::spawn_blocking(read).await;
     done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))

@@ -23,7 +23,7 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_runtime::storage::{ReadError, hash_prefix};
 
-/// Rows of one answer, unless told otherwise and at most.
+/// Default and maximum number of rows per response.
 const LIMIT: u64 = 20;
 const LIMIT_MAX: u64 = 10_000;
 /// How long a linearizable read may wait for a quorum.

@@ -25,7 +25,7 @@ const FORGET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Forgets a gateway, `NODE`, or one of its channels, `NODE:CHANNEL`.
 ///
-/// Both are one part of the path. So a gateway of an older version refuses the second, and never takes it for the first.
+/// Both forms are a single path segment, so an older gateway rejects the second instead of mistaking it for the first.
 pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> Result<Json<Value>, Failure> {
     let Some((node, channel)) = what.split_once(':') else {
         return run(&api, Command::Forget { node: parse(&what)? }, FORGET_TIMEOUT).await;

@@ -24,7 +24,7 @@ use sensorctl_core::system;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Time between two looks at the keepers of a gateway that is gone.
+/// Interval for polling the history replicas of a gateway that is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WHAT_BYTES_MAX: usize = 1000;
 /// A correction may go on for this long, in milliseconds.
@@ -95,7 +95,7 @@ async fn of_this_region(api: &Api, name: &str) -> Result<NodeId, Failure> {
     api.node.inspect(check).await?
 }
 
-/// Waits until the keepers of a gateway that is gone have all its corrections.
+/// Waits until the history replicas of a gateway that is gone have all its corrections.
 async fn copied(api: &Api, gone: &NodeId) -> Result<(), Failure> {
     loop {
         let gone = gone.clone();

@@ -16,7 +16,7 @@ use sensorctl_core::time::{Mono, Now};
 use sensorctl_runtime::history::Usage;
 use sensorctl_runtime::task;
 
-/// Newest documents by which the ledger's growth is judged.
+/// Number of recent documents from which the ledger's growth is estimated.
 const SAMPLE: u64 = 20;
 
 pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failure> {
@@ -58,7 +58,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// What this gateway keeps of the past, if it keeps a history.
+/// Disk usage of this gateway's history, if it stores one.
 pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
     let keeps = |node: &Node, now: Now| node.history().is_some().then_some(now.wall);
     let Some(now) = api.node.inspect(keeps).await? else { return Ok(None) };

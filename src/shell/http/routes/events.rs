@@ -12,7 +12,7 @@ use crate::http::routes::history::moment;
 use crate::http::state::Api;
 use sensorctl_core::time::Wall;
 
-/// Events of one answer, unless told otherwise and at most.
+/// Default and maximum number of events per response.
 const LIMIT: usize = 100;
 const LIMIT_MAX: usize = 5000;
 

@@ -32,7 +32,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::spelling::{encode, written};
 use sensorctl_core::time::Wall;
 
-/// How often a watched estimate may be shown, unless told otherwise, at least and at most.
+/// Default, minimum and maximum update interval of a watched estimate.
 const INTERVAL_MS: u64 = 1000;
 const INTERVALS_MS: std::ops::RangeInclusive<u64> = 50..=3_600_000;
 
@@ -164,7 +164,7 @@ fn at_checkpoint(
     Ok((index.get(), taken_at, shown.collect()))
 }
 
-/// The row of an estimate, with what people call its group today.
+/// The row of an estimate, with its group's current label.
 pub(super) fn labelled(api: &Api, fused: EstimateView, now: Wall) -> EstimateRow {
     let label = fused.label(&api.node.rules().get());
     EstimateRow { label, ..row(fused, now) }

@@ -1,8 +1,8 @@
-//! `GET /v1/fuse/history`: estimates over time, from what was kept of their sensors.
+//! `GET /v1/fuse/history`: estimates over time, from the history of their sensors.
 //!
-//! They are computed when somebody asks, by the rules of today, from the sensors that the history has for that time. So
-//! there are estimates of all that was ever measured, also of what came late or was imported. As in the present, a reading
-//! counts until its `ttl` is over.
+//! They are computed on request, by the current rules, from the sensors that the history has for that time. So they
+//! cover everything ever measured, including late and imported readings. As in live fusion, a reading is valid until
+//! its `ttl` expires.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
-/// Times that a question is divided into unless it says otherwise, and at most.
+/// Default and maximum number of intervals per query.
 const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
 /// Channels of different names that may be fused here.
@@ -156,7 +156,7 @@ fn estimates(
     estimates
 }
 
-/// Patterns that name all channels of the wanted estimates, and as few others as the rules tell.
+/// Patterns that match all channels of the wanted estimates, and as few others as the rules allow.
 fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
     let globs = |rule: &GroupRule| -> Vec<String> {
         let glob = |template: &String| {
@@ -182,7 +182,7 @@ fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
     if is_usable { found } else { BTreeSet::from(["**".to_owned()]) }
 }
 
-/// The next longer time that people think in, in milliseconds.
+/// Rounds up to a human-friendly interval, in milliseconds.
 fn handy(length: u64) -> u64 {
     const SECONDS: [u64; 13] = [1, 5, 10, 30, 60, 300, 600, 1800, 3600, 3 * 3600, 6 * 3600, 12 * 3600, 24 * 3600];
     let handy = SECONDS.into_iter().map(|seconds| seconds * 1000).find(|handy| *handy >= length);

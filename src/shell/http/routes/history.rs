@@ -27,9 +27,9 @@ use crate::http::state::Api;
 use crate::spans::Spans;
 use sensorctl_core::time::{FAST_MAX, Wall};
 
-/// Time before now that is shown unless told otherwise.
+/// The default lookback.
 const SINCE: Duration = Duration::from_secs(3600);
-/// Rows of a page, and at most.
+/// Default and maximum number of rows per page.
 const LIMIT: usize = 10_000;
 const LIMIT_MAX: usize = 100_000;
 
@@ -104,7 +104,7 @@ fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure>
     Ok(HistoryRequest { pattern, since, until, every, limit })
 }
 
-/// Which time is asked for: the last hour, if nobody says otherwise.
+/// The requested time range; the last hour by default.
 pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> Result<(Wall, Wall), Failure> {
     let time = |name: &str, text: Option<String>, default: Wall| match text {
         None => Ok(default),
@@ -113,16 +113,16 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
         }),
     };
     let since = time("since", since, before(now, SINCE))?;
-    // What is measured at this moment is part of it.
+    // Include readings of the current millisecond.
     Ok((since, time("until", until, Wall::from_millis(now.as_millis() + 1))?))
 }
 
-/// The spans that are summed up, if any.
+/// The aggregation spans, if any.
 pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spans>, Failure> {
     text.map(|every| Spans::parse(every, zone)).transpose().map_err(Failure::bad_request)
 }
 
-/// Reads a time: so long ago, or a date with its time and zone.
+/// Parses a time: a duration before now, or a date with time and zone.
 pub(super) fn moment(text: &str, now: Wall) -> Option<Wall> {
     if let Ok(ago) = text.parse::<Span>() {
         return Some(before(now, ago.0));

@@ -1,8 +1,8 @@
-//! What programs ask that write to InfluxDB: `POST /write` of version 1, `POST /api/v2/write` of version 2, and what their
-//! clients ask before.
+//! The InfluxDB write API: `POST /write` of version 1, `POST /api/v2/write` of version 2, and the requests that clients
+//! send first.
 //!
-//! [`translate`] lets them say who they are as they are used to, and tells them in InfluxDB's way what is wrong. Behind it the
-//! same rules hold as for all who write readings.
+//! [`translate`] accepts InfluxDB-style credentials and returns InfluxDB-style errors. Otherwise the same rules apply
+//! as to all writes.
 
 use std::io::Read;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use sensorctl_core::event::{Ack, Reply};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::answer;
 
-/// The version of InfluxDB whose way of writing this is. Clients ask for it.
+/// The emulated InfluxDB version, which clients query.
 const VERSION: &str = "1.8.10";
 const VERSION_HEADER: HeaderName = HeaderName::from_static("x-influxdb-version");
 const ERROR_HEADER: HeaderName = HeaderName::from_static("x-influxdb-error");
@@ -41,7 +41,7 @@ const ERROR_BYTES_MAX: usize = 64 << 10;
 /// How long the node may take for a part of the readings.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a request to write says in its address. Clients of both versions say more, which means nothing here.
+/// The query parameters of a write. Clients of both versions send others, which are ignored.
 #[derive(Default, Deserialize, JsonSchema)]
 pub(crate) struct WriteQuery {
     db: Option<String>,
@@ -80,7 +80,7 @@ pub(crate) async fn write(
         0 => Ok(StatusCode::NO_CONTENT),
         count => {
             let listed = lines.refused.join("\n");
-            // Clients know by the first words that the other lines are there, and do not send all again.
+            // This prefix tells clients that the other lines were stored, so that they do not resend everything.
             let why = if is_any_taken { format!("partial write: {listed} dropped={count}") } else { listed };
             Err(Failure::bad_request(why))
         }
@@ -132,7 +132,7 @@ pub(crate) struct Statements {
     q: String,
 }
 
-/// Answers those who want to be sure that their database is there. Any name is one.
+/// Answers clients that check whether their database exists. Every name does.
 pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Result<Json<Value>, Failure> {
     let given = if query.q.is_empty() { form_value(&body, "q") } else { query.q };
     let statements = given.split(';').map(str::trim).filter(|statement| !statement.is_empty());
@@ -199,7 +199,7 @@ pub(crate) async fn translate(mut request: Request, next: Next) -> Response {
     Response::from_parts(head, error.to_string().into())
 }
 
-/// The word of InfluxDB 2 for a status.
+/// InfluxDB 2's error code for a status.
 fn code(status: StatusCode) -> &'static str {
     match status {
         StatusCode::UNAUTHORIZED => "unauthorized",
@@ -213,7 +213,7 @@ fn code(status: StatusCode) -> &'static str {
     }
 }
 
-/// The token that a request brings as a password or as InfluxDB's token. Other passwords are for somebody else.
+/// The token sent as a password or as an InfluxDB token. Other passwords are meant for another party.
 fn token_of(request: &Request) -> Option<String> {
     let in_head = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok()).and_then(|value| {
         let (scheme, text) = value.trim().split_once(' ')?;

@@ -1,8 +1,8 @@
 //! Lets browsers on other machines see a closed cluster: a link that works once, and the session that it begins.
 //!
-//! The link's secret stands behind `#`, so browsers send it to nobody, and no log has it. The page posts it and gets a
-//! cookie that no script can read. That holds a token like those of other clients, which counts until a certain time: all
-//! gateways know it, it outlives their restarts, and removing the token ends the session.
+//! The link's secret is in the URL fragment, so it appears in no request line or log. The page posts it and gets a
+//! cookie that scripts cannot read. The cookie holds an ordinary client token with an expiry: all gateways know it, it
+//! survives their restarts, and removing it ends the session.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use sensorctl_core::event::Command;
 use sensorctl_core::roster::{Grant, Role, Roster};
 use sensorctl_runtime::access::{Kind, Secret, Token};
 
-/// How long a browser may come back.
+/// The session lifetime.
 const SESSION_VALID: Duration = Duration::from_secs(30 * 24 * 3600);
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ pub(super) async fn make(
     Ok(made(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
 }
 
-/// Begins a session for whoever has opened a link.
+/// Starts a session for the browser that opened a link.
 pub(super) async fn enter(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,

@@ -24,7 +24,7 @@ use sensorctl_core::pattern::Pattern;
 use sensorctl_core::spelling::encode;
 use sensorctl_runtime::runner::{AskError, answer};
 
-/// How long a write waits for the safety it asked for, unless told otherwise.
+/// The default timeout for a write to reach its acknowledgement level.
 const ACK_TIMEOUT_MS: u64 = 10_000;
 const ACK_TIMEOUT_MAX_MS: u64 = 120_000;
 
@@ -129,8 +129,7 @@ fn stamp_text(stamp: Hlc) -> String {
     [itoa::Buffer::new().format(stamp.wall().as_millis()), ".", itoa::Buffer::new().format(stamp.counter())].concat()
 }
 
-/// What a writer is told who has waited in vain: the gateway holds the readings, and they may still become as safe as
-/// asked for.
+/// The error for an unconfirmed write: the gateway has the readings, and they may still reach the requested level.
 fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
     let missing = match ack {
         Ack::Memory => return error.into(),
@@ -148,7 +147,7 @@ fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
     }
 }
 
-/// How safe a write is to be, in the asker's words too, and how long it may wait for that.
+/// A write's acknowledgement level, the client's spelling of it, and its timeout.
 pub(crate) struct Acknowledged {
     pub ack: Ack,
     pub text: String,

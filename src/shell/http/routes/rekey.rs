@@ -20,7 +20,7 @@ use sensorctl_runtime::access::Identity;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Whoever is off for longer than this may know nobody any more, and then needs a token.
+/// A gateway that is offline for longer than this may no longer know any peer, and then needs a token.
 const REMEMBERED: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Puts a new key beside the one in use. Asked again before the next start, it is the same one.

@@ -1,5 +1,5 @@
-//! `POST /v1/restart`: the gateway that is asked begins anew, with the program that is installed by then. `POST /v1/turn` says
-//! when somebody else may restart it, and `POST /v1/upgrade/finish` that nobody goes back.
+//! `POST /v1/restart` restarts this gateway with the currently installed program. `POST /v1/turn` waits until it may be
+//! restarted externally, and `POST /v1/upgrade/finish` rules out a rollback.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::http::routes::config::check_file;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 
-/// In a large region many others come first. A node refuses by itself if nobody gets a turn.
+/// In a large region many gateways may be ahead. The node itself refuses if no restart lease is being granted.
 const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,18 +29,18 @@ pub(super) struct RestartQuery {
     in_turn: bool,
 }
 
-/// Answered once the gateway may end for a moment.
+/// Responds once the gateway holds the restart lease.
 pub(super) async fn turn(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     check_file(&api).await?;
     run(&api, Command::TakeTurn, TURN_TIMEOUT).await
 }
 
-/// Answered once this gateway has written down that none goes back to the version before.
+/// Responds once this gateway has recorded that no gateway will roll back to the previous version.
 pub(super) async fn finish_upgrade(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     run(&api, Command::FinishUpgrade, FINISH_TIMEOUT).await
 }
 
-/// Answered by the process that ends. Whoever connects after the answer reaches the next one.
+/// The exiting process responds. Later connections reach the new process.
 pub(super) async fn restart(
     State(api): State<Api>,
     query: Result<Query<RestartQuery>, QueryRejection>,

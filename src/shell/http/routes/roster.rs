@@ -11,7 +11,7 @@ use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::roster::{Grant, Line};
 
-/// Tells of gateways alone: what the roster knows tokens by stays here.
+/// Lists only gateways; token hashes are not exposed.
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {
     let view = api.node.view().await?;
     let roster = api.keyring.roster();

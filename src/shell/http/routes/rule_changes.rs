@@ -1,4 +1,4 @@
-//! What all changes of the agreed rules share: who makes them, and the way to the leader that decides.
+//! Shared by all changes of the agreed rules: identifying the actor, and forwarding to the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use sensorctl_core::spelling::encode;
 use sensorctl_core::time::Wall;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// An answer waits this long for this gateway to use the new rules, and looks this often.
+/// Timeout and polling interval for this gateway to apply the new rules before it responds.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +32,7 @@ const ACTOR_CHARS_MAX: usize = 150;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ActorQuery {
-    /// Who has asked the gateway that passes the request on. It counts from gateways alone.
+    /// The original caller of a forwarded request. Trusted only from gateways.
     by: Option<String>,
 }
 
@@ -109,7 +109,7 @@ impl<'a> Change<'a> {
         Ok(applied)
     }
 
-    /// Sends the request to the gateway that decides, with the name of who has asked.
+    /// Forwards the request to the deciding gateway, with the caller's name.
     pub async fn forward(
         &self,
         (method, path, body, role): Forward<'_, impl Serialize + Sync>,
@@ -120,7 +120,7 @@ impl<'a> Change<'a> {
         let leader = view.top.unwrap_or(view.group).leader.filter(|leader| leader != me);
         let leader = leader.ok_or(RefusedCommand::NoLeader)?;
         let actor = self.by.strip_suffix(&format!(" on {me}"));
-        // A request goes on once: two gateways may each take the other for the leader.
+        // Forward only once: two gateways may each take the other for the leader.
         let path = format!("{path}?by={}", encode(actor.ok_or(RefusedCommand::NoLeader)?));
         let body = serde_json::to_vec(body).expect("a request is JSON").into();
         let response = remote::send(api, &leader, &remote::Request { method, path, body, role }, TIMEOUT).await?;

@@ -85,7 +85,7 @@ pub(super) async fn status(
     }))
 }
 
-/// The number of ringing alarms of each rule. Of a region without a leader, what was reported last counts.
+/// The number of firing alarms per rule. A region without a leader contributes its last report.
 fn ringing(view: &View, roster: &Roster) -> BTreeMap<String, u64> {
     let mut all = BTreeMap::new();
     for region in view.regions.iter().filter(|region| !roster.is_region_closed(&region.id)) {
@@ -203,7 +203,7 @@ fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope
 }
 
 fn uplink_status((gateway, report): &(NodeId, UplinkReport)) -> UplinkStatus {
-    // The first batches fill the site, and say little about a day.
+    // The first batches are the site's initial sync, and do not represent daily traffic.
     let rate = (report.seconds >= COUNTED_MIN_S).then(|| report.bytes.saturating_mul(DAY_S) / report.seconds);
     UplinkStatus {
         gateway: Some(gateway.to_string()),

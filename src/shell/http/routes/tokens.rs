@@ -1,4 +1,4 @@
-//! Tokens, and gateways that are to be kept out.
+//! Tokens, and banning gateways.
 
 use std::time::Duration;
 
@@ -26,9 +26,9 @@ use std::collections::BTreeSet;
 
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a token for newcomers counts if nothing is said.
+/// The default lifetime of a join token.
 const VALID_MS: u64 = 3_600_000;
-/// The longest time that one may count.
+/// The maximum lifetime of a join token.
 const VALID_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// The same for a client's token with an expiry.
 const CLIENT_VALID_MS_MAX: u64 = 100 * VALID_MS_MAX;
@@ -125,7 +125,7 @@ async fn check_region(api: &Api, wanted: &WantedToken) -> Result<bool, Failure> 
     Ok(former.is_some() && reported.or_else(|| api.keyring.roster().setting(Setting::Metered(&region))) == Some(true))
 }
 
-/// The tokens that still count.
+/// Lists the valid tokens.
 pub(super) async fn list(State(api): State<Api>) -> Json<Tokens> {
     let roster = api.keyring.roster();
     let now = api.node.clock().now().wall;
@@ -170,7 +170,7 @@ pub(super) async fn remove(
     revoke(&api, &caller, about).await
 }
 
-/// Keeps a gateway out from now on.
+/// Bans a gateway.
 pub(super) async fn keep_out(
     State(api): State<Api>,
     Extension(caller): Extension<Caller>,
@@ -192,13 +192,13 @@ async fn revoke(api: &Api, caller: &Caller, about: Vec<Hash>) -> Result<Json<Val
     run(api, Command::Revoke { about }, TIMEOUT).await
 }
 
-/// Notes on the roster who does this.
+/// Records the actor on the roster.
 pub(super) async fn note(api: &Api, caller: &Caller, action: Action) -> Result<(), Failure> {
     let (token, grant) = action.note(&caller.actor());
     run(api, Command::Grant { token, grant }, TIMEOUT).await.map(drop)
 }
 
-/// The tokens that still count, with their ids and names.
+/// The valid tokens, with their ids and names.
 fn tokens(roster: &Roster, now: Wall) -> impl Iterator<Item = (Hash, String, &Line)> {
     let counts = move |line: &Line| match &line.grant {
         Grant::Client { until, .. } => until.is_none_or(|until| now < until),

@@ -30,11 +30,11 @@ use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::runner::{Change, Changes, Missed};
 use sensorctl_runtime::waiting::IdleTimer;
 
-/// After so long without an event, a comment shows watchers and proxies that the connection stands.
+/// After this long without an event, a comment shows watchers and proxies that the connection is alive.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// That comment.
 const KEEP_ALIVE: &[u8] = b":\n\n";
-/// What is sent in one piece: with more, a watcher would wait for its first event until the last is written.
+/// The chunk size. Larger chunks would delay the first event until the last is written.
 const BYTES_AT_ONCE: usize = 64 * 1024;
 /// Most events are shorter.
 const EVENT_BYTES: usize = 512;
@@ -43,7 +43,7 @@ const EVENT_BYTES: usize = 512;
 #[serde(deny_unknown_fields)]
 pub(super) struct WatchQuery {
     pattern: Option<String>,
-    /// Begin with the readings that are held now.
+    /// Begin with the current readings.
     #[serde(default)]
     initial: bool,
 }
@@ -94,7 +94,7 @@ pub(super) async fn watch(
 pub(super) struct Live(Body);
 
 impl Live {
-    /// This gateway's own events, with those of other regions between them. It ends with the own ones.
+    /// Merges local events with those of other regions. Ends when the local stream does.
     pub fn with_others(own: Body, others: impl Stream<Item = Bytes> + Send + 'static) -> Self {
         let own = own.into_data_stream().map(Some).chain(stream::iter([None]));
         let both = stream::select(own, others.map(|events| Some(Ok(events))));
@@ -108,10 +108,10 @@ impl IntoResponse for Live {
     }
 }
 
-/// Who watches.
+/// The state of one watch.
 struct Watcher {
     clock: Clock,
-    /// That of gateways which have not said theirs.
+    /// The default for gateways that have not published their region.
     region: RegionId,
     pattern: Pattern,
     changes: Changes,
@@ -149,7 +149,7 @@ impl Watcher {
     fn append_change(&mut self, change: &Change, now: Wall) {
         let (key, entry) = &**change;
         if key.channel.is_system() {
-            // It says where a gateway belongs.
+            // This entry gives a gateway's region.
             self.regions.note(key, entry);
             return;
         }

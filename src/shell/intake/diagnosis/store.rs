@@ -30,7 +30,8 @@ pub(super) struct Saved {
     pub levels: Levels,
 }
 
-/// The same with entries that are read one by one: one with a number beyond JSON does not cost the others.
+/// Like `Saved`, but entries are parsed individually, so that a number that JSON cannot represent loses only its own
+/// entry.
 #[derive(Deserialize)]
 struct Unchecked {
     sensors: BTreeMap<Channel, Value>,
@@ -41,7 +42,7 @@ pub(super) struct Store {
     path: PathBuf,
     /// When it was opened or last written.
     written_at: Mono,
-    /// How long the last write must last to stay within the daily bytes.
+    /// The minimum delay after the last write that keeps within the daily byte budget.
     pause: Duration,
     exists: bool,
 }

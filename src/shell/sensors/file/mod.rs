@@ -1,7 +1,7 @@
 //! JSON lines in a file that grows, as `tail -F` reads it, or from a named pipe or a serial port.
 //!
-//! A file that is replaced, cut or written anew is read from its start. [`positions`] remembers how far each was read, so that
-//! the next life of the gateway goes on there.
+//! A file that is replaced, truncated or rewritten is read from its start. [`positions`] persists how far each was
+//! read, so that the gateway resumes there after a restart.
 
 mod piece;
 pub mod positions;
@@ -53,8 +53,8 @@ pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
     }
 }
 
-/// Reads until there is nothing older than the last look. That may be much, and is not to hold up the gateway: half of the
-/// time is left to others.
+/// Reads until nothing older than the last poll remains. Yields half of the time, so that a large backlog does not
+/// stall the gateway.
 async fn catch_up(tail: &mut Tail<'_>) -> io::Result<()> {
     loop {
         let begun = Instant::now();
@@ -65,11 +65,11 @@ async fn catch_up(tail: &mut Tail<'_>) -> io::Result<()> {
     }
 }
 
-/// Reads a pipe or a port, which have no places to go back to, until its other side hangs up.
+/// Reads a pipe or serial port, which cannot seek, until the other side closes.
 async fn listen(path: &Path, quiet: Duration, feed: &Feed) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
-    // A pipe that we might write to ourselves does not end when one writer goes and another comes.
+    // Opening a pipe for writing too prevents EOF between writers.
     let file = match options.clone().write(true).open(path).await {
         Ok(file) => file,
         Err(_) => options.open(path).await?,

@@ -1,4 +1,4 @@
-//! Times for lines that say none: a piece of a file is read at once, and its lines were written one after the other.
+//! Timestamps for lines without one: a chunk of a file is read at once, but its lines were written one after another.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl From<Piece> for (u64, u64, u64, u64) {
     }
 }
 
-/// What lines say.
+/// The result of parsing lines.
 #[derive(Debug, Default)]
 pub struct ParsedLines {
     pub readings: Readings,
@@ -49,15 +49,15 @@ pub struct ParsedLines {
 }
 
 impl Piece {
-    /// Makes room for so many lines, each a millisecond after the other, up to the time when they were read: a history has one
-    /// reading of a channel at a time.
+    /// Widens the time range to a millisecond per line, at most up to the read time: the history stores one reading per
+    /// channel and timestamp.
     pub fn make_room(&mut self, lines: usize) {
         let needed = self.from + Duration::from_millis(lines as u64);
         self.to = self.to.max(needed.min(self.read));
     }
 
-    /// The readings of its lines. Those of a channel that say no time are spread evenly over the piece's: a history has
-    /// one reading of a channel at a time.
+    /// Parses the lines. A channel's readings without a timestamp are spread evenly over the chunk's time range: the
+    /// history stores one reading per channel and timestamp.
     pub fn read(&self, lines: impl IntoIterator<Item = Line>) -> ParsedLines {
         let mut parsed = ParsedLines::default();
         let mut untimed: HashMap<Channel, Vec<usize>> = HashMap::new();

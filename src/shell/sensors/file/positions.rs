@@ -1,10 +1,9 @@
 //! How far files have been read, for the next start of the gateway: `positions` in its data folder.
 //!
-//! It has a line for each thing that is new. Those lines are only handed to the operating system, which brings them to the
-//! disk once or twice a minute: they outlive the end of the process, however that comes. Once a minute at most the file is
-//! written anew, and is on disk then.
+//! Each update appends a line without syncing. The operating system flushes once or twice a minute, and the lines
+//! survive any exit of the process. At most once a minute the file is rewritten and synced.
 //!
-//! Invariant: what stands before the place of a file is on disk, in the gateway's history.
+//! Invariant: everything before a file's position is durable in the gateway's history.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -24,27 +23,27 @@ use std::time::UNIX_EPOCH;
 
 const FILE: &str = "positions";
 
-/// A file that is being read, or of which something is not on disk here yet.
+/// A file that is being read, or whose readings are not all durable yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilePosition {
-    /// Device and number of the file.
+    /// Device and inode.
     pub id: (u64, u64),
     /// The length and SHA-256 of the file's first bytes, by which it is recognized.
     pub head: (u64, String),
-    /// Everything before is on disk here.
+    /// All readings before this offset are durable.
     pub offset: u64,
-    /// What was read since, of which a part has no time of its own.
+    /// The chunks read since then that have lines without a timestamp.
     #[serde(default)]
     pub pieces: Vec<Piece>,
 }
 
-/// Something new of a source's files.
+/// A change to a source's files.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Update {
     /// All its files, the oldest first.
     Files(Vec<FilePosition>),
-    /// One more piece of the file with this number.
+    /// Another chunk of the file with this id.
     Piece((u64, u64), Piece),
 }
 
@@ -55,7 +54,7 @@ struct Line {
     news: Update,
 }
 
-/// The places of one gateway. Cheap to clone. Its methods write, and block meanwhile.
+/// The file positions of one gateway. Cheap to clone. Its methods do blocking writes.
 #[derive(Clone, Default)]
 pub struct Positions(Option<Arc<PositionFile>>, Owners);
 
@@ -75,8 +74,8 @@ struct State {
 }
 
 impl Positions {
-    /// Reads what an earlier life has left in this data folder. What is read from now on is asked to be on disk once in
-    /// an `interval`.
+    /// Loads the positions of the previous run from this data directory. Durability of new readings is checked once per
+    /// `interval`.
     pub fn open(dir: &Path, interval: Duration) -> Self {
         let file = dir.join(FILE);
         let mut current = State::default();
@@ -105,12 +104,12 @@ impl Positions {
         self.0.as_ref()?.file.parent()
     }
 
-    /// Time between two questions whether what was read is on disk.
+    /// Interval between durability checks.
     pub fn interval(&self) -> Duration {
         self.0.as_ref().map_or(Duration::MAX, |saved| saved.interval)
     }
 
-    /// When the last life of the gateway read these files last, as far as is known.
+    /// When the previous run last read these files, as far as is known.
     pub fn last_read(&self, positions: &[FilePosition]) -> Wall {
         let alive = self.0.as_ref().and_then(|saved| saved.alive).map(wall);
         let lines = positions.iter().flat_map(|position| &position.pieces).map(|piece| piece.to);
@@ -123,7 +122,7 @@ impl Positions {
         positions.unwrap_or_default()
     }
 
-    /// The source has read a piece of the file with this number.
+    /// Records a chunk read from the file with this id.
     pub fn add_piece(&self, path: &str, id: (u64, u64), piece: Piece) {
         self.add(path, Update::Piece(id, piece));
     }

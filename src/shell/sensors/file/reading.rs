@@ -20,16 +20,16 @@ use sensorctl_runtime::task;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const PIECE_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;
-/// The same of what was written while the gateway was away, which is not to hold up anything.
+/// The smaller chunk size for data written while the gateway was down, so that it delays nothing else.
 const PAST_BYTES: u64 = LINE_BYTES_MAX as u64;
 /// Bytes at the start of a file that tell it from others.
 const HEAD_BYTES_MAX: u64 = 1024;
 /// A file up to this size that has changed and not grown was written anew, as files are that hold the latest reading.
 const LATEST_BYTES_MAX: u64 = LINE_BYTES_MAX as u64;
-/// How much longer ago than the last look a file may have changed that has something new.
+/// How long before the last poll a file with new data may have been modified.
 const CHANGED_BEFORE: Duration = Duration::from_secs(1);
 
-/// Lines are dated so much earlier than they are read, so that there is room for those that come at once behind them.
+/// Lines are backdated by this much, to leave timestamps for lines that follow immediately.
 const ROOM: Duration = Duration::from_millis(10);
 
 /// A file, and how far it was read.
@@ -39,12 +39,12 @@ pub struct Reading {
     pub head: (u64, String),
     /// Bytes read.
     pub position: u64,
-    /// What an earlier life has read, and perhaps lost.
+    /// Chunks that a previous run read, and may have lost.
     pub again: VecDeque<Piece>,
     lines: Lines,
     /// What was written while nobody read it.
     past: Option<Backlog>,
-    /// The time of the last line that said none.
+    /// The time assigned to the last line without a timestamp.
     pub last: Wall,
     /// When it had changed last, once all of it was read.
     changed: Option<SystemTime>,
@@ -60,7 +60,7 @@ struct Backlog {
 }
 
 impl Reading {
-    /// Begins at this place.
+    /// Starts at this offset.
     pub async fn new(found: Found, position: u64) -> Self {
         let head = head(&found.path).await;
         let lines = Lines::default();
@@ -73,7 +73,7 @@ impl Reading {
         self.last = self.last.max(last);
     }
 
-    /// What is to be remembered of a file that is begun.
+    /// The position to persist for a newly opened file.
     pub fn place(&self) -> FilePosition {
         let pieces = self.again.iter().copied().collect();
         FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, pieces }
@@ -104,7 +104,7 @@ impl Reading {
         head.is_ok_and(|head| head.is_ok_and(|head| head == self.head))
     }
 
-    /// Nobody has read this file since then. Returns when it changed last.
+    /// Records that the file has been unread since `since`. Returns its modification time.
     pub fn was_alone(&mut self, since: Wall, now: Wall, interval: Duration) -> Wall {
         let to = wall(self.found.modified).min(now);
         let from = if since < to { since } else { to - interval };
@@ -136,7 +136,7 @@ impl Reading {
         }
         self.lines.add(&bytes);
         let mut lines: Vec<Line> = self.lines.by_ref().collect();
-        // Some programs write no end of the last line. It is whole if it has not grown since the last look.
+        // Some programs do not terminate the last line. It is complete if it has not grown since the last poll.
         if read == 0 && is_whole(self.lines.rest()) {
             lines.extend(self.lines.end());
         }
@@ -150,7 +150,7 @@ impl Reading {
         if parsed.is_timed_here {
             self.last = self.last.max(piece.to);
             if again.is_none() && positions.are_kept() {
-                // Before anybody has the readings: whoever reads them again is to find the same times.
+                // Record the chunk before sending its readings, so that a reread assigns the same times.
                 let positions = positions.clone();
                 let name = name.to_owned();
                 let id = self.found.id;
@@ -165,7 +165,7 @@ impl Reading {
         Ok(read)
     }
 
-    /// How much to read, and the piece that it is if an earlier life has read it.
+    /// How much to read, and the recorded chunk if a previous run has read it.
     fn room(&mut self, is_past: bool) -> (u64, Option<Piece>) {
         let Some(piece) = self.again.front() else {
             // What was written since then has times of its own, and comes next.
@@ -174,7 +174,7 @@ impl Reading {
         };
         let room = piece.end.saturating_sub(self.position);
         match room.checked_sub(PIECE_BYTES) {
-            // Before it are others, whose lines say their times.
+            // Other chunks precede it, whose lines have their own timestamps.
             Some(before @ 1..) => (before.min(PAST_BYTES), None),
             _ => (room, self.again.pop_front()),
         }
@@ -195,7 +195,7 @@ impl Reading {
 }
 
 impl Backlog {
-    /// When this place was written, if the file grew evenly.
+    /// When this offset was written, assuming that the file grew evenly.
     fn at(&self, offset: u64) -> Wall {
         let length = self.to.millis_after(self.from).max(0) as u128;
         let part = u128::from(offset.clamp(self.start, self.end) - self.start);
@@ -203,7 +203,7 @@ impl Backlog {
     }
 }
 
-/// How a file begins. What cannot be read is told at the next look.
+/// The fingerprint of a file's first bytes. Read errors are reported at the next poll.
 async fn head(path: &Path) -> (u64, String) {
     let path = path.to_owned();
     let head = task::spawn_blocking(move || rotated::head(&path, HEAD_BYTES_MAX)).await;

@@ -1,4 +1,4 @@
-//! Finds again what was being read of a file that has another name by now, as log files get when they are rotated.
+//! Finds a partly read file again after a rename, as in log rotation.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -13,7 +13,7 @@ use sensorctl_core::id::Hash;
 #[derive(Clone, Debug)]
 pub struct Found {
     pub path: PathBuf,
-    /// Device and number.
+    /// Device and inode.
     pub id: (u64, u64),
     pub length: u64,
     pub modified: SystemTime,
@@ -30,7 +30,7 @@ impl Found {
         Ok(Self { path: path.to_owned(), id, length: about.len(), modified: about.modified()? })
     }
 
-    /// Whether this is the file of a place, grown or not.
+    /// Whether this is the file that a position refers to, even if it has grown.
     fn is(&self, position: &FilePosition) -> bool {
         let is_known = position.head.0 > 0 || self.id == position.id;
         is_known
@@ -49,8 +49,8 @@ pub fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
     Ok((bytes.len() as u64, Hash::of(&bytes).to_string()))
 }
 
-/// The files that are to be read in place of these, the oldest first: each with its place if it has one. The last is the one
-/// at `path`, if there is one. With `is_other`, that one is known to be none of them.
+/// The files to read in place of these, oldest first, each with its position if it has one. The last is the one at
+/// `path`, if it exists. With `is_other`, that one is known to match no position.
 pub fn files_since(path: &Path, positions: &[FilePosition], is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
     let inspect = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
     let current = inspect(path);
@@ -60,7 +60,7 @@ pub fn files_since(path: &Path, positions: &[FilePosition], is_other: bool) -> V
         let known = current.iter().filter(|_| !is_other).chain(&rotated);
         let mut known =
             known.filter(|file| files.iter().all(|(taken, _)| taken.path != file.path) && file.is(position));
-        // A copy has another number.
+        // A copy has another inode.
         let same = known.clone().find(|file| file.id == position.id);
         files.extend(same.or_else(|| known.next()).map(|file| (file.clone(), Some(position.clone()))));
     }

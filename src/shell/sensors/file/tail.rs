@@ -25,16 +25,16 @@ pub struct Tail<'a> {
     positions: Positions,
     /// Whether the first file is read from its start. Those that take its place are.
     from_start: bool,
-    /// Files to be read, the oldest first. The last is the one at `path`; there is none before the first look.
+    /// Files to read, oldest first. The last is the one at `path`. Empty before the first poll.
     files: VecDeque<Reading>,
-    /// What the disk is asked.
+    /// The pending durability check.
     sync_request: Option<SyncRequest>,
     requested_at: Instant,
-    /// Whether there was no file at the last look.
+    /// Whether the file was missing at the last poll.
     was_gone: bool,
 }
 
-/// A question whether everything before a place is on disk.
+/// A check that everything before an offset is durable.
 struct SyncRequest {
     id: (u64, u64),
     /// Bytes that were read.
@@ -60,7 +60,7 @@ impl<'a> Tail<'a> {
         }
     }
 
-    /// Sends what is new. Returns true if there is more that is older than the last look.
+    /// Sends new readings. Returns true if data older than the last poll remains.
     ///
     /// # Errors
     /// Why the file cannot be read.
@@ -78,7 +78,7 @@ impl<'a> Tail<'a> {
             self.begin(found.clone()).await;
         }
         if let [last] = self.files.make_contiguous() {
-            // A new file may have got the number of one that was deleted.
+            // A new file may reuse the inode of a deleted one.
             let was_gone = std::mem::take(&mut self.was_gone);
             if last.is_other(&found) || was_gone && !last.begins_like(&found).await {
                 self.follow().await;
@@ -89,7 +89,7 @@ impl<'a> Tail<'a> {
         let is_last = self.files.len() == 1;
         let Some(reading) = self.files.front_mut() else { return Ok(false) };
         let read = match reading.read(self.feed, &self.positions, self.name, self.interval).await {
-            // Nobody needs to know of an old file that has just gone.
+            // An old file that has just disappeared is not an error.
             Err(_) if !is_last => 0,
             read => read?,
         };
@@ -105,7 +105,7 @@ impl<'a> Tail<'a> {
         Ok(!is_last || is_behind)
     }
 
-    /// Begins where an earlier life has ended, or, in the first one, as the configuration says.
+    /// Resumes where the previous run ended. The first run starts as configured.
     async fn begin(&mut self, found: Found) {
         let positions = self.positions.of(self.name);
         if positions.is_empty() {
@@ -124,7 +124,7 @@ impl<'a> Tail<'a> {
         self.keep(positions, false).await;
     }
 
-    /// Another file has taken the place of the last one. What that had got before is read first, if it is still there.
+    /// Handles a replaced file. The rest of the old one is read first, if it still exists.
     async fn follow(&mut self) {
         self.sync_request = None;
         let Some(last) = self.files.pop_front() else { return };
@@ -135,7 +135,7 @@ impl<'a> Tail<'a> {
         let mut last = Some(last);
         for (found, position) in self.files_since(vec![resumed], true).await {
             let id = found.id;
-            // It goes on where it is, under another name.
+            // Continue at the same offset under the new name.
             let reading = match last.take_if(|_| position.is_some()) {
                 Some(mut last) => {
                     last.found = found;
@@ -156,11 +156,11 @@ impl<'a> Tail<'a> {
 
     async fn files_since(&self, positions: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
         let path = self.path.clone();
-        // Nothing comes of a thread that the end of the process has taken away.
+        // A task that is cancelled at shutdown returns nothing.
         task::spawn_blocking(move || files_since(&path, &positions, is_other)).await.unwrap_or_default()
     }
 
-    /// Writes down which files are being read; with `at_once`, until that is on disk.
+    /// Records which files are being read; with `at_once`, waits until that is on disk.
     async fn keep(&self, files: Vec<FilePosition>, at_once: bool) {
         let positions = self.positions.clone();
         let name = self.name.to_owned();
@@ -173,8 +173,8 @@ impl<'a> Tail<'a> {
         let _ = task::spawn_blocking(write).await;
     }
 
-    /// Asks now and then whether what was read is on disk: then the next life need not read it again. It is asked just after
-    /// something was read. A node that has nothing new to write would not answer.
+    /// Periodically checks whether the readings are durable, so that the next run need not reread them. The check
+    /// follows a read, since a node with nothing new to write would not reply.
     async fn poll_disk(&mut self, has_news: bool) {
         let Some(request) = &mut self.sync_request else {
             if has_news

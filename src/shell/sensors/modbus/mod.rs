@@ -25,7 +25,7 @@ use sunspec::Models;
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
-    // The configuration was checked: it has an address, and each register a place and a channel.
+    // Validation guarantees a device address, and an address and a channel for each register.
     let Some((device, identity)) = device(&config) else { return };
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     let mut models = config.sunspec.then(|| Models::new(prefix, &identity, &config.profiles.loaded));
@@ -63,7 +63,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     }
 }
 
-/// The device of a source, and what all gateways know it by.
+/// A source's device, and its identity across gateways.
 fn device(config: &ModbusSource) -> Option<(Device, Identity)> {
     let ModbusSource { framing, baud, parity, stop_bits, unit, .. } = *config;
     let (endpoint, address) = if config.serial.is_empty() {
@@ -133,17 +133,17 @@ impl<'a> Named<'a> {
     }
 }
 
-/// What stands where a register is said to be.
+/// The raw words at a register's configured address.
 pub struct RegisterDump {
     /// The register.
     pub register: Register,
     /// Its table.
     pub table: Table,
-    /// It and those behind it, as far as the device has them and a number may take.
+    /// The register and those that follow, up to the widest number type or the device's last register.
     pub words: Vec<u16>,
 }
 
-/// Reads all registers that may be written in several ways, with those behind them.
+/// Reads all registers that have several possible encodings, with those that follow them.
 pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
     let Some((device, _)) = device(config) else { return Vec::new() };
     let is_plain = |register: &&Register| register.bit.is_none() && register.scale_register.is_none();
@@ -177,7 +177,7 @@ fn factor_of(want: ReadRange, register: &Register) -> Option<ReadRange> {
     register.scale_register.map(|first| ReadRange { table: want.table, first, count: 1 })
 }
 
-/// What a register says. `factor` is what its scale register holds.
+/// Decodes a register. `factor` is the content of its scale register.
 fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall) -> Reading {
     let number = match register.bit {
         Some(bit) => registers::bit(words, register.order, bit),

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::connect::modbus::{Device, ReadError};
 use crate::formats::registers::Table;
 
-/// Registers that are read though nobody asked for them, if that saves a request.
+/// Maximum gap of unwanted registers that is read to save a request.
 const GAP_MAX: usize = 16;
 /// Rounds that a silent register is left out at most.
 const SITS_OUT_MAX: u32 = 16;
 
-/// What somebody wants of a table.
+/// A range to read from a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReadRange {
     pub table: Table,
@@ -24,24 +24,24 @@ impl ReadRange {
     }
 }
 
-/// A request: what it is for, by place in the list of all wants, in the order of addresses.
+/// The ranges of one request in address order, each with its index among all ranges.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Request(Vec<(usize, ReadRange)>);
 
 /// The words of a range of registers, or why there are none.
 pub type Answer = Result<Vec<u16>, ReadError>;
 
-/// The requests that bring everything. A device may teach it that some must be smaller.
+/// The requests that cover all ranges. They are split if the device needs smaller ones.
 pub struct Plan {
     wants: Vec<ReadRange>,
     requests: Vec<Request>,
-    /// The want that was answered last. It tells a silent register from a silent device.
+    /// The last range that was answered. It distinguishes a silent register from a silent device.
     answered: Option<ReadRange>,
-    /// The place of the want that is tried next if that one does not.
+    /// The index of the range to probe next if that one fails.
     turn: usize,
     /// Whether nothing was answered the last time.
     is_silent: bool,
-    /// Wants without an answer, by place: for how many rounds they are left out, how many of those remain, and why.
+    /// Unanswered ranges by index: for how many rounds they are skipped, how many of those remain, and why.
     unanswered: BTreeMap<usize, (u32, u32, ReadError)>,
 }
 
@@ -59,7 +59,7 @@ impl Plan {
         Self { wants: wants.to_vec(), requests, answered: None, turn: 0, is_silent: false, unanswered: BTreeMap::new() }
     }
 
-    /// Asks a device for everything: what comes of each want, in their order.
+    /// Reads all ranges from a device, and returns their results in order.
     ///
     /// # Errors
     /// Why the device answers nothing.
@@ -142,7 +142,7 @@ impl Plan {
         Some(why.clone())
     }
 
-    /// Asks for one want that is not `failed`, to see whether the device is there.
+    /// Requests one range other than `failed`, to see whether the device is reachable.
     async fn probe(&mut self, device: &Device, failed: Option<ReadRange>) -> Result<(), String> {
         let in_turn = self.wants.iter().copied().cycle().skip(self.turn).take(self.wants.len());
         let want = self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed);

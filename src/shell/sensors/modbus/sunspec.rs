@@ -22,7 +22,7 @@ const MODELS_MAX: usize = 100;
 /// The models of one device.
 pub struct Models<'a> {
     prefix: &'a str,
-    /// What gateways know the device by if it has no serial number.
+    /// The device's identity if it has no serial number.
     address: &'a Identity,
     profiles: &'a Profiles,
     /// Empty until they are found, and again after a failure: another device may answer then.
@@ -33,7 +33,7 @@ struct Model {
     id: u16,
     first: u16,
     length: u16,
-    /// With what its channels begin, and the identities of its sensors.
+    /// The prefixes of its channels and of its sensors' identities.
     name: String,
     identity: Identity,
     maker: String,
@@ -112,7 +112,7 @@ impl<'a> Models<'a> {
                     (format!("{}/{serial}/{kind}", self.prefix), Identity::worldwide(maker).below(serial))
                 }
             };
-            // A second one of a kind has nothing of its own but its address.
+            // A second model of the same kind differs only in its address.
             let end = if found.iter().any(|model| model.name == name) { format!("-{first}") } else { String::new() };
             found.push(Model {
                 id,

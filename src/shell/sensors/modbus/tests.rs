@@ -36,7 +36,7 @@ fn settings(port: u16, unit: u8, read: &str) -> ModbusSource {
     toml::from_str(&text).unwrap()
 }
 
-/// Runs sources until each of these channels has said something.
+/// Runs sources until each of these channels has a reading.
 async fn first_words(sources: Vec<ModbusSource>, channels: &[&str]) -> Vec<String> {
     let (out, mut sensed) = mpsc::channel::<Sensed>(16);
     let sources: Vec<SourceConfig> = sources.into_iter().map(SourceConfig::Modbus).collect();

@@ -52,7 +52,7 @@ async fn the_will_of_a_device_that_is_back_already_is_dropped() {
     assert_eq!(source.status(|_| true).await.readings, 1);
 }
 
-/// Lets in whoever has the password `right`, as long as it holds.
+/// Admits clients with the password `right`, while it is valid.
 struct Password(AtomicBool);
 
 impl Admission for Password {

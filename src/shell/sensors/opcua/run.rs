@@ -66,19 +66,19 @@ async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String
     Ok((link, indices))
 }
 
-/// What a server watches for this gateway.
+/// This gateway's subscription on a server.
 struct Watched<'a> {
     config: &'a OpcuaSource,
-    /// What all gateways know the server by.
+    /// The server's identity across gateways.
     server: &'a Identity,
     channels: &'a [Channel],
     items: Vec<MonitoredItem>,
-    /// The last reading of each place, and when it was sent.
+    /// The last reading of each item, and when it was sent.
     last: BTreeMap<usize, (Reading, Instant)>,
 }
 
 impl Watched<'_> {
-    /// Sends what the server tells until the connection ends, and says why it did.
+    /// Forwards the server's changes until the connection ends, and returns the reason.
     async fn follow(&mut self, mut link: Link, feed: &Feed) -> String {
         let mut failed = Readings::new();
         let mut refused = Vec::new();
@@ -108,7 +108,7 @@ impl Watched<'_> {
         let variable = &self.config.read[index];
         let unit = Some(variable.unit.clone()).filter(|unit| !unit.is_empty());
         let unit = unit.or_else(|| self.items[index].unit.clone());
-        // The first value may be as it is since yesterday, and is so now. So is one whose server has a wrong clock.
+        // The first value may have an old timestamp and still be current. So may one from a server with a wrong clock.
         let is_of_now = |time: &Wall| (0..=self.recent_ms()).contains(&now.millis_after(*time));
         let time = data_change.time.filter(|time| self.last.contains_key(&index) && is_of_now(time)).unwrap_or(now);
         let value = data_change.value.map(|value| value * variable.scale + variable.offset);
@@ -120,8 +120,8 @@ impl Watched<'_> {
         (self.channels[index].clone(), reading)
     }
 
-    /// The readings of values of which the server says nothing, since they are as they were. A change may be on its way: they are
-    /// of the time before.
+    /// Readings for unchanged values, which the server does not report. They are backdated, since a change may be in
+    /// flight.
     fn unchanged(&mut self, now: Wall) -> Readings {
         let every = self.config.interval.0;
         let mut readings = Readings::new();

@@ -1,6 +1,6 @@
 //! `GET /v1/overview`: all that the first screen of the page shows, in one small answer.
 //!
-//! The page asks every other second for as long as somebody looks at it.
+//! The page polls every two seconds while it is visible.
 
 mod past;
 mod rooms;
@@ -39,7 +39,7 @@ use crate::status::regions::{region_state, voters_alive};
 use past::Window;
 use sensorctl_core::id::RegionId;
 
-/// Time of which lines are shown, unless told otherwise, at least and at most.
+/// Default, minimum and maximum time span of the charts.
 const SPAN: Duration = Duration::from_secs(15 * 60);
 const SPANS: RangeInclusive<Duration> = Duration::from_secs(90)..=Duration::from_secs(366 * 24 * 3600);
 
@@ -180,7 +180,7 @@ async fn add_other_regions(
     Ok(())
 }
 
-/// The time that is asked for, of which only a history tells.
+/// Parses the requested past time, which requires a history.
 fn time(text: &str, now: Wall, has_history: bool) -> Result<Wall, Failure> {
     if !has_history {
         let failure = Failure::not_found("this gateway keeps no history, and shows the present alone");

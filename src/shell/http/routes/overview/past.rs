@@ -1,7 +1,7 @@
-//! Each room's line of the past: 90 points, from what is kept of its sensors.
+//! Each room's history chart: 90 points, from the history of its sensors.
 //!
-//! Points are computed once for everybody who looks, and again after a correction, a change of rules, or some time. If that
-//! takes long, it goes on behind the answer, and the next one has it.
+//! Points are computed once for all clients, and again after a correction, a change of rules, or expiry. A slow
+//! computation continues in the background and serves the next request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,18 +25,18 @@ use sensorctl_runtime::task;
 
 /// Points of a line.
 const POINTS: u64 = 90;
-/// Readings of other gateways are here after this long.
+/// Time allowed for readings of other gateways to arrive.
 const SETTLED_MS: u64 = 3000;
 /// An answer waits so long for points that are not computed yet.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Points are kept for this many times as long as it took to compute them, within these limits.
 const LIFETIME_FACTOR: u32 = 100;
 const LIFETIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(600)];
-/// Lengths of points that are kept, and points of each.
+/// Maximum number of cached step lengths, and of points for each.
 const STEPS_MAX: usize = 8;
 const SLOTS_MAX: usize = 1000;
 
-/// Times of equal length: which ones a line shows.
+/// The equal-length intervals that a chart shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::http) struct Window {
     step: u64,
@@ -45,7 +45,7 @@ pub(in crate::http) struct Window {
 }
 
 impl Window {
-    /// The times until `now` that are `span` long together.
+    /// The intervals that cover `span` and end at `now`.
     pub fn new(span: Duration, now: Wall) -> Self {
         let step = (span.as_millis() as u64 / POINTS).max(1000);
         let last = now.as_millis() / step;
@@ -58,7 +58,7 @@ impl Window {
 }
 
 impl ChartCache {
-    /// Computes what the window lacks of these rooms, or waits for whoever does so, but not for long.
+    /// Computes the window's missing points for these rooms, or briefly waits for the task that does.
     pub async fn prepare(&self, api: &Api, window: Window, rooms: &[&Subject], now: Wall) {
         let filled = async {
             let filling = self.filling.clone().lock_owned().await;
@@ -73,13 +73,13 @@ impl ChartCache {
                     tracing::debug!(?why, "no line of the past");
                 }
             };
-            // It ends by itself, also if nobody waits any more.
+            // The task runs to completion even if no request waits for it.
             let _ = task::spawn(offload(fill)).await;
         };
         let _ = tokio::time::timeout(FILL_TIMEOUT, filled).await;
     }
 
-    /// The first and the last time that are over and not computed.
+    /// The first and last finished intervals that are not computed yet.
     fn outdated(
         &self,
         api: &Api,
@@ -184,7 +184,7 @@ impl ChartCache {
             *last = point(room);
         }
         bridge(&mut points);
-        // A line needs no more digits than its place on a screen.
+        // Round to screen resolution.
         let numbers = |at: usize| {
             points
                 .iter()
@@ -214,8 +214,8 @@ fn point(estimate: &Estimate) -> Option<Point> {
     })
 }
 
-/// Fills gaps up to twice the usual length with the value before them, so that the line of a sensor that speaks every minute
-/// has no holes.
+/// Fills gaps of up to twice the usual length with the previous value, so that a sensor that reports every minute has
+/// an unbroken line.
 fn bridge(points: &mut [Option<Point>]) {
     let known: Vec<usize> = points.iter().enumerate().filter_map(|(at, point)| point.map(|_| at)).collect();
     let mut gaps: Vec<usize> = known.windows(2).map(|pair| pair[1] - pair[0]).collect();

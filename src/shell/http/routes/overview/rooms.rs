@@ -1,7 +1,7 @@
-//! Which estimates are worth a look, and what is told of them.
+//! Selects the estimates for the overview, and builds their rows.
 //!
-//! Sensors that a rule has put together are shown with their group alone. The groups that sensorctl makes by itself, of the
-//! gateways of a region that have the same channel, may mix what no rule has told apart.
+//! Sensors grouped by a rule are shown only in that group. Automatic groups, which combine the same channel across a
+//! region's gateways, may mix unrelated sensors.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,11 @@ use sensorctl_core::time::Wall;
 
 /// Estimates of one answer.
 pub(super) const ROOMS_MAX: usize = 200;
-/// Sensors that are named of each.
+/// Maximum number of sensors listed per estimate.
 const SENSORS_MAX: usize = 12;
 
-/// What of these rooms an answer has room for, by region and group, and how many there are beyond. Rooms in
-/// trouble are left out last.
+/// The rooms that fit into a response, by region and group, and the number omitted. Rooms with problems are omitted
+/// last.
 pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) -> (Vec<EstimateView>, u64) {
     let more = rooms.len().saturating_sub(ROOMS_MAX) as u64;
     if more > 0 {
@@ -40,13 +40,13 @@ pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) 
     (rooms, more)
 }
 
-/// By region, those of several regions last; then as people read names.
+/// Sorts by region, with multi-region groups last, and then by name.
 fn order(view: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
     let subject = &view.estimate.subject;
     (subject.region.is_none(), subject.region.as_ref(), &subject.group, &subject.quantity)
 }
 
-/// What is told of an estimate.
+/// The overview row of an estimate.
 pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
     let EstimateView { estimate, contributions, .. } = view;
     let unsure = estimate.sigma;
@@ -55,7 +55,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         .iter()
         .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
         .collect();
-    // Silent sensors are counted alone, and what two gateways have heard of one device is one reading.
+    // Silent sensors are only counted, and a device received by two gateways is one reading.
     let is_heard = |part: &Contribution| !matches!(part.reason.as_deref(), Some("stale" | COPY));
     let (out, mut parts): (Vec<_>, Vec<_>) =
         contributions.into_iter().filter(is_heard).partition(|part| part.reason.is_some());
@@ -98,7 +98,7 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
     }
 }
 
-/// The limits that alarms set for an estimate. Each region judges its own groups, so one of several regions has none.
+/// The alarm limits of an estimate. Each region evaluates its own groups, so a multi-region estimate has none.
 pub(super) fn limits(alarms: &[Checked], of: &Subject) -> Vec<LimitRow> {
     let Some(region) = &of.region else { return Vec::new() };
     let watching =

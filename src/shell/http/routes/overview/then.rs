@@ -18,7 +18,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
 use sensorctl_runtime::task;
 
-/// Readings are summed up for so long.
+/// The aggregation interval.
 const EVERY_MS: u64 = 10_000;
 
 /// All estimates as of a time, and the gateways and regions whose readings may be missing in them.
@@ -38,11 +38,11 @@ pub(super) async fn estimates(api: &Api, at: Wall) -> Result<(Vec<EstimateView>,
     done.map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
 }
 
-/// Puts gateways and leaders of today's view back to what they were. What no event tells has not changed.
+/// Rewinds the gateways and leaders of the current view to `at`. Anything without an event is assumed unchanged.
 pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     let (before, after): (Vec<&Event>, Vec<&Event>) =
         events.iter().partition(|event| moment(&event.time, now).is_some_and(|time| time <= at));
-    // The next thing that happened to somebody tells how it was until then.
+    // A subject's next event reveals its state before that event.
     let mut liveness_by_node: BTreeMap<(Option<&str>, Option<&str>), Liveness> = BTreeMap::new();
     for event in after {
         let (liveness, gateway) = match event.kind.as_str() {
@@ -70,7 +70,7 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
     }
 }
 
-/// When the newest checkpoint was taken that there was then.
+/// The time of the newest checkpoint as of `at`.
 pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Failure> {
     let storage = api.node.storage();
     let top = if view.follows_top { view.top.as_ref() } else { None };
@@ -81,7 +81,7 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
         let document = storage.document(&positions[at].hash)?;
         Ok(document.map(|document| document.header().taken_at.time.wall()))
     };
-    // Old documents are thinned out: one that is missing is older than those that are there.
+    // Old documents are pruned, so a missing one is older than the stored ones.
     let mut low = 0;
     let mut high = positions.len();
     // One that is later than the newest was taken while the clocks were ahead, and tells nothing about the order.
