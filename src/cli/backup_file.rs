@@ -1,8 +1,8 @@
-//! The backup file: a checkpoint's document, its readings, and the history, each thing on a line of JSON.
+//! The backup file: a checkpoint's document, its readings and the history, as JSON lines.
 //!
-//! The SHA-256 of the first line is the checkpoint's hash, and that of the readings stands in it as `body`. Lines of the
-//! history begin with `{"history":`, and the last of them has the hash of all others. Among them are the roster,
-//! and a line before the history of each further region.
+//! The SHA-256 of the first line is the checkpoint's hash, and its `body` field is the SHA-256 of the readings. History
+//! lines begin with `{"history":`, and the last one has the hash of all the others. They include the roster, and a
+//! marker line before the history of each additional region.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -19,7 +19,7 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_shell::api::fleet::RosterBackup;
 
-/// A checkpoint's document, and its readings if they stand below it.
+/// Parses a checkpoint's document, and its readings if they follow it.
 ///
 /// # Errors
 /// What is damaged.
@@ -51,7 +51,7 @@ const HISTORY: &str = "{\"history\":";
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "history", rename_all = "lowercase")]
 enum Line {
-    /// A sealed block. Its payload is in base64, unless it was thinned.
+    /// A sealed block. Its payload is in base64, unless it was pruned.
     Block { header: Header, payload: Option<String> },
     /// Readings that were in no block yet.
     Tail(HistoryReturn),
@@ -75,7 +75,7 @@ pub struct HistoryWriter<W> {
 }
 
 impl<W: Write> HistoryWriter<W> {
-    /// Goes on behind the readings.
+    /// Continues the file after the readings.
     pub fn new(file: W) -> Self {
         Self { file, sum: Hash::of(&[]) }
     }
@@ -116,7 +116,7 @@ impl<W: Write> HistoryWriter<W> {
 /// Longest line: a block, a tail or the roster.
 const LINE_BYTES_MAX: u64 = 128 << 20;
 
-/// What a file has beside its history.
+/// The contents of a backup other than its history.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     /// The text for [`read`].
@@ -126,10 +126,10 @@ pub(crate) struct Contents {
     pub regions: Vec<RegionId>,
 }
 
-/// Reads a file line by line, and gives each part of its history to `keep`, with its region if that is a further one.
+/// Reads a file line by line and passes each history part to `keep`, with its region if that is an additional one.
 ///
 /// # Errors
-/// What is damaged, or what `keep` says. Earlier parts were given to `keep` by then.
+/// What is damaged, or the error of `keep`. Earlier parts were given to `keep` by then.
 pub(crate) fn read_file(
     path: &Path,
     mut keep: impl FnMut(Option<&RegionId>, Keep) -> Result<(), String>,

@@ -1,4 +1,4 @@
-//! What a shell proposes when Tab is pressed: names of gateways, channels and contexts as they are at that moment.
+//! Shell completion of current gateway, channel and context names.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use crate::client::home::Home;
 use crate::signals::wait_for;
 use sensorctl_shell::api::model::{Readings, Status};
 
-/// How long a gateway may take: somebody is waiting for the key.
+/// Request timeout. Short, because the user is waiting.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Names of gateways: of the cluster on this machine, else as a gateway elsewhere tells.
+/// Gateway names, from the local cluster or else from a remote gateway.
 pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
     let local = Home::find().and_then(|home| home.cluster(&home.meant(context().as_deref())?));
     let names = match local {
@@ -31,7 +31,7 @@ pub fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
     beginning(current, readings.into_iter().map(|reading| reading.channel).collect())
 }
 
-/// Names of clusters, here and elsewhere.
+/// Names of local and remote clusters.
 pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
     let Ok(home) = Home::find() else { return Vec::new() };
     let elsewhere = home.contexts().map(|contexts| contexts.remote.into_keys().collect()).unwrap_or_default();
@@ -54,7 +54,7 @@ fn ask<T: serde::de::DeserializeOwned>(path: &str) -> Option<T> {
     answer
 }
 
-/// Those that begin like what has been typed, each once.
+/// The names with the typed prefix, deduplicated.
 fn beginning(typed: &OsStr, mut names: Vec<String>) -> Vec<CompletionCandidate> {
     let typed = typed.to_string_lossy();
     names.retain(|name| name.starts_with(&*typed) && !name.contains(char::is_control));

@@ -35,7 +35,7 @@ pub struct Global {
     utc: bool,
 }
 
-/// What every verb is given.
+/// State passed to every command.
 pub struct Context {
     /// Format of the result.
     pub format: Format,
@@ -55,12 +55,12 @@ impl Context {
         Ok(Self { format, home: Home::find()?, node: global.node, context: global.context })
     }
 
-    /// A client for whoever is meant.
+    /// A client for the selected target.
     pub fn client(&self) -> Result<Client, CliError> {
         self.client_for(self.node.as_deref())
     }
 
-    /// A client for this node, or for whoever is meant.
+    /// A client for this node, or else for the selected target.
     pub fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
         let client = Client::find(&self.home, node, self.context.as_deref())?;
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
@@ -69,8 +69,8 @@ impl Context {
         Ok(client.asking_only(by_name))
     }
 
-    /// Whether the cluster that is meant runs on other machines, or as single gateways that this machine's contexts do
-    /// not know. `name` is that of a cluster on this machine, if one was given.
+    /// Whether the selected cluster is remote, or consists of standalone gateways unknown to this machine's contexts.
+    /// `name` is that of a local cluster, if given.
     pub fn is_elsewhere(&self, name: Option<&str>) -> Result<bool, CliError> {
         if name.is_some() {
             return Ok(false);
@@ -82,7 +82,7 @@ impl Context {
         Ok(has_address || remote || (configured.is_none() && self.home.clusters().is_empty()))
     }
 
-    /// The cluster on this machine that `name`, the context or the circumstances mean.
+    /// The local cluster selected by `name`, by the context or by default.
     pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         self.home.cluster(&self.home.meant(name.or(self.context.as_deref()))?)
     }

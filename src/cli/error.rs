@@ -1,4 +1,4 @@
-//! Errors of commands: a kind that becomes the exit code, words with their causes, perhaps a hint.
+//! Command errors: a kind that determines the exit code, a message with its causes, and an optional hint.
 
 use std::error::Error;
 use std::fmt::Write as _;
@@ -11,13 +11,13 @@ pub use sensorctl_shell::text::chain;
 pub enum Kind {
     /// The reader of the output has closed it, as `head` does. That is no failure.
     BrokenPipe = 0,
-    /// It did not work.
+    /// General failure.
     Failed = 1,
-    /// It was asked for in a way that makes no sense.
+    /// Invalid usage.
     Usage = 2,
     /// The cluster is not healthy.
     Unhealthy = 3,
-    /// Nobody answered, or not in time.
+    /// No gateway responded in time.
     Unreachable = 4,
     /// A threshold was missed.
     Threshold = 5,
@@ -27,14 +27,14 @@ pub enum Kind {
     Interrupted = 130,
 }
 
-/// Why a command ended without doing what was asked.
+/// Why a command failed.
 #[derive(Debug)]
 pub struct CliError {
     /// The exit code.
     pub kind: Kind,
-    /// What went wrong, causes included; empty when everything has been said already.
+    /// The message, including causes; empty if the failure has already been reported.
     pub message: String,
-    /// The way out.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -44,33 +44,33 @@ impl CliError {
         Self { kind, message: message.into(), hint: None }
     }
 
-    /// It did not work.
+    /// A general failure.
     pub fn failed(message: impl Into<String>) -> Self {
         Self::new(Kind::Failed, message)
     }
 
-    /// It was asked for in a way that makes no sense.
+    /// A usage error.
     pub fn usage(message: impl Into<String>) -> Self {
         Self::new(Kind::Usage, message)
     }
 
-    /// Nobody answered, or not in time.
+    /// No gateway responded in time.
     pub fn unreachable(message: impl Into<String>) -> Self {
         Self::new(Kind::Unreachable, message)
     }
 
-    /// Ends with this exit code and says nothing more.
+    /// Exits with this code and no message.
     pub fn silent(kind: Kind) -> Self {
         Self::new(kind, "")
     }
 
-    /// Adds what to do.
+    /// Adds a suggested fix.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// An error that says what was tried, with the causes of what came of it.
+    /// An error that names the failed operation and its chain of causes.
     pub fn because(what: impl Into<String>, error: &dyn Error) -> Self {
         let mut message = what.into();
         let _ = write!(message, ": {}", chain(error));

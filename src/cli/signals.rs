@@ -7,7 +7,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::error::{CliError, Kind};
 
-/// Waits until the program is told to end: by Ctrl-C, by SIGTERM, or because its terminal was closed.
+/// Waits for Ctrl-C, SIGTERM or a terminal hangup.
 pub async fn terminated() {
     terminated_by(!ignores_hangup()).await;
 }
@@ -61,7 +61,7 @@ fn ignores_hangup() -> bool {
     }
 }
 
-/// Runs a verb that asks nodes; Ctrl-C ends it.
+/// Runs an async client command until it ends or Ctrl-C is pressed.
 pub fn wait_for(verb: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
     // The runtime is compiled once, and not for each verb.
     block_on(Box::pin(verb))
@@ -75,7 +75,7 @@ fn block_on(verb: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliErr
             _ = tokio::signal::ctrl_c() => Err(CliError::silent(Kind::Interrupted)),
         }
     });
-    // Standard input may be waited for by a thread of its own, and for ever.
+    // A thread may be blocked on standard input forever.
     runtime.shutdown_background();
     done
 }

@@ -9,8 +9,8 @@ use sensorctl_shell::config::{Span, paths};
 use sensorctl_shell::formats::value;
 use sensorctl_shell::formats::value::ParsedValue;
 
-/// Writes `-5,5` and `-5°C` with a minus sign that is no hyphen: no option begins with a digit, but the parser of options
-/// knows plain numbers alone.
+/// Replaces the hyphen in `-5,5` and `-5°C` with a minus sign. No option begins with a digit, but the option parser
+/// recognizes only plain negative numbers.
 pub fn not_an_option(argument: OsString) -> OsString {
     match argument.to_str().and_then(|text| Some((text, text.strip_prefix('-')?))) {
         Some((text, rest)) if rest.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err() => {
@@ -20,7 +20,7 @@ pub fn not_an_option(argument: OsString) -> OsString {
     }
 }
 
-/// A number, and the unit that stands behind it.
+/// A number with an optional unit suffix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Measured {
     /// The number.
@@ -29,7 +29,7 @@ pub struct Measured {
     pub unit: Option<String>,
 }
 
-/// Reads what a sensor says.
+/// Parses a sensor value.
 ///
 /// # Errors
 /// Why it is no finite number, and what to write.

@@ -1,5 +1,5 @@
-//! The token by which a client uses a closed cluster from another machine, and the gateways that it believes: the one that
-//! made the token, and those that a gateway it believes says are on the roster.
+//! A remote client's token for a closed cluster, and the gateways it trusts: the token's issuer, and any that a trusted
+//! gateway lists on the roster.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -22,19 +22,19 @@ use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-/// Where scripts put a token.
+/// Environment variable with a token.
 const VARIABLE: &str = "SENSORCTL_TOKEN";
-/// Or the path of a file that holds it.
+/// Environment variable with the path of a token file.
 const FILE_VARIABLE: &str = "SENSORCTL_TOKEN_FILE";
 /// How much of such a file is read.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
-/// How long a gateway may take to tell the others' keys.
+/// Timeout for fetching the other gateways' keys.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A token in use.
 pub(super) struct Credentials {
     token: Token,
-    /// Keys of gateways besides the one that made it.
+    /// Keys of gateways other than the issuer.
     keys: Arc<RwLock<BTreeSet<Hash>>>,
     /// Whether the gateways have been asked for each other's keys, and one has answered.
     learned: OnceCell<bool>,
@@ -64,8 +64,8 @@ impl Credentials {
         credentials.map(Some).map_err(|error| CliError { message: format!("{variable}: {}", error.message), ..error })
     }
 
-    /// The token that is kept for whom `node` and `context` mean. One that is kept for the default context is not for an
-    /// address that does not belong to it.
+    /// The saved token for the target of `node` and `context`. The default context's token is not used for an address
+    /// outside that context.
     pub fn kept(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
         let contexts = home.contexts()?;
         let Some(name) = context.or(contexts.current.as_deref()) else { return Ok(None) };
@@ -77,7 +77,7 @@ impl Credentials {
         contexts.tokens.get(name).map(Self::new).transpose()
     }
 
-    /// Where the gateway that made the token is reached.
+    /// Addresses of the gateway that issued the token.
     pub fn addrs(&self) -> Vec<String> {
         self.token.addrs().iter().map(ToString::to_string).collect()
     }
@@ -87,7 +87,7 @@ impl Credentials {
         self.token.to_string()
     }
 
-    /// An HTTP client that talks to nobody but gateways that it believes.
+    /// An HTTP client that connects only to trusted gateways.
     pub fn http(&self) -> reqwest::ClientBuilder {
         by_key::client(self.known_keys(), None)
     }
@@ -103,7 +103,7 @@ impl Credentials {
         move |key| token.is_of(key) || keys.read().unwrap_or_else(PoisonError::into_inner).contains(key)
     }
 
-    /// Asks a gateway that is believed already for the keys of the others, once. True if one has answered.
+    /// Fetches the other gateways' keys from a trusted gateway, once. True if one responded.
     pub async fn learn(&self, http: &reqwest::Client) -> bool {
         let ask = || async {
             for addr in self.addrs() {
@@ -125,10 +125,10 @@ pub fn is_token(text: &str) -> bool {
     text.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"))
 }
 
-/// What a context keeps of the cluster that this token is for, and the addresses of its gateways.
+/// The credentials to save in a context for this token's cluster, and its gateways' addresses.
 ///
 /// # Errors
-/// If it is no such token, or the cluster does not take it. If nobody answers it is kept all the same.
+/// If it is no such token, or the cluster does not take it. It is saved even if no gateway responds.
 pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
     let mut saved = SavedToken { token: text.to_owned(), keys: Vec::new() };
     let credentials = Credentials::new(&saved)?;
@@ -164,7 +164,8 @@ pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
     owner::prove(Path::new(dir), refusal.remote_addr()?)
 }
 
-/// The token in a file, or in standard input if the path is `-`. It may stand in the line that `sensorctl token` has printed.
+/// Reads a token from a file, or from standard input if the path is `-`. Also accepts the whole line printed by
+/// `sensorctl token`.
 ///
 /// # Errors
 /// If the file cannot be read, or has no token.

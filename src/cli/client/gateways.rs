@@ -1,7 +1,7 @@
-//! Asks particular gateways of a cluster. An answer counts only if it comes from the gateway that was asked.
+//! Requests to specific gateways. A response is accepted only if it comes from the addressed gateway.
 //!
-//! The API address that a gateway publishes may be closed, or lead to another gateway from here. So gateways are asked through
-//! one that this client reaches.
+//! A gateway's advertised API address may be closed, or lead to another gateway from here. So requests are proxied
+//! through a gateway that this client can reach.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use sensorctl_shell::api::model::{NodeStatus, Status};
 
 /// How long a gateway may take to list the others.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an API address may take to say which gateway is there.
+/// Timeout for identifying the gateway at an API address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Gateways that are asked at a time.
+/// Maximum concurrent requests.
 const AT_ONCE: usize = 64;
 
 impl Client {
-    /// A client for one gateway of `status`, which this client has been told. It has no address if there is no way to ask.
+    /// A client for one gateway of `status`, which this client fetched. It has no address if there is no route.
     pub fn of_gateway(&self, status: &Status, node: &NodeStatus) -> Self {
         // All gateways of a cluster that runs on this machine alone can be asked directly.
         let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
         if status.forwards && !is_here { self.via(&node.id) } else { self.asking(node.api.iter().cloned().collect()) }
     }
 
-    /// A client that tries the gateways of a region in turn: the one that told `status`, then those that are alive.
+    /// A client that tries a region's gateways in order: the one that returned `status`, then the live ones.
     pub fn of_region(&self, status: &Status, region: &str) -> Self {
         let mut there: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
         there.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
         self.asking(there.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
     }
 
-    /// Asks these gateways at once, and gives each one's answer in their order.
+    /// Queries these gateways concurrently and returns the responses in the same order.
     pub async fn ask_each<T: DeserializeOwned>(
         &self,
         status: &Status,

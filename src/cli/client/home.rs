@@ -13,22 +13,22 @@ use sensorctl_runtime::file;
 use sensorctl_shell::config::paths;
 use std::fmt;
 
-/// Permissions of a file that holds no secrets, before the user's mask.
+/// Permissions of a file without secrets, before the umask.
 const FOR_ALL: u32 = 0o666;
 
 /// The directory of everything local.
 #[derive(Clone, Debug)]
 pub struct Home(PathBuf);
 
-/// Which clusters are known, and which one is meant when nothing is said.
+/// The known clusters, and the default one.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Contexts {
     /// The default context.
     pub current: Option<String>,
-    /// Clusters elsewhere: API addresses by name. Local ones are found by their directories.
+    /// API addresses of remote clusters, by name. Local clusters are found by their directories.
     #[serde(default)]
     pub remote: BTreeMap<String, Vec<String>>,
-    /// Tokens for those of them that are closed.
+    /// Tokens for closed remote clusters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<String, SavedToken>,
 }
@@ -44,7 +44,7 @@ pub struct LocalCluster {
     pub in_process: bool,
     /// The configuration it has, as TOML.
     pub config: String,
-    /// The configuration it was made from, where nodes have come and gone since.
+    /// Its original configuration, if nodes have been added or removed since.
     #[serde(default)]
     pub made_from: String,
     /// The folder of the file that it was made from: files of sources may lie there.
@@ -63,21 +63,21 @@ pub struct LocalNode {
     pub listen: String,
     /// Where its API is.
     pub api: String,
-    /// The network namespace in which its process runs, if not the one of whoever starts it.
+    /// The network namespace of its process, if different from the parent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// Its directory: configuration, data, log.
     pub dir: PathBuf,
 }
 
-/// A process as its pid file tells; the pid alone may be somebody else's by now.
+/// The contents of a pid file. The pid alone is not enough, since it may have been reused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessRef {
     /// Process id.
     pub pid: u32,
     /// When it was started, in seconds since 1970. That changes when the clock is set.
     pub started: u64,
-    /// The same by a clock that nobody sets, where there is one: boot id and ticks since then.
+    /// Start time on a monotonic clock, if available: boot id and ticks since boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_boot: Option<String>,
 }
@@ -139,7 +139,7 @@ impl Home {
         })
     }
 
-    /// Writes a local cluster down.
+    /// Saves a local cluster.
     ///
     /// # Errors
     /// If its directory cannot be written.
@@ -156,7 +156,7 @@ impl Home {
         Ok(read_json(&self.0.join("contexts.json"))?.unwrap_or_default())
     }
 
-    /// Writes the contexts down, for this user alone if there are tokens among them.
+    /// Saves the contexts, readable only by this user if they contain tokens.
     ///
     /// # Errors
     /// If the directory cannot be written.
@@ -165,7 +165,7 @@ impl Home {
         write_json_as(&self.0.join("contexts.json"), contexts, mode)
     }
 
-    /// Makes a cluster the one meant when nothing is said.
+    /// Makes a cluster the default.
     ///
     /// # Errors
     /// If the directory cannot be written.
@@ -174,7 +174,7 @@ impl Home {
         self.save_contexts(&Contexts { current: Some(name.to_owned()), ..contexts })
     }
 
-    /// The cluster meant by `--name` or, without one, by the current context.
+    /// The cluster selected by `--name`, or else by the current context.
     ///
     /// # Errors
     /// If no cluster is selected.
@@ -228,7 +228,7 @@ impl LocalNode {
         self.dir.join("log")
     }
 
-    /// Where its process is written down.
+    /// Its pid file.
     pub fn pid_file(&self) -> PathBuf {
         self.dir.join("process.json")
     }
@@ -246,7 +246,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError
     })
 }
 
-/// Replaces the file's content as a whole: a crash leaves the old or the new.
+/// Replaces the file's content atomically.
 pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CliError> {
     write_json_as(path, value, FOR_ALL)
 }
@@ -261,12 +261,12 @@ fn write_json_as<T: Serialize>(path: &Path, value: &T, mode: u32) -> Result<(), 
     file::replace_with(path, (text + "\n").as_bytes(), &file::Options { mode, ..Default::default() }).map_err(failed)
 }
 
-/// What a context keeps of a closed cluster.
+/// A context's saved credentials for a closed cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedToken {
     /// The token's text.
     pub token: String,
-    /// Keys of gateways besides the one that made it.
+    /// Keys of gateways other than the issuer.
     #[serde(default)]
     pub keys: Vec<Hash>,
 }

@@ -1,4 +1,4 @@
-//! The HTTP client of all verbs: finds whom to ask, asks, and says in words what came of it.
+//! The HTTP client of all commands: selects a gateway, sends requests and describes failures.
 
 pub mod credentials;
 mod gateways;
@@ -35,7 +35,7 @@ pub const DEFAULT_API: &str = "127.0.0.1:7501";
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Addresses that are named when none of them answers.
+/// Maximum addresses listed in the error when none responds.
 const FAILURES_LISTED: usize = 5;
 
 /// The gateways to ask.
@@ -47,27 +47,27 @@ pub struct Target {
     pub cluster: Option<String>,
 }
 
-/// Asks nodes.
+/// A client of the gateways' HTTP API.
 #[derive(Clone)]
 pub struct Client {
     http: reqwest::Client,
     /// The gateways to ask.
     pub target: Target,
-    /// The one gateway of a cluster elsewhere that is meant.
+    /// The selected gateway of a remote cluster.
     only: Option<Arc<NamedGateway>>,
-    /// Lets it into a closed cluster from elsewhere. With it, gateways are asked over TLS.
+    /// Credentials for a remote closed cluster. If set, requests use TLS.
     credentials: Option<Arc<Credentials>>,
 }
 
-/// A gateway whose address the others tell.
+/// A gateway whose address is looked up through the others.
 struct NamedGateway {
     name: String,
     api: OnceCell<String>,
 }
 
 impl Target {
-    /// Whom `--node` and `--context` mean: an address, a gateway of a cluster on this machine, or any gateway of a
-    /// cluster. Those of clusters elsewhere are found by their names only once one of them has been asked.
+    /// Resolves `--node` and `--context` to an address, a gateway of a local cluster, or any gateway of a cluster.
+    /// Gateway names in a remote cluster can be resolved only after a request to that cluster.
     ///
     /// # Errors
     /// If a name means nothing.
@@ -85,7 +85,7 @@ impl Target {
         };
         let cluster = home.cluster(&name)?;
         let addrs = match node {
-            // A gateway on another machine is asked through those here.
+            // A remote gateway is reached through the local ones.
             Some(node) if !cluster.is_part_of_fleet() || cluster.node(node).is_ok() => {
                 vec![cluster.node(node)?.api.clone()]
             }
@@ -102,7 +102,7 @@ impl Client {
         Self { http: http.expect("TLS is set up already"), target, only: None, credentials: None }
     }
 
-    /// The same, with the token that is kept for this cluster or stated in the environment.
+    /// A client for `node` and `context`, with the cluster's saved token or the one in the environment.
     ///
     /// # Errors
     /// If a name means nothing, or the token makes no sense.
@@ -110,7 +110,7 @@ impl Client {
         let stated = Credentials::stated()?;
         let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
         let target = match configured {
-            // A token says itself whom it is for.
+            // A token contains the addresses of its issuer.
             Some(addrs) if context.is_none() && !node.is_some_and(|node| node.contains(':')) => {
                 Target { addrs, cluster: None }
             }
@@ -133,7 +133,7 @@ impl Client {
         Ok(Self::with_credentials(Target { addrs: credentials.addrs(), cluster: None }, credentials))
     }
 
-    /// A client that shows a token to gateways that it knows by their keys, and to nobody else.
+    /// A client that sends its token only to gateways with known keys.
     fn with_credentials(target: Target, credentials: Credentials) -> Self {
         let http = credentials.http().connect_timeout(CONNECT_TIMEOUT).build().expect("TLS is set up already");
         Self { http, target, only: None, credentials: Some(Arc::new(credentials)) }
@@ -144,18 +144,18 @@ impl Client {
         self.credentials.as_ref().map(|credentials| (credentials.token(), credentials.connector()))
     }
 
-    /// The same, asking only the gateway of this name, whose address the target tells.
+    /// Restricts the client to the named gateway, whose address is looked up at the target.
     pub fn asking_only(self, name: Option<String>) -> Self {
         Self { only: name.map(|name| Arc::new(NamedGateway { name, api: OnceCell::new() })), ..self }
     }
 
-    /// The same client, asking this address alone.
+    /// A copy of this client for a single address.
     pub fn at(&self, addr: &str) -> Self {
         let target = Target { addrs: vec![addr.to_owned()], cluster: None };
         Self { target, only: None, ..self.clone() }
     }
 
-    /// The same, asking these addresses instead.
+    /// A copy of this client for other addresses.
     pub fn asking(&self, addrs: Vec<String>) -> Self {
         let target = Target { addrs, cluster: self.target.cluster.clone() };
         Self { target, only: None, ..self.clone() }
@@ -170,8 +170,8 @@ impl Client {
         }
     }
 
-    /// Sends a request. If a gateway is not known that others may know, they are asked for its key first. If it
-    /// refuses a program of its own machine, the request is sent again with the owner's proof.
+    /// Sends a request. If the gateway's key is unknown, first fetches it from the other gateways. If the gateway
+    /// refuses a local program, retries with the owner's proof.
     async fn try_at(&self, addr: &str, build: impl Fn(&str) -> RequestBuilder) -> reqwest::Result<Response> {
         match (build(addr).send().await, &self.credentials) {
             (Err(error), Some(credentials)) if UnknownKey::is_why(&error) && credentials.learn(&self.http).await => {
@@ -193,19 +193,19 @@ impl Client {
         Ok(checked(self.reach(build).await?).await?)
     }
 
-    /// The addresses to ask: all, or that of the one gateway that is meant.
+    /// The addresses to try: all, or that of the selected gateway.
     async fn addrs(&self) -> Result<Vec<String>, CliError> {
         let Some(only) = &self.only else { return Ok(self.target.addrs.clone()) };
         Ok(vec![only.api.get_or_try_init(|| self.look_up(&only.name)).await?.clone()])
     }
 
-    /// The answer of the first address that gives one, whatever it says.
+    /// The first response from any address, regardless of its status.
     async fn reach(&self, build: impl Fn(&str) -> RequestBuilder) -> Result<Response, CliError> {
         let mut failures = Vec::new();
         let mut offline = None;
         for addr in &self.addrs().await? {
             match self.try_at(addr, &build).await {
-                // The gateway behind the one that was reached is offline. The next address may name another.
+                // The gateway behind the proxy is offline. The next address may lead to another.
                 Ok(response) if response.status() == StatusCode::BAD_GATEWAY => offline = Some(response),
                 Ok(response) => return Ok(response),
                 Err(error) => failures.push(unreachable(addr, &error)),
@@ -274,7 +274,7 @@ impl Client {
         response.bytes().await.map(Vec::from).map_err(|error| CliError::unreachable(chain(&error)))
     }
 
-    /// Gets bytes that the gateway throws away some day; `None` if it has.
+    /// Gets bytes that are subject to retention; `None` if the gateway has deleted them.
     ///
     /// # Errors
     /// See [`Client::send`].
@@ -287,7 +287,7 @@ impl Client {
         bytes.map(|bytes| Some(bytes.into())).map_err(|error| CliError::unreachable(chain(&error)))
     }
 
-    /// Sends a command, following the answer that somebody else leads.
+    /// Sends a command, following redirects to the leader.
     ///
     /// # Errors
     /// See [`Client::send`].
@@ -328,7 +328,7 @@ impl Client {
         Ok(read(response?).await?)
     }
 
-    /// What the first gateway that answers says, also if that is an error.
+    /// The first response from any gateway, even if it is an error.
     ///
     /// # Errors
     /// If none answers.
@@ -336,7 +336,7 @@ impl Client {
         self.reach(|addr| self.request(addr, Method::GET, path)).await
     }
 
-    /// Where browsers find the page of the first gateway that answers; nowhere if it wants a token or has no page.
+    /// The web page URL of the first gateway that responds; `None` if it requires a token or has no page.
     ///
     /// # Errors
     /// If none answers.
@@ -356,7 +356,7 @@ impl Client {
         self.send(|addr| self.request(addr, Method::GET, path)).await
     }
 
-    /// The same client, asking only the first address that answers now, and that answer.
+    /// A client pinned to the first address that responds, and that response.
     ///
     /// # Errors
     /// See [`Client::send`].
@@ -374,7 +374,7 @@ impl Client {
         Ok(self.try_post(path, body, timeout).await?)
     }
 
-    /// The same for a caller that decides by the kind of a refusal.
+    /// Like `post`, for callers that branch on the error kind.
     pub(crate) async fn try_post(
         &self,
         path: &str,

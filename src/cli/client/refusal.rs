@@ -1,4 +1,4 @@
-//! Answers of gateways that are not 2xx, and the errors of commands that they become.
+//! Converts non-2xx responses into command errors.
 
 use reqwest::Response;
 
@@ -10,7 +10,7 @@ use sensorctl_shell::api::model::{ApiError, ApiErrorBody};
 pub enum RequestError {
     /// The gateway answered with an error of the API.
     Refused(ApiError),
-    /// There was no answer, or none of the API.
+    /// No response, or one that is not from the API.
     Other(CliError),
 }
 
@@ -39,7 +39,7 @@ impl From<RequestError> for CliError {
             (_, None) => hint,
         };
         let kind = match kind.as_str() {
-            // A gateway that is about to end still answers.
+            // A gateway that is shutting down still responds.
             "timeout" | "stopped" | "unreachable" => Kind::Unreachable,
             "bad_request" => Kind::Usage,
             "no_turn" => Kind::Unhealthy,

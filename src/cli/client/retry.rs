@@ -1,4 +1,4 @@
-//! Gateways restart, and commands that run for long outlast that.
+//! Retries that let long-running commands survive a gateway restart.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,20 +8,20 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 
-/// How long a gateway may be away.
+/// How long a gateway may be unavailable.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 /// Time between attempts.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// Whether a gateway that comes back makes up for this.
+/// Whether a retry can succeed once the gateway is back.
 pub fn is_away(error: &CliError) -> bool {
     error.kind == Kind::Unreachable
 }
 
-/// Waits for a gateway that is away.
+/// Waits for an unavailable gateway.
 pub struct Patience {
     limit: Duration,
-    /// How many wait.
+    /// Number of waiting requests.
     waiting: Cell<usize>,
 }
 
@@ -32,8 +32,8 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// Attempts something until the gateway answers. `why` says what has ended the last connection. The user is told once,
-    /// however many wait.
+    /// Retries until the gateway responds. `why` is the reason the last connection ended. The user is notified once,
+    /// however many requests wait.
     ///
     /// # Errors
     /// What the gateway refuses; or, if it stays away, why the last attempt failed.

@@ -16,7 +16,7 @@ pub async fn bound_to(client: &Client, name: &NodeId) -> Result<String, CliError
     make(client, &wanted).await.map(|made| made.token)
 }
 
-/// Whether the cluster keeps strangers out.
+/// Whether the cluster is closed to unknown gateways.
 pub async fn is_closed(client: &Client) -> Result<bool, CliError> {
     let tokens: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
     Ok(tokens.is_some_and(|tokens| tokens.closed))
@@ -30,7 +30,7 @@ pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, Cl
     client.command(Method::POST, "/v1/tokens", Some(wanted), TIMEOUT).await
 }
 
-/// The tokens that this gateway has made, and that still count.
+/// The valid tokens issued by this gateway.
 pub async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
     let listed: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
     Ok(listed.into_iter().flat_map(|listed| listed.tokens).filter(|row| row.by == gateway).collect())

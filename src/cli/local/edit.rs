@@ -1,4 +1,4 @@
-//! Changes one setting in a file that people have written.
+//! Changes one setting in a user-edited file.
 
 use toml::{Table, Value};
 

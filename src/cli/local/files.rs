@@ -14,7 +14,7 @@ pub fn config_of(cluster: &LocalCluster) -> Result<ClusterConfig, CliError> {
     Ok(ClusterConfig { folder: cluster.folder.clone(), ..config })
 }
 
-/// Addresses and folder of the gateway at place `i`.
+/// Addresses and folder of the gateway at index `i`.
 pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
     let node = &config.nodes[i];
     LocalNode {

@@ -13,7 +13,7 @@ use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::transport;
 
-/// Makes keys for the gateways of a closed cluster that have none, and tells each gateway of all. None of them runs.
+/// Generates the missing keys of a closed cluster and writes the full roster to each gateway. No gateway is running.
 pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     let now = Clock::new(0).now().wall;
     let mut roster = Roster::default();
@@ -34,7 +34,7 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     for node in nodes.iter().filter(|node| !has_key(node)) {
         let identity = identity(node)?;
         let name = name_of(node)?;
-        // Whoever had the name before has lost its disk.
+        // The previous gateway of this name has lost its disk.
         let before = roster.removing(roster.keys_of(&name), &name, now);
         let grant = Grant::Gateway(Assignment { node: name.clone(), region: None });
         roster.merge(before.into_iter().chain([(identity.key(), Line::new(grant, &name, now))]));
@@ -42,13 +42,13 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     nodes.iter().try_for_each(|node| write(&node.dir.join("data"), &roster))
 }
 
-/// The line with which a new cluster begins: only root and a gateway's own user administer without a token.
+/// A new cluster's initial roster entry: only root and a gateway's own user administer without a token.
 pub fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().admin_note(true);
     (id, Line::new(grant, first, now))
 }
 
-/// The line with which a new fleet begins: its sites have no vote, so that a dead one blocks nothing.
+/// A new fleet's initial roster entry: its sites have no vote, so that a dead one blocks nothing.
 pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().setting_note(Setting::SitesVote, false);
     (id, Line::new(grant, first, now))
@@ -75,7 +75,7 @@ fn name_of(node: &LocalNode) -> Result<NodeId, CliError> {
     NodeId::new(&node.id).map_err(|error| CliError::usage(error.to_string()))
 }
 
-/// Brings a new gateway into the cluster that `client` asks, if that is closed.
+/// Admits a new gateway to the cluster of `client`, if that is closed.
 pub async fn let_in(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     let name = name_of(node)?;
     if !tokens::is_closed(client).await? {

@@ -1,4 +1,4 @@
-//! The processes of a local cluster: started apart from the terminal, found again by pid and start time.
+//! The processes of a local cluster: detached from the terminal, identified by pid and start time.
 
 use std::fs::{self, OpenOptions};
 #[cfg(target_os = "linux")]
@@ -18,9 +18,9 @@ use std::process::Child;
 
 /// How long nodes may take to leave before they are killed.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time between looks at processes that are to end.
+/// Poll interval while waiting for processes to exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Start times are told in seconds, and rounded by either side.
+/// Start times are in seconds, and either side may round them.
 const START_SLACK_S: u64 = 2;
 
 /// Starts a node's process in a group of its own, so that Ctrl-C reaches us alone.
@@ -69,11 +69,11 @@ fn enter(_: &mut Command, namespace: &str) -> Result<(), CliError> {
     Err(CliError::usage(format!("network namespace {namespace}: there are none on this system")))
 }
 
-/// Processes as they were at one look.
+/// A snapshot of processes.
 pub struct Processes(System);
 
 impl Processes {
-    /// Looks at these processes.
+    /// Takes a snapshot of these processes.
     pub fn look(pids: &[u32]) -> Self {
         let mut system = System::new().expect("an empty system needs nothing");
         let pids: Vec<Pid> = pids.iter().map(|pid| Pid::from_u32(*pid)).collect();
@@ -87,7 +87,7 @@ impl Processes {
         (!ended || has_threads(pid)).then(|| process.start_time())
     }
 
-    /// The node's process, if it runs: a pid that somebody else has by now does not count.
+    /// The node's pid, if it is running. A reused pid does not count.
     pub fn running(node: &LocalNode) -> Option<u32> {
         let noted: ProcessRef = read_json(&node.pid_file()).ok()??;
         let started = Self::look(&[noted.pid]).started(noted.pid)?;
@@ -99,8 +99,8 @@ impl Processes {
     }
 }
 
-/// True while more than the first thread of a process is there: that one may have ended before the others, which hold
-/// its ports and files until they have, too.
+/// True while a process has threads besides the main one. The main thread may exit first, and the others keep ports and
+/// files open until they exit too.
 fn has_threads(pid: u32) -> bool {
     fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1)
 }
@@ -122,7 +122,7 @@ pub async fn ended(nodes: &[&LocalNode], timeout: Duration) -> bool {
     tokio::time::timeout(timeout, poll).await.is_ok()
 }
 
-/// Stops these nodes in order; whoever does not leave in time is killed. Returns the names of those killed.
+/// Stops these nodes gracefully and kills any that do not exit in time. Returns the names of those killed.
 pub async fn stop(nodes: &[&LocalNode]) -> Vec<String> {
     for node in nodes {
         signal(node, Signal::TERM);
@@ -154,7 +154,7 @@ pub fn tail(path: &Path, lines: usize) -> String {
     all[all.len().saturating_sub(lines)..].join("\n")
 }
 
-/// A running process, as its pid file tells it.
+/// The pid file contents for a running process.
 pub fn process_ref(pid: u32) -> ProcessRef {
     let started = Processes::look(&[pid]).started(pid).unwrap_or_default();
     ProcessRef { pid, started, since_boot: since_boot(pid) }

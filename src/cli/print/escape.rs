@@ -1,4 +1,4 @@
-//! Text that others wrote, as a terminal and a spreadsheet may have it: neither takes it for a command.
+//! Escapes untrusted text so that terminals and spreadsheets do not interpret it as a command.
 
 /// The text in one line, with control characters written out: they could move the cursor or break a table.
 pub fn printable(text: &str) -> String {
@@ -10,12 +10,11 @@ pub fn lines(text: &str) -> String {
     written_out(text, |c| c != '\n' && obeyed(c))
 }
 
-/// JSON in which control characters are escaped. JSON itself asks for it below U+0020 alone, but terminals obey others
-/// as well.
+/// JSON with all control characters escaped. JSON requires this only below U+0020, but terminals interpret others too.
 pub fn json(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
-        // Those below stand between values here, never within a text.
+        // Characters below U+0020 occur only between values here, never inside a string.
         if c >= ' ' && obeyed(c) { safe.push_str(&format!("\\u{:04x}", u32::from(c))) } else { safe.push(c) }
     }
     safe
@@ -36,8 +35,7 @@ fn written_out(text: &str, obeyed: impl Fn(char) -> bool) -> String {
     safe
 }
 
-/// Whether a terminal does something instead of showing it: control characters, ends of lines, and those that turn the
-/// direction of the text after them.
+/// Whether a terminal interprets the character: control characters, line separators and bidirectional controls.
 fn obeyed(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

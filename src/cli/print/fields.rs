@@ -1,5 +1,5 @@
-//! Columns of `-o csv` for rows that may lack some of their fields. Programs find a column by its name or by its place:
-//! what is new comes last.
+//! Columns of `-o csv` for rows with optional fields. Scripts may select a column by name or position, so new columns
+//! go last.
 
 /// A reading.
 pub const READING: &[&str] =

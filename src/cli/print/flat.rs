@@ -1,8 +1,7 @@
-//! JSON objects as rows of plain cells, for CSV: the same names and values, with nothing for people in them.
+//! Flattens JSON objects into CSV rows with the same names and values, without display formatting.
 //!
-//! What lies within an object has the names of both, joined: `latency` {`p50_us`} is `latency_p50_us`. A list of plain
-//! values is joined by blanks; any other list stays JSON. What is null is empty. Texts are written so that neither a
-//! terminal obeys them nor a spreadsheet computes them.
+//! Nested names are joined: `latency` {`p50_us`} becomes `latency_p50_us`. A list of scalars is joined by spaces; any
+//! other list stays JSON. Null is empty. Strings are escaped against terminal controls and spreadsheet formulas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +13,7 @@ use serde_json::value::RawValue;
 
 use crate::print::escape;
 
-/// Writes items below `fields`, and these fields of them alone. Without items there is still the header.
+/// Writes only these `fields` of the items. The header is written even without items.
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
@@ -37,7 +36,7 @@ fn write_cells(
     Ok(csv.flush()?)
 }
 
-/// Writes items below the names of all their fields, in the order in which these first appear.
+/// Writes all fields of the items, with columns in order of first appearance.
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
@@ -57,7 +56,7 @@ fn write_all_columns(
     write_cells(out, &columns.iter().map(String::as_str).collect::<Vec<_>>(), &mut rows.into_iter().map(Ok))
 }
 
-/// One row of a stream below a header that was written before, with the end of its line: `columns` and no others.
+/// One newline-terminated row with exactly `columns`, for a stream whose header is already written.
 pub fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
     let row: BTreeMap<String, Option<String>> = cells(item).expect("a row is JSON").into_iter().collect();
     let mut csv = csv::Writer::from_writer(Vec::new());
@@ -66,7 +65,7 @@ pub fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
     String::from_utf8(csv.into_inner().expect("a vector takes everything")).expect("cells are text")
 }
 
-/// Names and values of one row; `None` is null, of which it is not known whether others have an object there.
+/// Names and values of one row. `None` is null, where other rows may have an object.
 type Cells = Vec<(String, Option<String>)>;
 
 fn columns(rows: &[Cells]) -> Vec<String> {

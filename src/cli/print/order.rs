@@ -1,4 +1,4 @@
-//! Names as people sort them: gw-2 before gw-10.
+//! Natural sort order: gw-2 before gw-10.
 
 use std::cmp::Ordering;
 

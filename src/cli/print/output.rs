@@ -1,4 +1,4 @@
-//! How results are printed: tables for people, JSON and CSV for programs. Data goes to stdout, words to stderr.
+//! Prints results: tables for people, JSON and CSV for programs. Data goes to stdout, messages to stderr.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -22,7 +22,7 @@ pub enum Format {
     Wide,
     /// One JSON document, with a versioned schema.
     Json,
-    /// One JSON object a line and row.
+    /// One JSON object per row.
     Ndjson,
     /// The same as comma-separated values with a header.
     Csv,
@@ -167,12 +167,12 @@ fn csv_error(error: csv::Error) -> io::Error {
     }
 }
 
-/// Tells the user something besides the result. A terminal that has been closed is no failure.
+/// Prints a note to stderr. A closed terminal is not an error.
 pub fn print_note(line: &str) {
     let _ = writeln!(io::stderr(), "{}", escape::lines(line));
 }
 
-/// A line of a stream of JSON, which has no document around it: it names its schema itself.
+/// A line of a JSON stream. It has no enclosing document, so it carries its own schema name.
 pub fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
     #[derive(Serialize)]
     struct Line<'a, T> {
@@ -206,8 +206,8 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| NONE.to_owned(), |value| value.to_string())
 }
 
-/// A value and its uncertainty to as many digits as make sense: two of the uncertainty, else six. Those that are very
-/// small or large have a power of ten.
+/// Formats a value to two significant digits of its uncertainty, or else to six digits. Very small or large values use
+/// scientific notation.
 pub fn value_text(value: f64, sigma: Option<f64>) -> String {
     let Some(sigma) = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()) else { return alone(value) };
     let digits = decimals(sigma);
@@ -234,14 +234,14 @@ pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     }
 }
 
-/// Numbers from here on, and those below [`SMALL`], have a power of ten.
+/// Numbers from here on, and those below [`SMALL`], use scientific notation.
 const LARGE: f64 = 1e15;
 const SMALL: f64 = 1e-4;
-/// Most digits behind the point.
+/// Maximum decimal places.
 const DECIMALS_MAX: i32 = 9;
 
-/// A number to six digits; what stands before the point is whole, and a large one keeps three behind it: those of a
-/// meter.
+/// Formats a number to six digits. The integer part is never cut, and large numbers keep three decimals, as meters
+/// have.
 fn alone(value: f64) -> String {
     let trimmed = |text: &str| {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text.to_owned() }

@@ -1,4 +1,4 @@
-//! One line on the terminal that is written anew while something goes on.
+//! A progress line that is redrawn in place.
 
 use std::io::{IsTerminal, Write as _};
 

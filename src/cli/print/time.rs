@@ -1,5 +1,4 @@
-//! Times for people: those of this machine's clock with its distance from UTC, or with `--utc` those of UTC. Programs
-//! always get UTC.
+//! Displays times in the local zone with its UTC offset, or in UTC with `--utc`. Machine-readable output is always UTC.
 
 use std::sync::OnceLock;
 
@@ -13,7 +12,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_shell::config::Span;
 use sensorctl_shell::spans::Spans;
 
-/// Where the user's clock is.
+/// The display time zone.
 static ZONE: OnceLock<TimeZone> = OnceLock::new();
 
 /// Shows all times in UTC from here on.
@@ -35,7 +34,7 @@ pub fn clock(time: &str) -> String {
     format_time(time, zone(), "%H:%M:%S%.3f")
 }
 
-/// The time of day, to the second, so many milliseconds after 1970 began.
+/// The time of day, to the second, from Unix milliseconds.
 pub fn clock_at(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map(|time| written(time, zone(), "%H:%M:%S")).unwrap_or_default()
 }
@@ -52,7 +51,7 @@ fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
     times.map(|time| written(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
 }
 
-/// Day, unless it is today, and minute, so many milliseconds after 1970 began.
+/// The day (unless today) and minute, from Unix milliseconds.
 pub fn minute_at(ms: u64) -> String {
     let day = |time: Timestamp| time.to_zoned(zone().clone()).date();
     let Some(time) = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) else {
@@ -72,7 +71,7 @@ pub fn moment(text: &str) -> Result<Timestamp, String> {
     })
 }
 
-/// A time that was asked for, and the calendar in which it was.
+/// A requested time, and the calendar in which it was given.
 #[derive(Clone, Copy)]
 pub struct Since {
     pub time: Timestamp,

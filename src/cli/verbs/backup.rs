@@ -206,13 +206,13 @@ async fn unrestored(client: &Client, region: &str) -> Option<String> {
     Some(format!("the history on {name}, which was not restored"))
 }
 
-/// Writes the history of the region, and returns the number of its blocks. What nobody has given is added to `missing`.
+/// Writes the region's history and returns its block count. Parts that could not be fetched are added to `missing`.
 async fn write_history(
     client: &Client,
     file: &mut HistoryWriter<impl Write>,
     missing: &mut Vec<String>,
 ) -> Result<u64, CliError> {
-    // The tails come first: what is sealed meanwhile is then there twice, and not missing.
+    // Fetch the tails first, so that readings sealed meanwhile are duplicated rather than lost.
     let (tails, silent) = tails(client).await?;
     if !silent.is_empty() {
         missing

@@ -73,7 +73,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
                 findings.push(Finding { warning: false, check: "cluster", ok: status.healthy, what });
                 findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
-                // A gateway of an older version does not say.
+                // Older gateways do not report this.
                 if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
                     findings.extend([Some(disk(&found)), found.history.as_ref().map(history)].into_iter().flatten());
                 }
@@ -129,7 +129,7 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
-/// Sensors that are named; `sensors` and `fuse --explain` name all.
+/// Maximum sensors listed; `sensors` and `fuse --explain` list all.
 const LISTED_MAX: usize = 8;
 
 /// Which sensors are faulty, or contradict those that measure the same thing.
@@ -152,7 +152,7 @@ fn sensors(status: &Status, fused: &Estimates) -> Finding {
     Finding { warning: false, check: "sensors", ok: suspects.is_empty(), what }
 }
 
-/// What wears a flash card out, and what fills it.
+/// Checks flash wear and disk usage.
 fn disk(found: &DiskUse) -> Finding {
     let DiskUse { node, uptime_ms, written_bytes, free_bytes, ledger_bytes, ledger_bytes_a_year, .. } = found;
     let mut what = match written_bytes {
@@ -192,7 +192,7 @@ fn history(found: &HistoryUse) -> Finding {
         || "the first readings are sealed after a full hour".to_owned(),
         |since| format!("all readings since {}", time::date_time(since)),
     );
-    // Sums say something of their own only once they reach back further.
+    // Rollups are worth mentioning only once they reach back further.
     let sums = [("minutes", minutes_since), ("hours", hours_since)].into_iter().filter_map(|(what, from)| {
         let from = from.as_ref().filter(|from| since.as_ref().is_none_or(|since| *from < since))?;
         Some(format!(", {what} since {}", time::date_time(from)))

@@ -14,9 +14,9 @@ use crate::print::{flat, output, time};
 use sensorctl_shell::api::events::{Event, EventList};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a gateway is asked for new events.
+/// Poll interval for new events.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Events that a gateway gives at most.
+/// Maximum events per response.
 const LIMIT: usize = 5000;
 
 #[derive(Args)]
@@ -24,7 +24,7 @@ pub struct EventsArgs {
     /// Show what happened since then: 1h, 7d, yesterday, noon, 14:30, or a date
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = time::moment)]
     since: Timestamp,
-    /// Go on with what happens from now on
+    /// Keep printing new events
     #[arg(long)]
     follow: bool,
 }
@@ -52,7 +52,7 @@ pub async fn run(cx: &Context, args: EventsArgs) -> Result<(), CliError> {
     }
 }
 
-/// What has happened since this event of a gateway. Another one has its own numbers, and is asked by time.
+/// Fetches the events after this one. Event ids are per gateway, so another gateway is queried by time.
 async fn next(client: &Client, (node, id, time): &(String, Option<u64>, String)) -> Result<EventList, CliError> {
     if let Some(id) = id {
         let list = ask(client, &format!("since={id}")).await?;

@@ -58,7 +58,7 @@ pub enum Verb {
     Token(token::TokenArgs),
     /// Close an open cluster while it runs
     Secure(secure::SecureArgs),
-    /// Take a gateway out for good: the others hang up on it at once
+    /// Remove a gateway permanently and disconnect it at once
     Remove(cluster::remove::RemoveArgs),
     /// Give a gateway a new key while the cluster runs
     Rekey(membership::rekey::RekeyArgs),
@@ -66,7 +66,7 @@ pub enum Verb {
     Cluster(cluster::ClusterArgs),
     /// Run one gateway in the foreground
     Node(node::NodeArgs),
-    /// Let a gateway begin anew with the program that is installed
+    /// Restart a gateway with the installed program
     Restart(restart::RestartArgs),
     /// Apply changed sources, receivers and outputs without a restart
     Reload(reload::ReloadArgs),
@@ -80,17 +80,17 @@ pub enum Verb {
     Watch(watch::WatchArgs),
     /// Add recorded readings to the history, each at its own time
     Import(import::ImportArgs),
-    /// Show what rings, and try alarms on what was measured
+    /// Show firing alarms, and try alarms on the history
     Alarms(alarms::AlarmsArgs),
     /// Change groups, sensor settings and alarms on all gateways at once
     Rules(rules::RulesArgs),
-    /// Prove that nobody has changed what was measured
+    /// Prove that the history has not been altered
     History(history::HistoryArgs),
     /// Draw readings over time, from the ledger and live
     Plot(plot::PlotArgs),
     /// Write a reading
     Put(put::PutArgs),
-    /// Fuse the sensors of a quantity into one answer, and say how sure it is
+    /// Fuse a quantity's sensors into one estimate with its uncertainty
     Fuse(fuse::FuseArgs),
     /// Fit corrections for the sensors of a group, or declare a sensor moved or replaced
     Calibrate(calibrate::CalibrateArgs),
@@ -114,7 +114,7 @@ pub enum Verb {
     Restore(restore::RestoreArgs),
     /// Check or show a configuration
     Config(config::ConfigArgs),
-    /// Look for what is wrong with this machine or cluster
+    /// Diagnose problems with this machine or cluster
     Doctor(doctor::DoctorArgs),
     /// Show the cluster and its readings on one live screen
     Top(top::TopArgs),

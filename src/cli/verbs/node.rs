@@ -29,9 +29,9 @@ pub struct NodeArgs {
 
 /// How a gateway ended.
 enum End {
-    /// It is to stay away.
+    /// It stays stopped.
     Stopped,
-    /// Its process begins anew, with the port of its API.
+    /// The process restarts and inherits the API socket.
     Again(Option<OwnedFd>),
 }
 
@@ -45,7 +45,7 @@ pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
     Ok(overrides)
 }
 
-/// All variables but those of others that are not text.
+/// All environment variables, except unrelated ones that are not valid Unicode.
 fn environment() -> Result<Vec<(String, String)>, CliError> {
     let text = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string())));
     let ours = text.filter(|(name, value)| value.is_ok() || name.starts_with("SENSORCTL_"));

@@ -224,7 +224,7 @@ async fn continue_estimates(
             gap = next;
             tried = 1;
         } else if skip_until > 0 {
-            // The ledger of this gateway is thinned, and has no checkpoint in the gap.
+            // This gateway's ledger is pruned, and has no checkpoint in the gap.
             gap.last = next.last;
         } else {
             gap.last = gap.last.min(next.last);

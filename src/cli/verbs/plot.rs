@@ -45,7 +45,7 @@ const POINTS_MAX: i64 = 400;
 const GAP: i64 = 3;
 const GAP_MS_MIN: i64 = 300_000;
 const COLORS: [Color; 6] = [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
-/// Size of a chart where no terminal tells its own.
+/// Chart size if the terminal size is unknown.
 const SIZE: (u16, u16) = (100, 24);
 
 #[derive(Args)]
@@ -58,10 +58,10 @@ pub struct PlotArgs {
     history: usize,
     #[command(flatten)]
     past: PastArgs,
-    /// Draw what the sensors come to when they are fused, and two sigma above and below it
+    /// Draw the fused estimate, and two sigma above and below it
     #[arg(long, requires = "since")]
     fused: bool,
-    /// Go on with what comes, for this long (Ctrl-C ends it earlier)
+    /// Draw new readings for this long (Ctrl-C ends it earlier)
     #[arg(long, value_parser = seconds, value_name = "SECONDS")]
     follow: Option<f64>,
 }
@@ -170,13 +170,13 @@ async fn fused(client: &Client, args: &PlotArgs, since: time::Since, lines: &mut
     answered(&found.silent)
 }
 
-/// What the newest checkpoints hold, oldest first, and what is held now.
+/// The readings of the newest checkpoints, oldest first, then the current ones.
 async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines: &mut Lines) -> Result<(), CliError> {
     let pattern = encode(&selection.pattern);
     let stored = stored_checkpoints(client, args.history).await?;
     for CheckpointRow { index, .. } in stored.iter().rev() {
         let path = format!("/v1/readings?pattern={pattern}&as_of={index}");
-        // Retention may drop a body between the listing and the question.
+        // Retention may drop a body between the listing and this request.
         if let Ok(readings) = client.get::<Readings>(&path, TIMEOUT).await {
             readings.readings.iter().filter(|row| selection.includes_reading(row)).for_each(|row| add(lines, row));
         }
@@ -200,9 +200,9 @@ async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines:
     answered(&missing.map(|way| format!("region {}", way.region)).collect::<Vec<_>>())
 }
 
-/// Checkpoints asked for at first: mostly enough.
+/// Size of the first page of checkpoints, which is usually enough.
 const FIRST: u64 = 200;
-/// Checkpoints asked for at a time after that.
+/// Size of later pages.
 const PAGE: u64 = 10_000;
 
 /// Up to `count` of the newest checkpoints whose readings are still kept, newest first.
@@ -251,7 +251,7 @@ async fn follow(
     }
 }
 
-/// Adds a reading to its line; one that was not read, or is held already, adds nothing.
+/// Adds a reading to its line. One without a value marks a gap; a duplicate adds nothing.
 fn add(lines: &mut Lines, row: &ReadingRow) {
     add_point(lines, &row.node, &row.channel, &row.unit, row.value, &row.time);
 }

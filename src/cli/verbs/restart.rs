@@ -1,4 +1,4 @@
-//! `sensorctl restart`: a gateway begins anew with the program that is installed, and refuses no client meanwhile.
+//! `sensorctl restart`: restarts a gateway with the installed program, without refusing clients meanwhile.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ use crate::verbs::reload::with_exit_code;
 use crate::verbs::wait::until_ready;
 use sensorctl_shell::api::model::NodeStatus;
 
-/// In a large region many others come first. The gateway refuses if nobody gets a turn.
+/// In a large region many others may be queued first. The gateway refuses if no gateway gets the restart lease.
 pub const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the gateway may take to begin anew.
+/// Timeout for the restart.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
@@ -26,7 +26,7 @@ pub struct RestartArgs {
     /// Gateway to restart: its name or HOST:PORT; the same as --node
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     gateway: Option<String>,
-    /// Wait until the others of its region can do without it: they restart one after another, whoever is asked when
+    /// Wait until its region can spare it: gateways restart one at a time, however the requests are timed
     #[arg(long)]
     in_turn: bool,
 }

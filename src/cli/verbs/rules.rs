@@ -27,7 +27,7 @@ use sensorctl_shell::config::rules::{self, saved};
 const PATH: &str = "/v1/rules";
 const TIMEOUT: Duration = Duration::from_secs(45);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a change waits for all running gateways to use it, and how often it looks.
+/// Timeout and poll interval for all running gateways to apply a change.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -119,7 +119,7 @@ pub(super) async fn add_to_group(
     wait_until_in_use(client, &applied).await
 }
 
-/// Sends a change that does no harm if it is made twice, and waits out an election.
+/// Sends an idempotent change, retrying through an election.
 async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync)) -> Result<RulesApplied, CliError> {
     let no_leader = RefusedCommand::NoLeader.to_string();
     let end = Instant::now() + ELECTION_TIMEOUT;
@@ -188,7 +188,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     };
     print_differences(cx, &applied)?;
     print_kept(&applied.kept);
-    // The doubts that are said above have their lines in the file.
+    // Skip the warnings that were printed above with their line numbers.
     applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| print_note(warning));
     if dry_run { Ok(()) } else { wait_until_in_use(&client, &applied).await }
 }

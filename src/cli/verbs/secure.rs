@@ -18,7 +18,7 @@ use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, Wan
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long all gateways may take to follow.
 const EVERYWHERE_WITHIN: Duration = Duration::from_secs(15);
-/// Time between looks.
+/// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
@@ -29,7 +29,7 @@ pub struct SecureArgs {
 
 #[derive(Subcommand)]
 enum SecureVerb {
-    /// Let only the gateways that there are now talk to each other; others need a token
+    /// Let only the current gateways talk to each other; others need a token
     Links {
         /// Open them again
         #[arg(long)]
@@ -40,7 +40,7 @@ enum SecureVerb {
         /// Open it again
         #[arg(long)]
         undo: bool,
-        /// Shut out those who have used it without a token
+        /// Shut out clients that used it without a token
         #[arg(long)]
         yes: bool,
     },
@@ -166,7 +166,7 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
         .hint("give them one, see sensorctl token read; or shut them out: sensorctl secure api --yes")
 }
 
-/// Says what is to be closed, and waits until all gateways that are alive have heard it.
+/// Sets what is closed, and waits until all live gateways have received the change.
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
     everywhere(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))

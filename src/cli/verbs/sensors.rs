@@ -29,7 +29,7 @@ pub struct SensorsArgs {
 struct All {
     schema: &'static str,
     gateways: Vec<Sources>,
-    /// The gateways and regions that could not be asked.
+    /// The unreachable gateways and regions.
     silent: Vec<String>,
 }
 
@@ -83,7 +83,7 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     }
 }
 
-/// The sources of the gateways of one region, and the names of those that could not be asked.
+/// The sources of a region's gateways, and the names of unreachable gateways.
 async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
     // Where readings stay in their region, only its own gateways know those among them that do not vote.
     let region_client = client.of_region(status, region);

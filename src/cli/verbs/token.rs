@@ -1,4 +1,4 @@
-//! `sensorctl token`: who may come in, as a gateway or as a client.
+//! `sensorctl token`: manages access tokens for gateways and clients.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use sensorctl_shell::config::Span;
 use std::collections::{BTreeMap, BTreeSet};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long each other gateway may take to tell when tokens were used.
+/// Timeout for each other gateway to report when tokens were used.
 const USES_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Args)]
@@ -64,13 +64,13 @@ pub struct GatewayArgs {
     /// Number of gateways that may use it
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     uses: Option<u32>,
-    /// For a place where the gateway may be stolen: it never votes, and lets nobody in
+    /// For a site where the gateway may be stolen: it never votes or admits others
     #[arg(long)]
     outpost: bool,
     /// For a site whose uplink is paid by the byte: it keeps one link to the hub, and sends readings within a minute
     #[arg(long, requires = "region")]
     metered: bool,
-    /// How long it counts [default: 1h]
+    /// Lifetime [default: 1h]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
     /// Write the token to this file, which only you can read, for the setting access.token
@@ -83,7 +83,7 @@ pub struct ClientArgs {
     /// What to call it, for instance after the program that uses it
     #[arg(long)]
     name: Option<String>,
-    /// How long it counts [default: until it is removed]
+    /// Lifetime [default: until it is removed]
     #[arg(long = "for", value_name = "DURATION")]
     valid: Option<Span>,
 }

@@ -1,4 +1,4 @@
-//! `sensorctl wait`: until the cluster is as asked for, for scripts.
+//! `sensorctl wait`: blocks a script until the cluster reaches a state.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ enum Condition {
     Checkpoint,
     /// All gateways hold the same readings
     Converged,
-    /// The gateway that is asked takes readings, however the others are
+    /// The queried gateway accepts readings, regardless of the others
     Ready,
 }
 
@@ -52,9 +52,9 @@ struct Waited {
     missing: Option<String>,
 }
 
-/// Time between looks.
+/// Poll interval.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How long a gateway may take to say that it is ready.
+/// Timeout of a readiness request.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
 pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
@@ -78,12 +78,12 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     }
 }
 
-/// Waits until the gateway that is asked takes readings, for at most so long. What is missing then, if anything.
+/// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
 pub async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
     until(limit, async || client.get_bytes("/readyz", ANSWERS_WITHIN).await.map(|_| None)).await
 }
 
-/// Looks until nothing is missing, for at most so long. What is missing then, if anything.
+/// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.
 async fn until(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, CliError>) -> Option<String> {
     let mut last = "no gateway has answered".to_owned();
     let polling = async {
@@ -104,7 +104,7 @@ async fn until(limit: Duration, poll: impl AsyncFn() -> Result<Option<String>, C
 fn missing(what: Condition, index: u64, status: &Status) -> Option<String> {
     match what {
         Condition::Healthy => (!status.healthy).then(|| format!("still unhealthy: {}", status.reasons.join("; "))),
-        // Asked by a path of its own, which needs no token.
+        // Checked through a separate endpoint, which needs no token.
         Condition::Ready => None,
         Condition::Leader => status.leader.is_none().then(|| "still no leader".to_owned()),
         Condition::Checkpoint => match status.checkpoint.as_ref().map(|checkpoint| checkpoint.index) {

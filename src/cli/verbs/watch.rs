@@ -19,9 +19,9 @@ use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
-/// How long the readings that are there may take.
+/// Timeout for fetching the current readings.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A gateway that is there says something every 5 seconds.
+/// A live gateway sends something every 5 seconds.
 const SILENT_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
@@ -44,7 +44,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     let mut left = args.count.unwrap_or(u64::MAX);
     let mut events = Events::open(&client, &selection.pattern, args.initial).await?;
     let mut printed = SeenStamps::default();
-    // Asked only once the stream is open, so that nothing changes unseen between the two.
+    // Fetched after the stream is open, so that no change is missed in between.
     let current = current_readings(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && current.is_empty() {
         // A pattern that is wrong would be silent for ever.
@@ -75,7 +75,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
                 printed.is_again = true;
             }
             Err(error) if is_away(&error) => {
-                // With all readings that are there: some have changed meanwhile.
+                // Include the current readings: some have changed meanwhile.
                 let open = async || Events::open(&client, &selection.pattern, true).await;
                 events = Patience::default().until_back(&error, open).await?;
                 printed.is_again = true;
@@ -96,7 +96,7 @@ async fn current_readings(client: &Client, pattern: &str) -> Result<Vec<ReadingR
 #[derive(Default)]
 struct SeenStamps {
     stamps: HashMap<(String, String), (u64, u32)>,
-    /// Whether the gateway has come back, and says again what it has said.
+    /// Whether the stream has reconnected and is repeating readings.
     is_again: bool,
 }
 
@@ -141,7 +141,7 @@ fn line(format: Format, row: &ReadingRow) -> String {
 pub enum WatchEvent {
     /// A reading changed.
     Reading(Box<ReadingRow>),
-    /// We were too slow for this many.
+    /// Number of events dropped because this client was too slow.
     Missed(u64),
     /// The readings of this region are missing until it can be reached again.
     Unreachable(String),
@@ -178,7 +178,7 @@ impl Events {
             let next = tokio::time::timeout(SILENT_MAX, self.bytes.next()).await;
             match next.map_err(|_| CliError::unreachable("the gateway has fallen silent"))? {
                 Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
-                // The causes speak of chunks and bodies; what they come to is always the same.
+                // The underlying errors mention chunks and bodies, but all mean a lost connection.
                 Some(Err(_)) => {
                     return Err(CliError::unreachable("the gateway has stopped, or cannot be reached any more"));
                 }

@@ -1,4 +1,4 @@
-//! `sensorctl alarms`: what rings, and who was told. `sensorctl alarms seen`: ends that people are told again.
+//! `sensorctl alarms`: lists firing alarms and who was notified. `sensorctl alarms seen`: stops repeat notifications.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
 pub struct SeenArgs {
-    /// The alarm's number, as `sensorctl alarms` shows it, or a name for all that ring under it
+    /// The alarm's number, as in `sensorctl alarms`, or a name for all firing under it
     #[arg(value_name = "ALARM")]
     id: String,
 }

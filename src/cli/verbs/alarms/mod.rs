@@ -1,4 +1,4 @@
-//! `sensorctl alarms`: what rings, and what would have.
+//! `sensorctl alarms`: firing alarms, and backtests of alarm rules.
 
 mod list;
 mod past;
@@ -20,14 +20,14 @@ pub struct AlarmsArgs {
 
 #[derive(Subcommand)]
 enum AlarmsVerb {
-    /// Say that you have seen an alarm: nobody is told of it again until it is over or has another cause
+    /// Acknowledge an alarm: no more notifications until it resolves or its cause changes
     #[command(visible_alias = "ack")]
     Seen(list::SeenArgs),
-    /// Try the alarms of a file on what was measured: when would they have rung?
+    /// Try a file's alarms on the history: when would they have fired?
     Try(past::TryArgs),
     /// Send a test message to a receiver
     Test(receivers::TestArgs),
-    /// Notify nobody of some alarms for a while, as during maintenance
+    /// Silence some alarms for a while, as during maintenance
     Silence(silence::SilenceArgs),
     /// End a silence early
     Unsilence(silence::UnsilenceArgs),

@@ -1,4 +1,4 @@
-//! `sensorctl alarms try FILE`: fetches what was measured, and shows when the file's alarms would have rung.
+//! `sensorctl alarms try FILE`: fetches the history and shows when the file's alarms would have fired.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -32,15 +32,15 @@ use sensorctl_shell::config::{self, Span, alarms};
 use sensorctl_shell::history::Record;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Where single readings matter, the past is judged as often as a leader judges the present.
+/// Step where single readings matter: the same as a leader's live evaluation interval.
 const FINE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct TryArgs {
-    /// A file with alarms: the configuration of a gateway, or nothing else
+    /// A gateway's configuration, or a file with only alarms
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// How much of the past to try them on
+    /// How much history to try them on
     #[arg(long, value_name = "DURATION", default_value = "7d")]
     last: Span,
 }
@@ -50,22 +50,22 @@ struct Tried {
     schema: &'static str,
     since: String,
     until: String,
-    /// Each time that an alarm would have rung.
+    /// Each time that an alarm would have fired.
     rang: Vec<Row>,
-    /// Alarms that the past cannot tell anything of.
+    /// Alarms that cannot be evaluated from the history.
     skipped: Vec<String>,
     /// Alarms that match no sensor with readings.
     unmatched: Vec<String>,
 }
 
-/// One time that an alarm would have rung.
+/// One time that an alarm would have fired.
 #[derive(Serialize)]
 struct Row {
     alarm: String,
     about: String,
     region: String,
     from: String,
-    /// Absent if it would still ring.
+    /// Absent if it would still be firing.
     until: Option<String>,
     rang_ms: u64,
     cause: String,
@@ -140,14 +140,14 @@ struct Past<'a> {
     fused: &'a Rules,
     end: Wall,
     newest: BTreeMap<Sensor, Reading>,
-    /// Gateways whose readings nobody could be asked for.
+    /// Gateways whose readings could not be fetched.
     silent: BTreeSet<String>,
-    /// The places of the rules that watch some reading.
+    /// Indices of the rules that match some reading.
     matched: BTreeSet<usize>,
 }
 
 impl<'a> Past<'a> {
-    /// Judges it by minutes, and by single readings where those matter.
+    /// Evaluates the rules on minute rollups, and on single readings where those matter.
     async fn replay(&mut self, since: Wall) -> Result<BTreeMap<RegionId, Trial<'a>>, CliError> {
         let rules = self.rules;
         let fused = self.fused;
@@ -178,7 +178,7 @@ impl<'a> Past<'a> {
         let rules = self.rules;
         let fused = self.fused;
         let all = since..self.end;
-        // The sums of a minute do not show a gap within it.
+        // A minute's rollup hides gaps within it.
         let is_short = |time: Duration| time < 2 * MINUTE;
         let has_short_silence =
             rules.iter().any(|rule| rule.rule().when == Some(When::Silent) && is_short(rule.delay()));
@@ -213,7 +213,7 @@ impl<'a> Past<'a> {
         let mut pages = Pages::new(self.client, pattern, &past, time(period.start));
         while let Some(page) = pages.next().await? {
             for mut record in page.rows.into_iter().filter_map(Record::of) {
-                // Of a minute, the last value counts at its end.
+                // A minute's last value takes effect at the minute's end.
                 let start = record.reading.time;
                 record.reading =
                     record.last_at(if record.is_summary { (start + MINUTE).min(period.end) } else { start });
@@ -255,7 +255,7 @@ fn show(cx: &Context, tried: &Tried, last: &Span) -> Result<(), CliError> {
     Ok(())
 }
 
-/// How the cluster fuses, by its newest checkpoint.
+/// The fusion rules of the newest checkpoint.
 async fn agreed(client: &Client) -> Result<Rules, CliError> {
     let latest: Latest = client.get("/v1/checkpoints/latest", TIMEOUT).await?;
     let Some(latest) = latest.checkpoint else { return Ok(Rules::default()) };

@@ -1,4 +1,4 @@
-//! `sensorctl alarms test NAME`: sends a test message, and says which gateways could.
+//! `sensorctl alarms test NAME`: sends a test message and reports which gateways succeeded.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lets alarms judge the past, step by step, as a region's leader judges the present.
+//! Evaluates alarms over the history step by step, as a region's leader does live.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_shell::history::Record;
 use sensorctl_shell::history::replay::Replay;
 
-/// The past of one region.
+/// The replay of one region.
 pub struct Trial<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
@@ -25,13 +25,13 @@ pub struct Trial<'a> {
     replay: Replay,
     /// The readings at the last step.
     before: Vec<(Key, Reading)>,
-    /// Up to where readings are in, once there is one.
+    /// How far the replay has advanced; `None` before the first reading.
     at: Option<Wall>,
     alarms: Alarms,
     rang: BTreeMap<u64, Rang>,
 }
 
-/// One time that an alarm rang.
+/// One firing of an alarm.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rang {
     /// Its rule.
@@ -40,14 +40,14 @@ pub struct Rang {
     pub about: About,
     /// When the alarm began.
     pub from: Wall,
-    /// When it was over, if it was.
+    /// When it resolved, if it did.
     pub until: Option<Wall>,
     /// The value and cause when the alarm began.
     pub sight: Sight,
 }
 
 impl<'a> Trial<'a> {
-    /// Nothing has happened yet.
+    /// An empty replay.
     pub fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
         Self {
             rules,
@@ -62,13 +62,13 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Takes a reading. They come in the order of time.
+    /// Adds a reading. Readings arrive in time order.
     pub fn put(&mut self, record: Record) {
         self.go_to(record.reading.time);
         self.replay.push(record);
     }
 
-    /// Goes on to `time`, and from there in steps of this length.
+    /// Advances to `time`, then switches to this step length.
     pub fn change_step(&mut self, time: Wall, step: Duration) {
         if self.at.is_some() {
             self.go_to(time);
@@ -77,7 +77,7 @@ impl<'a> Trial<'a> {
         self.step = step;
     }
 
-    /// Judges every step before `time`.
+    /// Evaluates every step before `time`.
     fn go_to(&mut self, time: Wall) {
         let mut at = *self.at.get_or_insert(time);
         while at < time {
@@ -114,7 +114,7 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Goes on to the end, and says when what rang.
+    /// Advances to the end and returns all firings.
     pub fn finish(mut self, end: Wall) -> Vec<Rang> {
         self.go_to(end);
         self.judge(end);

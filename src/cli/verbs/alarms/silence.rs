@@ -37,7 +37,7 @@ pub struct SilenceArgs {
     /// Only alarms of this region
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
-    /// Why, for whoever reads the list
+    /// The reason, shown in the list
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
 }
@@ -49,7 +49,7 @@ pub struct UnsilenceArgs {
     id: String,
 }
 
-/// Elsewhere a duration means a time that long ago, which nobody means here.
+/// Elsewhere a duration means that long ago, which makes no sense here.
 fn start(text: &str) -> Result<Timestamp, String> {
     let time = Some(text)
         .filter(|text| text.parse::<Span>().is_err() && text.parse::<jiff::Span>().is_err())
@@ -72,7 +72,7 @@ pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
         ));
     }
     let applied: RulesApplied = match client.try_command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await {
-        // A rule may have a number as its name, and then that is meant.
+        // A rule with a numeric name takes precedence.
         Err(error) if error.is("not_found") && is_number(&wanted.alarm) => {
             let wanted = for_number(&client, wanted).await?;
             client.command(Method::POST, "/v1/silences", Some(&wanted), TIMEOUT).await?

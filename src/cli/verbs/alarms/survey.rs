@@ -1,6 +1,6 @@
 //! Finds the minutes of the past in which single readings matter to alarms, so that only those are fetched.
 //!
-//! A minute is skipped if the rules say the same of its lowest values, its highest ones, and those at its start.
+//! A minute is skipped if the rules give the same verdict for its minimum, maximum and initial values.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -78,7 +78,7 @@ impl<'a> Survey<'a> {
         self.before.extend(self.minute.drain(..).map(|(key, last, _)| (key, last)));
     }
 
-    /// What is not right.
+    /// The verdicts that are not OK.
     fn verdicts(&self, readings: Readings) -> Vec<((usize, About), Verdict, Option<Cause>)> {
         let readings = &readings.into_iter().collect::<Vec<_>>();
         let gateways = &BTreeMap::new();

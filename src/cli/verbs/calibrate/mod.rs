@@ -174,7 +174,7 @@ fn date_text(time: Timestamp) -> String {
     time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string()
 }
 
-/// Says from when on the records hold. Without `from` that is each sensor's current reading, so the past stays as it is.
+/// Sets when the records take effect. Without `from` that is each sensor's current reading, so the past is unchanged.
 fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow], from: Option<Timestamp>) {
     let now = current.time.parse().unwrap_or_else(|_| Timestamp::now());
     let parts = || current.estimates.iter().flat_map(|group| &group.contributions);
@@ -227,7 +227,7 @@ fn period(args: &CalibrateArgs) -> Result<Period, CliError> {
     }
 }
 
-/// The estimates that are meant, each of one quantity and one region, with their sensors.
+/// The selected estimates, one per quantity and region, with their sensors.
 async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliError> {
     let only = |name: &str, value: &Option<String>| value.as_ref().map(|value| format!("&{name}={}", encode(value)));
     let [quantity, region] =
@@ -279,7 +279,7 @@ async fn read_reference(
     }
 }
 
-/// The one of some groups that measures what a reference does.
+/// The group that measures the same quantity as the reference.
 fn beside(mut groups: Vec<EstimateRow>, reference: &Reference) -> Result<EstimateRow, CliError> {
     let unit = reference.series.unit.as_deref();
     groups.retain(|group| between(group.unit.as_deref(), unit).is_some());
@@ -379,7 +379,7 @@ fn fit_group(
     }
 }
 
-/// Without the digits that mean nothing. The offset makes up for what the gain loses.
+/// Drops insignificant digits. The offset compensates for the rounding of the gain.
 fn rounded(record: Record) -> Record {
     let digits = |value: f64, digits: usize| format!("{value:.*e}", digits - 1).parse().unwrap_or(value);
     let gain = digits(record.gain, 5);

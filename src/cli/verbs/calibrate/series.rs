@@ -49,7 +49,7 @@ impl Period {
         Ok(spans.into_series())
     }
 
-    /// Hands on every row, or the mean of every span. Whether there were any, and all were good.
+    /// Visits every row, or the mean of every span. Returns whether there were any and all were good.
     async fn each(
         &self,
         client: &Client,

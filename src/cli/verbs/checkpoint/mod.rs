@@ -35,7 +35,7 @@ pub struct CheckpointArgs {
 enum CheckpointVerb {
     /// List committed checkpoints, newest first
     Ls(ls::LsArgs),
-    /// Show what a checkpoint says
+    /// Show a checkpoint
     Show(show::ShowArgs),
     /// Show the newest committed checkpoint
     Latest(latest::LatestArgs),
@@ -58,7 +58,7 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
     }
 }
 
-/// Whose ledger.
+/// Selects a ledger.
 #[derive(Args)]
 struct Group {
     /// Ledger to use: `top`, or that of a region [default: the region of the gateway that is asked]
@@ -92,13 +92,13 @@ fn asking_region(client: &Client, status: &Status, region: &str) -> Result<Clien
     Ok(client.of_region(status, region))
 }
 
-/// When a checkpoint was taken, for people. A genesis is made of names alone: every founder makes the same, at no time
-/// of its own.
+/// Formats a checkpoint's time. A genesis has none: it consists only of names, so that all founders produce the same
+/// one.
 fn taken_at(index: u64, time: &str) -> String {
     if index == 0 && time.starts_with("1970-01-01") { NONE.to_owned() } else { time::date_time(time) }
 }
 
-/// A checkpoint's document by index or hash, or the latest, its bytes checked against what they say.
+/// Fetches and verifies a checkpoint's document by index or hash, or the latest.
 async fn document(client: &Client, name: &str, group: &Group) -> Result<Document, CliError> {
     let latest = match name {
         "latest" => {

@@ -11,25 +11,25 @@ use sensorctl_core::ledger::document::{Document, Header};
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_shell::api::model::Status;
 
-/// Nodes of a region that are asked for readings: some came later, and never held them.
+/// Nodes to try per region: those that joined later never stored the readings.
 const TRIES: usize = 3;
 
-/// Nodes of every region, of whose readings a global document has estimates.
+/// Access to the regions whose readings underlie a global document's estimates.
 pub(super) struct Regions {
     client: Client,
-    /// Fetched when the first is asked for.
+    /// Fetched on first use.
     status: Option<Status>,
-    /// Those whose readings could not be had, and why not.
+    /// Regions whose readings are unavailable, with the reason.
     without: BTreeMap<RegionId, String>,
-    /// Those of them that nobody answers for.
+    /// Those of them in which no node responds.
     silent: BTreeSet<RegionId>,
 }
 
-/// Why a summary could not be made anew.
+/// Why a summary could not be recomputed.
 enum RecomputeError {
-    /// The readings are not to be had.
+    /// The readings are unavailable.
     Missing(String),
-    /// What is had is not what the global document was made of.
+    /// The fetched data differs from the global document's inputs.
     Broken(String),
 }
 
@@ -38,16 +38,16 @@ impl Regions {
         Self { client: client.clone(), status: None, without: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
-    /// Regions whose readings could not be had, and why not.
+    /// Regions whose readings are unavailable, with the reason.
     pub fn without(&self) -> &BTreeMap<RegionId, String> {
         &self.without
     }
 
-    /// What the leaders of `regions`, those of the document before, said of the readings that a global document's
-    /// estimates are of, made anew from these; `None` if some are no longer kept, or no node of their region answers.
+    /// Recomputes from readings the leaders' summaries that underlie a global document's estimates. `regions` are those
+    /// of the previous document. `None` if some readings are no longer retained, or no node of their region responds.
     ///
     /// # Errors
-    /// What is broken, within; that nobody answers at all, without.
+    /// The inner error describes broken data; the outer one means that no gateway responds.
     pub async fn summaries(
         &mut self,
         regions: &BTreeSet<RegionId>,
@@ -128,7 +128,7 @@ impl Regions {
         let mut silent = true;
         for addr in region_client.target.addrs.iter().take(TRIES) {
             let node = region_client.at(addr);
-            // The readings first: most documents are long kept when these are gone.
+            // Fetch the readings first: most documents are retained much longer.
             let body = node.get_bytes(&format!("/v1/checkpoints/{}/body", index.get()), TIMEOUT).await;
             let stored = match body {
                 Ok(body) => {
@@ -157,7 +157,7 @@ fn entries(body: &[u8]) -> Result<Vec<(Key, Entry)>, String> {
     entries.collect::<Result<_, _>>().map_err(|error| format!("a reading is none: {error}"))
 }
 
-/// Computes a document's estimates again from its readings, with the parameters that it names: how many there are.
+/// Recomputes a document's estimates from its readings and parameters. Returns their number.
 pub(super) fn estimates(document: &Document, body: &[u8]) -> Result<u64, String> {
     let header = document.header();
     let (Some(fused), GroupId::Region(region)) = (&header.fused, &header.group) else { return Ok(0) };

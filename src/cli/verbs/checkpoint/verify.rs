@@ -48,7 +48,7 @@ struct Verified {
     first_error: Option<String>,
 }
 
-/// A chain as far as it has been walked, upwards.
+/// The part of a chain verified so far, from the oldest checkpoint up.
 #[derive(Default)]
 struct Chain {
     checked: u64,
@@ -56,9 +56,9 @@ struct Chain {
     estimates_checked: u64,
     first: Option<Index>,
     last: Option<(Index, Hash)>,
-    /// The last one that is kept for good.
+    /// The last permanently retained checkpoint.
     anchor: Option<(Index, Hash)>,
-    /// Regions of the newest document: whoever makes the next has estimates of these.
+    /// Regions of the newest document, which the next document's estimates cover.
     regions: BTreeSet<RegionId>,
     /// The newest checkpoint.
     newest: Option<Naming>,
@@ -66,10 +66,10 @@ struct Chain {
     named: Vec<(document::Chain, Naming)>,
 }
 
-/// A checkpoint, for those who compare it with what they know.
+/// Identifies a checkpoint, so that users can compare it with their records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Naming {
-    /// Its place in the ledger.
+    /// Its index in the ledger.
     pub index: u64,
     /// SHA-256 of its document.
     pub hash: String,
@@ -85,7 +85,7 @@ pub struct Ledger {
     pub named: Vec<(document::Chain, Naming)>,
 }
 
-/// Checks the ledger of the region of the gateway that is asked, or says where it breaks.
+/// Verifies the ledger of the queried gateway's region, or reports where it breaks.
 ///
 /// # Errors
 /// If the gateway does not answer.
@@ -100,7 +100,7 @@ impl Chain {
     /// Adds the next document, or says why it does not belong there.
     fn add(&mut self, document: &Document, index: Index) -> Result<(), String> {
         let header = document.header();
-        // Old checkpoints are thinned: the next one names the last of those that stay.
+        // Old checkpoints are pruned: the one after a gap references the last retained one.
         let is_thinned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
         if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !is_thinned) {
             if index != last.next() {
@@ -180,7 +180,7 @@ fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), String>
     Ok(Ok(()))
 }
 
-/// Rows asked for at a time.
+/// Rows per request.
 const PAGE: u64 = 500;
 
 async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> Result<Result<(), String>, CliError> {

@@ -17,7 +17,7 @@ use crate::print::output::{Format, json_line, printable};
 use crate::print::{flat, output};
 use crate::verbs::cluster::ClusterName;
 
-/// Time between looks while following.
+/// Poll interval while following.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
@@ -28,7 +28,7 @@ pub struct LogsArgs {
     /// Number of last lines of each gateway
     #[arg(short = 'n', long, default_value_t = 20)]
     lines: usize,
-    /// Go on with new lines as they come
+    /// Print new lines as they come
     #[arg(short, long)]
     follow: bool,
     #[command(flatten)]
@@ -84,7 +84,7 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
             let mut text = String::new();
             file.seek(std::io::SeekFrom::Start(*position)).await?;
             file.read_to_string(&mut text).await?;
-            // A line that is not whole yet waits for the next look.
+            // An incomplete line waits for the next poll.
             let whole = text.rfind('\n').map_or(0, |end| end + 1);
             *position += whole as u64;
             fresh.extend(text[..whole].lines().map(|line| Line { node: &node.id, line: line.to_owned() }));

@@ -1,4 +1,4 @@
-//! `sensorctl cluster`: the life of a local cluster.
+//! `sensorctl cluster`: manages a local cluster.
 
 mod destroy;
 mod list;
@@ -56,7 +56,7 @@ enum ClusterVerb {
     Recover(recover::RecoverArgs),
 }
 
-/// Which local cluster is meant.
+/// Selects a local cluster.
 #[derive(Args, Clone)]
 pub struct ClusterName {
     /// Name of a cluster on this machine [default: the current one]

@@ -49,7 +49,7 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Fails unless gateways can come and go one by one.
+/// Fails unless gateways can be started and stopped individually.
 pub fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
     let name = &cluster.name;
     if cluster.in_process {
@@ -76,7 +76,7 @@ pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Adds a node, starts it and writes it down.
+/// Adds a node, starts it and saves the cluster.
 pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&str>) -> Result<LocalNode, CliError> {
     if cluster.is_part_of_fleet() {
         let why =

@@ -69,7 +69,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             .nodes
             .iter()
             .find(|node| node.dir.join("data").join("store.redb").exists())
-            // A file needs no disk that is whole.
+            // Recovering from a file needs no intact disk.
             .or_else(|| if Path::new(&args.from).is_file() { cluster.nodes.first() } else { None })
             .ok_or_else(|| CliError::failed("no node of this cluster has a store left"))?,
     };

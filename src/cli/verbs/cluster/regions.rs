@@ -21,7 +21,7 @@ use sensorctl_shell::api::model::{Latest, Status};
 
 /// How long a document of the top or of a region may take to be committed, elections included.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
-/// How long new nodes may take to be known to everybody.
+/// Timeout for all gateways to learn of new nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often a command is repeated while another gateway takes the lead.
@@ -52,7 +52,7 @@ pub struct RemoveRegionArgs {
     named: ClusterName,
 }
 
-/// A client for the cluster that is meant: of this machine, or elsewhere.
+/// A client for the selected cluster, local or remote.
 fn any_client(cx: &Context, requested: &ClusterName) -> Result<Client, CliError> {
     if cx.is_elsewhere(requested.name.as_deref())? {
         cx.client()
@@ -109,7 +109,7 @@ pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Says at once what nobody could change by waiting.
+/// Fails early on problems that waiting cannot fix.
 async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(), CliError> {
     if known.mode != "hierarchical" {
         return Err(CliError::failed(format!("cluster {} is flat", known.cluster.name))
@@ -165,7 +165,7 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
     Ok(in_region)
 }
 
-/// Asks until the region is out: the gateway that leads all regions may belong to it, and then stops leading.
+/// Retries until the region is removed: the top leader may belong to it, and then steps down.
 async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
     let path = format!("/v1/regions/{region}");
     let mut response: Result<serde_json::Value, RequestError> =
@@ -186,7 +186,8 @@ async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
     Ok(response.map(|_| ())?)
 }
 
-/// The gateways of a region, also silent ones. The one that answers comes last, since it reaches nobody without its key.
+/// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer without
+/// its key.
 async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let status: Status = client.get("/v1/status", COMMIT_TIMEOUT).await?;
     let is_shown_there =

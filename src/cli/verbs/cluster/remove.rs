@@ -26,9 +26,9 @@ const VOTERS_TIMEOUT: Duration = Duration::from_secs(65);
 const GONE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the others may take to elect a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a gateway that runs may take to say so.
+/// Timeout for checking whether a gateway is running.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time between looks.
+/// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
@@ -99,7 +99,7 @@ pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError>
     Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
 }
 
-/// Removes a gateway of a closed cluster. Its key goes also if no leader can take its vote.
+/// Removes a gateway from a closed cluster. Its key is revoked even if there is no leader to remove its vote.
 async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(), CliError> {
     let region_of = |name: &str| {
         let node = status.nodes.iter().find(|node| node.id == name)?;
@@ -109,7 +109,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     let is_local = region == region_of(&status.answered_by);
     let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
     let is_alive = status.nodes.iter().any(|node| node.id == id && node.liveness == "alive");
-    // The others may need its answer to commit that it votes no more.
+    // The others may need its ack to commit its removal from the voters.
     if let Some(region) = region
         && has_majority
         && is_alive
@@ -140,7 +140,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     Ok(())
 }
 
-/// Asks those gateways of the cluster that run now.
+/// A client for the cluster's running gateways.
 fn client(cluster: &LocalCluster) -> Client {
     let addrs = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
     Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
@@ -151,7 +151,7 @@ async fn take_vote(client: &Client, id: &str) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
 }
 
-/// Tells all gateways of a closed cluster to hang up on this one, and never to answer it again.
+/// Makes all gateways of a closed cluster disconnect this one and refuse it from now on.
 pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
     if !tokens::is_closed(client).await? {
         return Ok(());
@@ -185,7 +185,7 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
             let response =
                 client.try_command::<serde_json::Value>(Method::POST, &path, None::<&()>, GONE_TIMEOUT).await;
             match response {
-                // The gateway that is asked still takes it for alive.
+                // The queried gateway still considers it alive.
                 Err(error) if error.is("refused") => {}
                 // Its readings have expired.
                 Err(error) if error.is("not_found") => return Ok(()),
@@ -225,7 +225,7 @@ pub fn drop_nodes(
     gone: impl Fn(&LocalNode) -> bool,
 ) -> Result<Vec<PathBuf>, CliError> {
     let mut config = config_of(cluster)?;
-    // Ports follow from a gateway's place, and those of the others must not move.
+    // Ports derive from a gateway's index, and those of the others must not change.
     let (listens, apis): (Vec<_>, Vec<_>) = (0..config.nodes.len()).map(|i| (config.listen(i), config.api(i))).unzip();
     for (i, other) in config.nodes.iter_mut().enumerate() {
         other.listen = Some(listens[i].clone());

@@ -20,9 +20,9 @@ use crate::verbs::status;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_shell::config::NodeConfig;
 
-/// How long the cluster may take until nothing is wrong, after each gateway.
+/// Timeout for the cluster to become healthy after each restart.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time between looks.
+/// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
@@ -74,8 +74,8 @@ fn check_file(node: &LocalNode, set: &[String]) -> Result<(), CliError> {
     })
 }
 
-/// Those that do not run come first: with them missing, no other may stop. The leader comes last, so that it hands over
-/// once.
+/// Restarts stopped gateways first, since no other may stop while they are down. The leader comes last, so that it
+/// hands over once.
 async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
     cluster.nodes.iter().try_for_each(|node| check_file(node, set))?;
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
@@ -98,7 +98,7 @@ async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Waits until every gateway says that nothing is wrong: the others may not have noticed yet that one was away.
+/// Waits until every gateway reports healthy: some may not have noticed yet that one was down.
 async fn healthy(cluster: &LocalCluster) -> Result<(), CliError> {
     let progress = Progress::new();
     let mut wrong = String::new();

@@ -1,4 +1,4 @@
-//! `sensorctl cluster status`: processes first, then what the nodes say.
+//! `sensorctl cluster status`: the processes, then the status that the nodes report.
 
 use clap::Args;
 

@@ -12,10 +12,10 @@ use sensorctl_shell::api::baselines::{Baselines, DiagnosisRow};
 use sensorctl_shell::api::model::Estimates;
 
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// Gateways that are asked at the same time.
+/// Maximum concurrent requests.
 const AT_ONCE: usize = 16;
 
-/// Adds to each sensor what its gateway has found out, and names the gateways that do not tell.
+/// Adds each sensor's diagnosis from its gateway, and lists the gateways that return none.
 pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
     let mut parts: Vec<_> = estimates.estimates.iter_mut().flat_map(|row| &mut row.contributions).collect();
     let nodes: BTreeSet<String> = parts.iter().map(|part| part.node.clone()).collect();

@@ -30,7 +30,7 @@ pub struct BandArgs {
     pub every: Option<String>,
 }
 
-/// Asks for estimates since a time. `query` says of what.
+/// Fetches the estimates that `query` selects since a time.
 pub async fn ask(client: &Client, query: &str, since: Since, args: &BandArgs) -> Result<PastEstimates, CliError> {
     let until = args.until.map(|until| format!("&until={until}")).unwrap_or_default();
     let every = args.every.as_deref().map(|every| since.spans(every)).unwrap_or_default();

@@ -44,7 +44,7 @@ pub struct FuseArgs {
     /// Show the estimates of this checkpoint: its index or hash
     #[arg(long, value_name = "INDEX")]
     at: Option<String>,
-    /// Go on, and print an estimate whenever it changes
+    /// Print an estimate whenever it changes
     #[arg(short, long, conflicts_with_all = ["at", "explain"])]
     watch: bool,
     #[command(flatten)]
@@ -245,7 +245,7 @@ pub fn interval(row: &EstimateRow) -> Option<String> {
     row.interval.map(|interval| interval_text(interval, row.sigma))
 }
 
-/// The estimate: of states how many are on.
+/// Formats the estimate; for states, how many are on.
 pub fn estimate_text(row: &EstimateRow) -> Option<String> {
     let value = row.value?;
     if row.kind != "state" {
@@ -260,7 +260,7 @@ pub fn estimate_text(row: &EstimateRow) -> Option<String> {
     })
 }
 
-/// What is not as it should be: in words, and nothing if all is well.
+/// Describes an estimate's problems; empty if there are none.
 pub fn notes(row: &EstimateRow) -> String {
     let mut notes = Vec::new();
     match row.status.as_str() {

@@ -26,7 +26,7 @@ impl Subject {
         parts.collect::<Vec<_>>().join("&")
     }
 
-    /// The subject that is meant. It is unchanged if it matches as it is, or is ambiguous.
+    /// Resolves the subject. It is unchanged if it matches literally or is ambiguous.
     pub async fn resolve(&self, client: &Client) -> Result<Self, CliError> {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
         let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await?;

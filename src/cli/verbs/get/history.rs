@@ -39,7 +39,7 @@ pub struct Pages<'a> {
     client: &'a Client,
     question: String,
     next: Option<String>,
-    /// Gateways whose readings nobody could be asked for.
+    /// Gateways whose readings could not be fetched.
     pub silent: Vec<String>,
     missing_since: BTreeMap<String, String>,
 }

@@ -82,7 +82,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         }
     }
     if readings.forwarded.iter().any(|way| way.node.is_none()) {
-        // People have been told above: readings of that region are missing.
+        // The missing region has been reported above.
         return Err(CliError::silent(Kind::Unreachable));
     }
     if readings.readings.is_empty() && cx.format.is_for_people() {

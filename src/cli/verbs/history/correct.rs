@@ -1,7 +1,6 @@
 //! `sensorctl history strike` and `rename`, and what `import --undo` needs: corrections of the past.
 //!
-//! All readings are looked through before any is corrected. A correction that was interrupted is finished by running it
-//! again.
+//! All readings are scanned before any is corrected. Rerunning an interrupted correction completes it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,7 +94,7 @@ pub struct Selection<'a> {
     pub pattern: &'a str,
     pub since: Timestamp,
     pub until: Option<Timestamp>,
-    /// Says which of them.
+    /// Selects the rows to correct.
     pub is_meant: &'a dyn Fn(&HistoryRow) -> bool,
 }
 

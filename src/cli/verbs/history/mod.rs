@@ -1,4 +1,4 @@
-//! `sensorctl history`: what is kept of the past.
+//! `sensorctl history`: verifies and corrects stored readings.
 
 pub(crate) mod correct;
 mod proof;
@@ -19,7 +19,7 @@ pub struct HistoryArgs {
 
 #[derive(Subcommand)]
 enum HistoryVerb {
-    /// Prove from checkpoints that nobody has changed a reading since
+    /// Prove from checkpoints that no reading has been altered
     Verify(verify::VerifyArgs),
     /// Strike out the readings of a time; the original stays provable
     Strike(correct::StrikeArgs),

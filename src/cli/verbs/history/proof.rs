@@ -1,5 +1,5 @@
-//! Whether the blocks of a chain are those that checkpoints name. A named block proves all before it, because each
-//! header has the hash of the one before.
+//! Verifies a chain's blocks against the checkpoints. A referenced block proves all earlier ones, because each header
+//! has the hash of its predecessor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::series::Header;
 use sensorctl_shell::api::rfc3339;
 
-/// A block that is not what it was when it was sealed.
+/// A block that was altered or lost after sealing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct BrokenBlock {
     /// The gateway that sealed it.
@@ -19,23 +19,23 @@ pub struct BrokenBlock {
     pub store: String,
     /// Its number in that chain.
     pub block: u64,
-    /// The earliest time in it, as it says; null if it is missing.
+    /// Its earliest time according to its header; null if the block is missing.
     pub from: Option<String>,
     /// The latest.
     pub to: Option<String>,
-    /// What does not fit.
+    /// The mismatch.
     pub why: String,
 }
 
 impl BrokenBlock {
-    /// A block of which at least a header is there.
+    /// An altered block, of which at least the header exists.
     pub fn altered(chain: &Voter, header: &Header, why: String) -> Self {
         let from = Some(rfc3339(header.from));
         let to = Some(rfc3339(header.to));
         Self { from, to, ..Self::missing(chain, header.number, why) }
     }
 
-    /// A block of which nothing is there.
+    /// A block that is missing entirely.
     pub fn missing(chain: &Voter, block: u64, why: String) -> Self {
         let node = chain.node.to_string();
         let store = chain.store.to_string();
@@ -43,7 +43,7 @@ impl BrokenBlock {
     }
 }
 
-/// What has become of a chain.
+/// The result of verifying a chain.
 #[derive(Debug, Default)]
 pub struct Proof {
     /// Its blocks, newest first, and the first checkpoint that proves each.
@@ -90,7 +90,7 @@ pub fn prove(chain: &Voter, headers: Vec<Header>, referenced: &BTreeMap<u64, Vec
                 &header,
                 format!("its header is not the one that {who} names"),
             ));
-            // What it says of the blocks before proves nothing.
+            // Its parent hash proves nothing about earlier blocks.
             above = Some((number, None));
             since = None;
             continue;

@@ -26,7 +26,7 @@ pub struct Replaced {
     pub last: String,
 }
 
-/// A block or a piece of a tail.
+/// A block or a tail segment.
 pub struct Payload {
     /// In milliseconds.
     times: Range<u64>,

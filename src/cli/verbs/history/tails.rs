@@ -12,7 +12,7 @@ use sensorctl_shell::api::model::{HistoryPage, Status, Tails};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pieces of each chain, and the gateways that have not answered if some of theirs may be missing.
+/// The segments of each chain, and the unresponsive gateways whose segments may be missing.
 pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
@@ -29,7 +29,7 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
             Err(_) => silent.push(node.id.clone()),
         }
     }
-    // Two others keep the readings of each gateway, as far as it could send them.
+    // Each gateway's readings have two replicas, as far as it could send them.
     if silent.len() <= 2 && !silent.contains(&status.answered_by) {
         silent = incomplete(client, home.map_or("*", String::as_str)).await;
     }
@@ -41,7 +41,7 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
     ))
 }
 
-/// The gateways of a region whose newest readings may be with nobody who answers. None if no history can be queried.
+/// The region's gateways whose newest readings may be on no reachable replica. Empty if no history can be queried.
 pub async fn incomplete(client: &Client, region: &str) -> Vec<String> {
     let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
     client.get::<HistoryPage>(&path, TIMEOUT).await.map(|page| page.silent).unwrap_or_default()

@@ -58,7 +58,7 @@ struct Verified {
     checkpoint: Option<Naming>,
     chains: Vec<Row>,
     broken: Vec<BrokenBlock>,
-    /// Gateways whose blocks nobody could be asked for.
+    /// Gateways whose blocks could not be fetched.
     silent: Vec<String>,
     /// The corrections that were made since the beginning of the time.
     corrections: BTreeSet<ListedCorrection>,
@@ -269,7 +269,8 @@ async fn verify_region(
     Ok(newest)
 }
 
-/// A chain that nobody holds any more. If no checkpoint of the wanted time names it, it was lost before.
+/// A chain that no gateway stores any more. If no checkpoint in the requested period references it, it was lost
+/// earlier.
 fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<BrokenBlock> {
     let (number, ids) = referenced.last_key_value()?;
     let by = ids.last().map(|(_, by)| by).filter(|by| by.taken_at >= rfc3339(wanted.since))?;

@@ -83,7 +83,7 @@ struct Line<'a> {
     quality: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<&'a str>,
-    /// Gateways of older versions do not know this word, and need it for no later time.
+    /// Older gateways do not know this field. Only times before `CLOCKS_SET` need it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     recorded: bool,
 }

@@ -39,7 +39,7 @@ use source::Source;
 const AHEAD: usize = 8;
 /// How long the gateway's disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(120);
-/// Rows that cannot be read and are named one by one.
+/// Maximum unreadable rows that are listed individually.
 const LISTED_MAX: u64 = 20;
 /// Clocks may be this much ahead of this one.
 const FAST_MAX_MS: i64 = 10_000;

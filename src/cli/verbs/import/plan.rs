@@ -34,7 +34,7 @@ pub struct Plan {
     rounded: Vec<String>,
     #[serde(skip)]
     remarks: Vec<String>,
-    /// Of all times and values.
+    /// Checksum of all times and values.
     #[serde(skip)]
     checksum: u64,
 }

@@ -22,10 +22,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// Looks through a table.
+    /// Opens and scans a table.
     ///
     /// # Errors
-    /// Why it cannot be read, and what to say.
+    /// Why it cannot be read, with a hint.
     pub fn open(path: &Path, options: Options) -> Result<Self, String> {
         Logger::open_with(path, options).map(|logger| Self {
             logger,
@@ -34,7 +34,7 @@ impl Source {
         })
     }
 
-    /// Gives each reading to `take` until that says enough, and what a gateway would not take as an error.
+    /// Passes each reading to `take` until it returns false. Rows that a gateway would reject are passed as errors.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -64,7 +64,7 @@ impl Source {
         self.logger.origin(channel).map_or_else(|| channel.to_string(), ToOwned::to_owned)
     }
 
-    /// The zone that was taken for that of the logger without being told.
+    /// The logger's time zone, if it had to be assumed.
     pub fn assumed_zone(&self) -> Option<String> {
         self.logger.assumed_zone()
     }

@@ -31,8 +31,8 @@ pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) ->
     Ok(channels)
 }
 
-/// Says how many readings get another value, and asks on a terminal unless that `is_wanted`. Returns those that are stored
-/// already, and were so at an `earlier` import of this table too.
+/// Reports how many readings would change, and prompts on a terminal unless `is_wanted`. Returns the readings that are
+/// already stored and also were at an `earlier` import of this table.
 ///
 /// # Errors
 /// If the gateway does not answer, or the user says no.

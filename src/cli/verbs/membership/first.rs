@@ -1,7 +1,7 @@
-//! The first start of a gateway whose configuration has a token: it joins before it runs, and nobody types anything.
+//! Unattended join at the first start of a gateway whose configuration has a token.
 //!
-//! Invariant: the gateway makes its key before it asks, and is told the same each time that this key asks. So it may be
-//! killed at any moment, and goes on with the same token.
+//! Invariant: the gateway generates its key before the request, and the response is the same for every request with
+//! that key. So it can be killed at any moment and resume with the same token.
 
 use std::path::Path;
 use std::time::Duration;
@@ -25,8 +25,8 @@ const WAIT_MIN: Duration = Duration::from_secs(1);
 /// Longest time between two tries.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// Joins if the configuration has a token and the gateway is in no cluster yet. True if it did: then its data directory says
-/// more about it than before.
+/// Joins if the configuration has a token and the gateway is in no cluster yet. True if it joined, which adds settings
+/// to its data directory.
 pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     let (Some(source), Some(dir)) = (&config.access.token, &config.data_dir) else { return Ok(false) };
     if is_in(dir)? {
@@ -39,7 +39,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
         return Err(CliError::new(Kind::Config, why)
             .hint(format!("write {assigned:?}, or leave {path} out, and start again: the token still counts for it")));
     }
-    // With its roster it is in: all else is there by then.
+    // Writing the roster completes the join: all other files exist by then.
     lost::on_joined(dir, &welcome, token.metered)
         .and_then(|()| joined::write_with(dir, &welcome, token.metered))
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
@@ -64,7 +64,7 @@ fn is_in(dir: &Path) -> Result<bool, CliError> {
     Ok(is_open || opened.recovered.roster.is_closed())
 }
 
-/// Asks until there is an answer.
+/// Retries the join request until there is a response.
 async fn ask(config: &NodeConfig, dir: &Path, token: &Token) -> Result<Welcome, CliError> {
     let identity = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?;
     let mut backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
@@ -83,7 +83,7 @@ async fn ask(config: &NodeConfig, dir: &Path, token: &Token) -> Result<Welcome, 
     }
 }
 
-/// What to do about a refusal that no waiting changes.
+/// The error and hint for a permanent refusal.
 fn refused(why: &NotAdmitted) -> CliError {
     let another = "make another with `sensorctl token gateway` on any gateway of the cluster, and write it there";
     let (why, hint) = match why {

@@ -22,7 +22,7 @@ use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::clock::Clock;
 
-/// How long the first gateway may take to lead itself.
+/// Timeout for the first gateway to elect itself.
 const LEADS_WITHIN: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
@@ -78,7 +78,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     token::for_gateway(&client, &token::GatewayArgs::default()).await
 }
 
-/// The first address of this machine by which others may reach it: of the fourth version, if there is one.
+/// This machine's first address that others may reach, preferring IPv4.
 fn own_address() -> Option<IpAddr> {
     let networks = Networks::new_with_refreshed_list().ok()?;
     let all = networks.iter().flat_map(|(name, network)| network.ip_networks().iter().map(move |net| (name, net.addr)));

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
 const MEETS_WITHIN: Duration = Duration::from_secs(30);
-/// Time between looks.
+/// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
@@ -98,7 +98,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Asks for the gateway that this machine has. The new key in `nursery` is deleted if the old one still counts.
+/// Requests readmission of this machine's gateway. The new key in `nursery` is deleted if the old one is still valid.
 async fn ask_again(
     cx: &Context,
     token: &Token,
@@ -121,7 +121,7 @@ async fn ask_again(
     Ok((answer.welcome, answer.ip))
 }
 
-/// Waits until the gateway's view of the cluster is like this.
+/// Waits until the gateway's status satisfies the predicate.
 pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     let mut wrong = String::new();
     let poll = async {
@@ -142,7 +142,7 @@ pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> 
     })
 }
 
-/// What to do about a refusal.
+/// The error and hint for a refusal.
 pub fn refused(error: &JoinError) -> CliError {
     let another = "run `sensorctl token gateway` on any gateway of the cluster, and then here the line that it prints";
     let JoinError::NotAdmitted(why) = error else { return CliError::unreachable(error.to_string()) };

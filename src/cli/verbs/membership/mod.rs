@@ -1,5 +1,4 @@
-//! Gateways that come into being one by one, each on its own machine: `init` begins a closed cluster, and `join` brings the
-//! next gateway into it.
+//! Sets up gateways one per machine: `init` creates a closed cluster, and `join` adds a gateway to it.
 //!
 //! Each is a cluster of one gateway to this machine, so that `cluster stop`, `cluster logs` and the others work on it.
 
@@ -30,14 +29,14 @@ use sensorctl_shell::api::fleet::RosterBackup;
 use sensorctl_shell::config::cluster::{BASE_PORT, ClusterConfig, ClusterNode};
 use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
 
-/// Ports above the first that are looked at before giving up.
+/// Number of ports above the first to try.
 const PORTS_TRIED: u16 = 90;
-/// APIs listen this far above peers.
+/// Offset of the API port from the peer port.
 const API_ABOVE: u16 = 100;
 
 /// A gateway that is about to run on this machine.
 struct Gateway {
-    /// What it was told, or has decided itself as the first.
+    /// The join response; the first gateway creates its own.
     welcome: Welcome,
     /// Where others reach it.
     host: Host,
@@ -82,7 +81,7 @@ impl Gateway {
         let index = config.nodes.len();
         config.nodes.push(gateway_of(&welcome, &host, (listen, api), metered));
         let text = config.to_toml();
-        // What was told is checked like what somebody has typed.
+        // Validate the received settings like user input.
         ClusterConfig::parse(&text, "the new configuration")
             .map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
         let node = files::local_node(&config, index, &cx.home.cluster_dir(name));

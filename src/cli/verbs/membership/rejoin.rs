@@ -1,4 +1,4 @@
-//! A gateway that this machine has already joins again: with a new key, in another region, or a cluster that was restored.
+//! Rejoins an existing gateway: with a new key, in another region, or to a restored cluster.
 //!
 //! Invariant: its history, its sources, its latest readings and its alarms stay.
 
@@ -33,11 +33,11 @@ pub(crate) struct Readmission {
     pub welcome: Welcome,
     /// The address of this machine as the cluster sees it.
     pub ip: IpAddr,
-    /// True if it was let in with the key that it had.
+    /// True if it was admitted with its existing key.
     pub keeps_key: bool,
 }
 
-/// Asks to be let in under the same name, and in the same region unless the token names another.
+/// Requests admission under the same name, and in the same region unless the token names another.
 pub(crate) async fn ask(
     token: &Token,
     params: &Params,
@@ -65,7 +65,7 @@ pub(super) fn load(node: &LocalNode) -> Result<NodeConfig, CliError> {
         .map_err(|error| CliError::new(Kind::Config, error.to_string()))
 }
 
-/// Stops the gateway, and gives it what the cluster has answered.
+/// Stops the gateway and applies the cluster's response.
 pub(super) async fn apply(cx: &Context, mut cluster: LocalCluster, gateway: &Gateway) -> Result<LocalNode, CliError> {
     let welcome = &gateway.welcome;
     let node = cluster.node(welcome.node.as_str())?.clone();

@@ -18,7 +18,7 @@ use sensorctl_shell::api::model::GatewayKeys;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.
 const USED_WITHIN: Duration = Duration::from_secs(30);
-/// Time between looks.
+/// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]

@@ -1,7 +1,7 @@
 //! `put --lines` and `import`: lines on their way to a gateway, which may restart meanwhile.
 //!
-//! They go in batches, one after the other. A batch that the gateway has not confirmed is sent again, and changes nothing if
-//! it was taken the first time: each line says when it was read here, if it does not say a time itself.
+//! Lines are sent in ordered batches, and an unacknowledged batch is resent. That is idempotent, because a line without
+//! a time is stamped when it is read here.
 
 use std::cell::Cell;
 use std::io;
@@ -34,17 +34,17 @@ use sensorctl_shell::formats::lines::{Line, Lines};
 const PIECE_BYTES: usize = 64 * 1024;
 /// Bytes of a batch, more or less.
 const BATCH_BYTES: usize = 1 << 20;
-/// A batch that is not confirmed within this time has the next one go beside it.
+/// If a batch is not acknowledged within this time, the next is sent concurrently.
 const BESIDE_AFTER: Duration = Duration::from_millis(100);
 /// Batches that may wait to be confirmed.
 const WAITING_MAX: usize = 16;
 /// How much longer an answer may take than the gateway may wait for its acknowledgement.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// So much earlier than now is the time of a line that says none.
+/// How far a line without a time is backdated.
 const ROOM: Duration = Duration::from_millis(10);
-/// The gateway tells its time to the second. A clock that differs by no more than this may be the better one.
+/// The gateway reports its time to the second. Within this difference the local clock may be more accurate.
 const CLOCKS_DIFFER_MS: i64 = 2000;
-/// What the gateway says of an end that was to be expected.
+/// The gateway's message for a normal end of input.
 const ALL_READ: &str = "all was read";
 
 /// A line of the answer to a batch.
@@ -114,7 +114,7 @@ pub async fn send(
     let mut has_ended = false;
     let mut is_late = false;
     loop {
-        // Also without any line the gateway is asked once, for its name.
+        // Send one request even without lines, to learn the gateway's name.
         let has_more = !batch.numbers.is_empty() || has_ended && waiting.is_empty() && total.reply.is_none();
         if has_more && (waiting.is_empty() || is_late) {
             waiting.push(way.deliver(std::mem::take(&mut batch)));
@@ -173,7 +173,7 @@ impl Batch {
     }
 }
 
-/// How batches come to the gateway.
+/// Sends batches to the gateway.
 struct BatchSender {
     client: Client,
     path: String,
@@ -239,13 +239,13 @@ impl BatchSender {
     }
 }
 
-/// The time of the first of so many lines, each a millisecond after the other: a history has one reading of a channel at a
-/// time. All are a little in the past, so that there is room for those that come at once behind them.
+/// The time of the first of `count` lines, spaced 1 ms apart because a history stores one reading per channel and time.
+/// All are slightly backdated to leave room for lines that follow immediately.
 fn first_of(count: u64, last: Wall, now: Wall) -> Wall {
     (now - ROOM - Duration::from_millis(count)).max(last + Duration::from_millis(1))
 }
 
-/// Whether a line was refused for a reason that passes: the gateway is behind, ends, or has just begun.
+/// Whether a refusal is transient: the gateway is overloaded, shutting down or starting.
 fn is_passing(error: &str) -> bool {
     if error == RefusedCommand::HistoryBehind.to_string() {
         return true;

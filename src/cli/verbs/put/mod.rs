@@ -43,7 +43,7 @@ pub struct PutArgs {
     /// A text to keep with the reading, for instance why it is not good
     #[arg(long)]
     note: Option<String>,
-    /// The device that measured, if several gateways hear the same one; estimates count it once
+    /// The measuring device, if several gateways receive it; estimates count it once
     #[arg(long)]
     device: Option<String>,
     /// How safe the reading must be before the command returns: memory, disk, mirrored, peers=K or checkpoint

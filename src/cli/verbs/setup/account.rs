@@ -10,12 +10,12 @@ use crate::verbs::setup::machine::{DATA_DIR, Machine};
 
 pub const USER: &str = "sensorctl";
 
-/// Whose files are written: the caller's own if the machine knows no users, as in containers and tests.
+/// The owner of written files: the caller if the machine has no user database, as in containers and tests.
 #[derive(Clone, Copy)]
 pub struct Account(Option<(u32, u32)>);
 
 impl Account {
-    /// Whoever runs this program.
+    /// The user running this program.
     pub const CALLER: Self = Self(None);
 
     /// The user, who is made if there is none.
@@ -42,8 +42,8 @@ impl Account {
         }
     }
 
-    /// Does something with the rights of the user alone: whoever controls the gateway also controls its folder, and could
-    /// lead root astray there.
+    /// Runs `act` with only the user's privileges: an attacker who controls the gateway also controls its folder, and
+    /// could trick root there.
     pub fn act<T>(self, act: impl FnOnce() -> T) -> io::Result<T> {
         let Some((user, group)) = self.0 else { return Ok(act()) };
         let _back = EffectiveUser::begin(user, group)?;
@@ -51,7 +51,7 @@ impl Account {
     }
 }
 
-/// The process has another's rights as long as this lives.
+/// Guard that keeps the effective user switched until it is dropped.
 struct EffectiveUser;
 
 impl EffectiveUser {

@@ -1,6 +1,6 @@
-//! The data directory of the gateway, where it also learns who it is and to which cluster it belongs.
+//! The gateway's data directory, which also records its identity and cluster.
 //!
-//! Invariant: whoever is interrupted while a gateway moves to another cluster says `setup` again, and it goes on from there.
+//! Invariant: if a move to another cluster is interrupted, running `setup` again resumes it.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -29,15 +29,15 @@ use sensorctl_shell::config::joined;
 
 /// The name of a cluster that a gateway begins by itself.
 const CLUSTER: &str = "sensors";
-/// The folder in it with the key of a gateway that is about to move to another cluster, and what it was told there.
+/// Subfolder with the key and join response of a gateway that is about to move to another cluster.
 const JOINING: &str = "joining";
 /// The file in that folder with the answer to a gateway that joins again, and so keeps its other files.
 const READMISSION: &str = "readmission.json";
-/// What moves along: the readings of the time alone.
+/// The standalone gateway's history, which moves to the new cluster.
 const HISTORY: &str = "history";
-/// What stands in the way of two processes in one directory.
+/// Lock file that keeps two processes from sharing the directory.
 const LOCK: &str = "lock";
-/// What a gateway was told, and its key: the last and the first of the files that move.
+/// The join response and the key: the last and the first file to be moved.
 const TOLD: &str = "joined.toml";
 const KEY: &str = "identity.pem";
 
@@ -97,8 +97,8 @@ impl DataDir {
         })
     }
 
-    /// Asks the cluster of this token to let the gateway in, by this name if it may choose. Returns the address by which this
-    /// machine is reached from there.
+    /// Requests admission to the token's cluster, under this name if the token allows it. Returns this machine's
+    /// address as seen from there.
     pub async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
         let nursery = self.path.join(JOINING);
         let identity = self.write(|| Identity::open(&nursery).map_err(|error| CliError::failed(chain(&error))))?;
@@ -137,12 +137,13 @@ impl DataDir {
         Ok(roster.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
     }
 
-    /// Whether another cluster has let the gateway in, which has not moved there yet.
+    /// Whether another cluster has admitted the gateway and the move is still pending.
     pub fn is_let_in(&self) -> bool {
         self.path.join(JOINING).join(TOLD).exists()
     }
 
-    /// Moves to the cluster that has let the gateway in. What it was before is kept in a folder, and its history moves along.
+    /// Moves to the cluster that admitted the gateway. The old state is archived in a folder, and the history is
+    /// carried over.
     pub fn move_over(&self) -> Result<(), CliError> {
         // Opening the store takes the same lock.
         drop(self.lock()?);
@@ -172,7 +173,7 @@ impl DataDir {
         if !self.is_elsewhere {
             return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
         }
-        // The user may not reach the folder of an image, where nobody else is at work.
+        // The user may lack access to an image's folder, which nothing else is using.
         let done = write()?;
         let own = |dir: &Path| -> io::Result<()> {
             fs::read_dir(dir)?.try_for_each(|entry| self.account.own(&entry?.path(), false))
@@ -183,7 +184,7 @@ impl DataDir {
     }
 }
 
-/// Writes down to which cluster a gateway belongs. It does once the last file is there.
+/// Persists a gateway's cluster membership. It takes effect with the last file.
 fn write_down(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()> {
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;

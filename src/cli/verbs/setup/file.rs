@@ -1,5 +1,5 @@
-//! `/etc/sensorctl/gateway.toml`: written once, and people's own from then on. What stands in it about addresses is all that
-//! `setup` changes later.
+//! `/etc/sensorctl/gateway.toml`: written once, then maintained by the user. Later runs of `setup` change only its
+//! addresses.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -26,7 +26,7 @@ const MODE: u32 = 0o640;
 
 pub struct ConfigFile {
     path: PathBuf,
-    /// Lays the folder of an image over what the file says of its data directory.
+    /// Redirects the configured data directory into an image's folder.
     overrides: Overrides,
 }
 
@@ -49,7 +49,7 @@ impl ConfigFile {
         let write = || {
             if !folder.is_dir() {
                 fs::create_dir_all(&folder)?;
-                // Whatever the caller's mask says: the gateway has to come in.
+                // The gateway needs access regardless of the caller's umask.
                 fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
             }
             file.replace(&first(peers, api), MODE, |new| account.own(new, true))
@@ -64,17 +64,17 @@ impl ConfigFile {
         loaded.map_err(|error| CliError::new(Kind::Config, error.to_string()))
     }
 
-    /// Becomes the gateway that it describes. Returns only why not.
+    /// Replaces this process with the configured gateway. Returns only on failure.
     pub fn run(&self) -> CliError {
         let program = std::env::current_exe().unwrap_or_else(|_| "sensorctl".into());
         let error = Command::new(&program).args(["node", "--config"]).arg(&self.path).exec();
         CliError::because(format!("cannot run {}", program.display()), &error)
     }
 
-    /// Whether somebody has written into it to which cluster the gateway belongs. Then that is theirs.
+    /// Whether the user has configured the gateway's cluster in the file. If so, `setup` leaves membership alone.
     pub fn names_a_cluster(&self) -> Result<bool, CliError> {
         let text = fs::read_to_string(&self.path).map_err(|error| self.failed("read", &error))?;
-        // What cannot be read is said where it is checked as a whole.
+        // Parse errors are reported when the whole file is checked.
         let Ok(table) = text.parse::<Table>() else { return Ok(true) };
         let has_token = table.get("access").and_then(|access| access.get("token")).is_some();
         Ok(table.contains_key("cluster") || has_token)
@@ -87,7 +87,7 @@ impl ConfigFile {
             .hint("take [cluster] and access.token out of it, and say it again")
     }
 
-    /// Lets other gateways in, which reach this one as `host`. Whether that is new.
+    /// Listens for other gateways and advertises `host`. Returns whether the file changed.
     pub fn listen_for_others(&self, host: &str) -> Result<bool, CliError> {
         let config = self.load()?;
         let port = config.listen.rsplit_once(':').map_or("7401", |(_, port)| port);
@@ -118,7 +118,7 @@ impl ConfigFile {
         Ok(true)
     }
 
-    /// Replaces the file as a whole: there is the old one or the new one.
+    /// Replaces the file atomically.
     fn replace(&self, text: &str, mode: u32, own: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
         let prepare = |temporary: &Path| {
             // The caller's umask may have taken a permission away.
@@ -178,7 +178,7 @@ kind = \"system\"
     )
 }
 
-/// The text with these addresses in it, and all else as it is. Nothing if they stand where they are not found.
+/// The text with only these addresses changed. `None` if the settings cannot be located.
 fn with_addresses(text: &str, listen: &str, advertise: &str) -> Option<String> {
     let text = with_setting(text, "node", "advertise", &advertise.into())?;
     with_setting(&text, "node", "listen", &listen.into())

@@ -48,7 +48,7 @@ impl Machine {
         }
         let host = if self.is_elsewhere { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
         let host = fs::read_to_string(host).unwrap_or_default();
-        // machine-id(5): the id itself is nobody else's business, but what is made of it may be shown.
+        // machine-id(5): the id is confidential, but a value derived from it may be shown.
         let id = fs::read_to_string(self.path("etc/machine-id")).ok();
         let id =
             id.filter(|id| id.trim().len() == 32).map(|id| Hash::of(format!("sensorctl {}", id.trim()).as_bytes()));

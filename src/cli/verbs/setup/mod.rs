@@ -1,7 +1,6 @@
 //! `sensorctl setup`: makes this machine a gateway that a service manager runs.
 //!
-//! Invariant: each step looks first whether it is done, so that whoever is interrupted says it again, and whoever says it
-//! twice changes nothing.
+//! Invariant: each step first checks whether it is done, so `setup` is idempotent and resumes after an interruption.
 
 mod account;
 mod data;
@@ -93,7 +92,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
         return Err(file.run());
     }
     if !machine.is_started && !machine.is_elsewhere {
-        // The unit says this before each start, and the gateway itself looks at its configuration next.
+        // The unit runs this before each start, and the gateway checks its own configuration next.
         return Ok(());
     }
     let config = check(&file, &data)?;
@@ -116,7 +115,7 @@ fn gateway_token(text: &str) -> Result<Token, CliError> {
     }
 }
 
-/// Whether this program can go on with what is there. What runs meanwhile goes on running if not.
+/// Checks that this program can use the existing configuration and data. If not, a running gateway is left running.
 fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
     let left = "nothing was started or stopped; correct it, and say `sensorctl setup` again";
     let config = file.load().map_err(|error| error.hint(left))?;

@@ -16,11 +16,11 @@ use crate::verbs::restart::TURN_TIMEOUT;
 use crate::verbs::setup::machine::Machine;
 
 const UNIT: &str = "sensorctl.service";
-/// What it says, for machines to which no package has brought it.
+/// The unit file, for machines where no package installed it.
 const TEXT: &str = include_str!("../../sensorctl.service");
 /// Where the program is that it starts.
 const PROGRAM: &str = "/usr/bin/sensorctl";
-/// Where people keep units of their own (`systemd.unit(5)`).
+/// Directory for the administrator's units (`systemd.unit(5)`).
 const OWN_UNITS: &str = "/etc/systemd/system";
 /// There if and only if systemd runs (`sd_booted(3)`).
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
@@ -46,8 +46,8 @@ impl Service {
         if stopped.status.success() { Ok(()) } else { Err(failed("stopped", &stopped)) }
     }
 
-    /// Starts the gateway if it does not run, and again if it runs as it was before: with another configuration, or by an
-    /// older program. A new one also starts with the machine. Whether it is ready; false if no systemd runs here.
+    /// Starts the gateway, or restarts it if its configuration or program is outdated. A new one is also enabled at
+    /// boot. Returns whether it is ready; false without systemd.
     pub async fn run(&self, is_new: bool, changed: bool, api: Option<&str>) -> Result<bool, CliError> {
         if !self.has_systemd {
             return Ok(false);
@@ -95,8 +95,8 @@ impl Service {
     }
 }
 
-/// Waits until the others can do without the gateway, since their machines may be upgraded in the same minute. Programs that
-/// know no turns are not asked to wait.
+/// Waits until the others can spare the gateway, since they may be upgraded at the same time. Versions without restart
+/// leases do not wait.
 async fn await_turn(api: &str) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
     match client.command::<serde_json::Value>(Method::POST, "/v1/turn", None::<&()>, TURN_TIMEOUT).await {

@@ -10,7 +10,7 @@ use sensorctl_shell::formats::registers::{Order, Type};
 use sensorctl_shell::sensors::modbus;
 use sensorctl_shell::sensors::modbus::RegisterDump;
 
-/// What stands at an address.
+/// The contents of a register address.
 #[derive(Serialize)]
 pub struct Register {
     channel: String,

@@ -24,9 +24,9 @@ use sensorctl_shell::intake::{Sensed, SourceQuery};
 use sensorctl_shell::sensors;
 
 const POLL: Duration = Duration::from_millis(200);
-/// Readings that may wait.
+/// Capacity of the readings queue.
 const INBOX: usize = 100;
-/// How long sources are heard at least whose sensors report by themselves.
+/// Minimum listening time for sources whose sensors push readings.
 const LISTEN_MIN: Duration = Duration::from_secs(10);
 /// Longest wait for such a device, a little above Tasmota's period, and for a polled one.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(330);
@@ -199,7 +199,7 @@ impl Trial<'_> {
     }
 }
 
-/// Decides when a source has been heard for long enough.
+/// Decides when to stop listening to a source.
 struct Wait<'a> {
     trial: &'a Trial<'a>,
     start: Instant,

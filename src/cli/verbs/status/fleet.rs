@@ -9,7 +9,7 @@ use sensorctl_shell::api::uplink::UplinkStatus;
 
 /// Regions that are shown with all their gateways.
 const REGIONS_IN_FULL: usize = 8;
-/// Others with the same cause that are named.
+/// Maximum further names listed for one cause.
 const LISTED_MAX: usize = 8;
 
 /// A region with its state and the number of its gateways.
@@ -19,7 +19,7 @@ pub(super) fn is_large(status: &Status) -> bool {
     status.regions.len() > REGIONS_IN_FULL
 }
 
-/// A table of the regions, those in trouble first.
+/// A table of the regions, those with problems first.
 pub(super) fn regions(status: &Status) -> String {
     let row = |region| {
         let nodes: Vec<&NodeStatus> = nodes_of(status, region).collect();
@@ -72,7 +72,7 @@ pub(super) fn grouped(status: &Status) -> Vec<String> {
 }
 
 fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
-    // For each cause: its words, its first reason, and whom the others are about.
+    // For each cause: its words, its first reason, and the subjects of the others.
     let mut causes: Vec<(Vec<&str>, &String, Vec<&str>)> = Vec::new();
     for reason in reasons {
         let is_common = |word: &&str| {

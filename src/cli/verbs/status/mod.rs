@@ -1,4 +1,4 @@
-//! `sensorctl status`: what every node says of itself, and one line that says healthy or why not.
+//! `sensorctl status`: each node's own status, and a line on the cluster's health.
 
 mod fleet;
 mod show;
@@ -22,15 +22,15 @@ pub use show::print;
 const WITH_REJECTED: &str = "/v1/status?rejected=true";
 /// How long one node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the others may take to speak for themselves.
+/// Timeout for the other nodes to report their own status.
 const OWN_PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
 pub struct StatusArgs {
-    /// Show it again and again
+    /// Refresh continuously
     #[arg(short, long)]
     watch: bool,
-    /// Time between looks with --watch, in seconds
+    /// Poll interval with --watch, in seconds
     #[arg(long, default_value = "1", value_parser = seconds, requires = "watch", value_name = "SECONDS")]
     interval: f64,
 }
@@ -81,7 +81,7 @@ pub async fn ask(client: &Client) -> Result<Status, CliError> {
 async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
     let mut status: Status = client.get(path, TIMEOUT).await?;
     let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
-    // Nobody is asked over a metered link.
+    // No requests are sent over a metered link.
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
     let others =
@@ -91,7 +91,7 @@ async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
         parts.into_iter().flatten().map(|part| (part.id.clone(), part)).collect();
     for node in status.nodes.iter_mut().filter(|node| node.id != status.answered_by) {
         let Some(part) = parts.remove(&node.id) else { continue };
-        // What it says now replaces what the answering gateway had heard of it.
+        // A node's own report replaces the queried gateway's view of it.
         let own = format!("{}: ", node.id);
         status.reasons.retain(|reason| !reason.starts_with(&own));
         if !status.regions.iter().any(|region| region.id == node.region && region.closed) {
@@ -109,7 +109,7 @@ async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
     Ok(status)
 }
 
-/// A leader that is gone, or says itself that it does not lead, leads no more, whatever others have heard last.
+/// Clears a leader that is gone or reports that it does not lead, overriding the stale view of others.
 fn depose_the_silent(status: &mut Status) {
     let Some(leader) = status.leader.clone() else { return };
     let hierarchical = status.mode == "hierarchical";

@@ -11,11 +11,11 @@ use crate::print::{fields, output, time, wrap};
 use crate::verbs::status::fleet;
 use sensorctl_shell::api::model::{NodeStatus, Status};
 
-/// Faulty sensors that are named; `sensorctl sensors` names all of a gateway.
+/// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
 const FAULTS_LISTED: usize = 8;
 /// Gateways of one region that are listed one by one; beyond, only its leader and those something is wrong with.
 const LISTED: usize = 12;
-/// Neighbours that are named; `-o json` names all.
+/// Maximum neighbours listed; `-o json` lists all.
 const NEIGHBOURS_LISTED: usize = 8;
 
 /// A gateway, and whether it is the one that answered.

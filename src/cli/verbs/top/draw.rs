@@ -224,7 +224,7 @@ fn gateway(node: &NodeStatus) -> Row<'static> {
     ])
 }
 
-/// What stands in the columns of a reading. What a gateway that is not there said last is shown as such.
+/// The cells of a reading. The last reading of an offline gateway is marked as such.
 fn texts(shown: &Trend, liveness: &str, now_us: u64) -> [String; 6] {
     let row = &shown.row;
     [

@@ -1,4 +1,4 @@
-//! `sensorctl top`: the cluster on one screen, as it changes: who is there, what is wrong, how fast readings come.
+//! `sensorctl top`: a live view of the cluster's members, problems and reading rate.
 
 mod draw;
 mod readings;
@@ -28,7 +28,7 @@ use sensorctl_shell::api::model::{EstimateRow, Estimates, ReadingRow, Status};
 const RATES_MAX: usize = 96;
 /// Time between two drawings.
 const FRAME: Duration = Duration::from_millis(200);
-/// How long the estimates may take. The screen has none until the next look then.
+/// Timeout for the estimates. After a timeout the screen shows none until the next poll.
 const FUSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Seconds over which the rate of readings is taken.
 const RATE_OVER: usize = 5;
@@ -39,7 +39,7 @@ pub struct TopArgs {
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
     pattern: String,
-    /// Time between looks at the nodes, in seconds
+    /// Poll interval for the nodes, in seconds
     #[arg(long, default_value = "1", value_parser = seconds, value_name = "SECONDS")]
     interval: f64,
 }
@@ -54,7 +54,7 @@ pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
         return Err(CliError::usage(format!("--interval {} is not between 0.1 and 3600", args.interval)));
     }
     let client = cx.client()?;
-    // What is wrong with the question is said before the screen is taken.
+    // Report request errors before taking over the screen.
     let first = status::ask(&client).await?;
     let selection = Selection::resolve(&client, &args.pattern, None).await?;
     let events = Events::open(&client, &selection.pattern, true).await?;
@@ -133,7 +133,7 @@ fn keys() -> mpsc::UnboundedReceiver<event::KeyEvent> {
 /// What the screen shows.
 struct Top {
     status: Status,
-    /// Why the last look failed.
+    /// Why the last poll failed.
     problem: Option<String>,
     /// Of groups with several sensors; those with a note first.
     estimates: Vec<EstimateRow>,

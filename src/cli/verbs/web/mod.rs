@@ -1,7 +1,7 @@
 //! `sensorctl web`: the page for browsers.
 //!
-//! A browser has neither the token of a closed cluster nor the keys of its gateways. So where one is needed this command
-//! serves the page itself, on this machine alone, and passes its questions on as any other command asks them.
+//! A browser has neither a closed cluster's token nor its gateways' keys. Where these are needed, this command serves
+//! the page on loopback and proxies its requests through the normal client.
 
 mod peer;
 mod picture;
@@ -152,7 +152,7 @@ impl Web {
     }
 }
 
-/// The gateway's answer, as it comes: some go on for ever.
+/// Streams the gateway's response, since some never end.
 fn pass_on(answer: reqwest::Response) -> Response {
     let status = answer.status();
     let kind = answer.headers().get(CONTENT_TYPE).cloned();

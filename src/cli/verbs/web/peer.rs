@@ -1,4 +1,4 @@
-//! Whose program has opened a connection to this machine's own address, as the kernel lists it.
+//! Finds the user behind a loopback connection in the kernel's socket table.
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::MetadataExt;

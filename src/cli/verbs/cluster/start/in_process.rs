@@ -25,7 +25,7 @@ use sensorctl_shell::gateway::{Gateway, SharedProcess};
 const FILES_PER_GATEWAY: u64 = 8;
 /// Open files of the process itself.
 const FILES_BESIDES: u64 = 256;
-/// How long a group of gateways may take to know each other before the next group starts.
+/// Timeout for a batch of gateways to discover each other before the next batch starts.
 const ACQUAINTED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the gateways and shows the cluster until Ctrl-C stops it. `ready` is called when it is healthy.
@@ -110,7 +110,7 @@ async fn acquainted(gateways: &[Gateway]) {
         *regions.entry(&gateway.node.params().region).or_default() += 1;
     }
     let poll = async {
-        // The time that a look takes grows with the number of members.
+        // A poll takes longer with more members.
         let mut poll_timer = tokio::time::interval(Duration::from_millis(10 + gateways.len() as u64 / 5));
         for gateway in gateways {
             let region = &gateway.node.params().region;

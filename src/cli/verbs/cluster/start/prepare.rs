@@ -10,7 +10,7 @@ use crate::local::{keys, process};
 use crate::verbs::cluster::start::StartArgs;
 use sensorctl_shell::config::{ClusterConfig, SourceConfig};
 
-/// Writes the files of the cluster and its gateways, after making sure that nothing stands in their way.
+/// Checks for conflicts, then writes the files of the cluster and its gateways.
 pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result<LocalCluster, CliError> {
     let name = &config.name;
     let text = config.to_toml();
@@ -35,7 +35,7 @@ pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result
     ports_are_free(&cluster)?;
     recordings_exist(config)?;
     for (i, node) in cluster.nodes.iter().enumerate() {
-        // Somebody may have added sensors to a file since it was written.
+        // The user may have added sensors to an existing file.
         if is_new || !node.config_file().exists() {
             write_node(config, i, node)?;
         }

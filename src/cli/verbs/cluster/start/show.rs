@@ -1,4 +1,4 @@
-//! What `cluster start` tells of the cluster that it has started: a greeting, and then one line that lives.
+//! The output of `cluster start`: a greeting, then a live status line.
 
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::verbs::cluster::start::client;
 use crate::verbs::status;
 use sensorctl_shell::api::model::Status;
 
-/// Time between looks while the cluster runs.
+/// Poll interval while the cluster runs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Gateways whose addresses are listed.
 const LISTED: usize = 10;
@@ -73,7 +73,7 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
     Ok(())
 }
 
-/// Shows the state of the cluster in one line until the program is told to end.
+/// Shows a status line until the program is terminated.
 pub async fn live(cluster: &LocalCluster) {
     let client = client(cluster);
     let progress = Progress::new();
@@ -88,7 +88,7 @@ pub async fn live(cluster: &LocalCluster) {
                 Err(error) => error.message,
             };
             progress.show(&line);
-            // Without a terminal, a line for every checkpoint tells enough.
+            // Without a terminal, one line per checkpoint is enough.
             let stable = line.split(" (").next().unwrap_or_default().to_owned();
             if !terminal && stable != output {
                 print_note(&line);

@@ -15,12 +15,12 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const START_TIMEOUT_PER_GATEWAY: Duration = Duration::from_millis(200);
 /// How long a gateway that runs waits for a healthy fleet before it reports what is wrong.
 const FLEET_WAIT: Duration = Duration::from_secs(10);
-/// Time between looks, and how much longer for each gateway.
+/// Poll interval, and its increment per gateway.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
 
-/// Waits until there is a leader and a first checkpoint, all gateways are up and nothing is wrong. Shows how far it is.
-/// `ended` tells why a gateway has ended by itself, if one has.
+/// Waits for a leader, a first checkpoint, all gateways and a healthy status, showing progress. `ended` returns the
+/// reason if a gateway has exited.
 ///
 /// # Errors
 /// If a gateway has ended, or the cluster is not healthy in time.
@@ -89,7 +89,7 @@ pub async fn running(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
     }
 }
 
-/// Number of live gateways. A gateway may know those of other regions only as a number that their leader tells.
+/// Number of live gateways. For other regions a gateway may know only the count that their leader reports.
 fn alive_in(status: &Status) -> u64 {
     let agreed = |id: &str| status.regions.iter().any(|region| region.id == id);
     let others = status.nodes.iter().filter(|node| node.liveness == "alive" && !agreed(&node.region)).count() as u64;
