@@ -1,4 +1,4 @@
-//! The only place that asks a clock.
+//! The only module that reads a clock.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -14,7 +14,7 @@ pub struct Clock {
     offset_ms: i64,
 }
 
-/// Two readings no further apart are of one instant.
+/// Clock readings this close together count as simultaneous.
 const TOGETHER: Duration = Duration::from_millis(1);
 /// Most attempts to read the clocks together.
 const READINGS_MAX: usize = 10;
@@ -25,8 +25,8 @@ impl Clock {
         Self { offset_ms }
     }
 
-    /// Both readings, of one instant: a thread that is put aside between the two would seem to have its wall clock
-    /// stepped back, so they are taken again if that took long.
+    /// Reads both clocks at one instant. Preemption between the two reads would look like a backward wall clock step,
+    /// so they are repeated if they took long.
     #[expect(clippy::disallowed_methods, reason = "time enters the program here and nowhere else")]
     pub fn now(&self) -> Now {
         let mut mono = origin().elapsed();
@@ -49,7 +49,7 @@ pub fn instant(mono: Mono) -> Instant {
     origin() + mono.since(Mono::ZERO).min(far)
 }
 
-/// The first question asked: monotonic readings count from it.
+/// The time of the first call, which is the origin of monotonic readings.
 #[expect(clippy::disallowed_methods, reason = "time enters the program here and nowhere else")]
 fn origin() -> Instant {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();

@@ -1,4 +1,4 @@
-//! The only place that asks the operating system for chance: identities and seeds.
+//! The only module that uses the operating system's randomness, for identities and seeds.
 
 use rand::TryRng as _;
 use rand::rngs::SysRng;

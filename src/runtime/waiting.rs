@@ -1,6 +1,7 @@
-//! Waiting for what seldom happens, beside something that happens all the time.
+//! Cheap waiting for rare events in a frequently woken task.
 //!
-//! A task asks everything that it waits for each time it wakes. Asking a timer or a token costs more than passing on a reading.
+//! A task polls all its futures on each wake-up. Polling a timer or cancellation token costs more than forwarding a
+//! reading.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// A timeout that begins anew very often. Its timer is set only when it rings.
+/// A frequently restarted timeout. Its timer is rearmed only when it fires.
 pub struct IdleTimer {
     end: Instant,
     timer: Pin<Box<Sleep>>,
@@ -42,7 +43,7 @@ impl Future for IdleTimer {
         }
         *task = Some(cx.waker().clone());
         loop {
-            // Otherwise the timer of a task that has used up its turn is not started.
+            // Otherwise the timer is not started if the task has used up its cooperative budget.
             ready!(pin!(unconstrained(timer.as_mut())).poll(cx));
             if *end <= timer.deadline() {
                 return Poll::Ready(());
@@ -52,7 +53,7 @@ impl Future for IdleTimer {
     }
 }
 
-/// A future that is polled only after it has asked for that itself.
+/// A future that is polled only after its own waker was called.
 pub struct PollOnWake<F> {
     future: Pin<Box<F>>,
     flag: Option<Arc<Flag>>,

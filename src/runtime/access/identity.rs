@@ -1,6 +1,6 @@
 //! A gateway's key, and the file that holds it.
 //!
-//! The file lies beside the store, and not in it: a gateway whose store is damaged remains who it is.
+//! The file is outside the store, so that a gateway keeps its identity if the store is damaged.
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
@@ -22,14 +22,14 @@ use crate::file;
 use sensorctl_core::id::Hash;
 
 const IDENTITY_FILE: &str = "identity.pem";
-/// A key that is to take the place of the other.
+/// File of the next key during a rotation.
 const NEXT_FILE: &str = "identity.next.pem";
 /// Bytes of a key's file at most. Ours have 241.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Letters in a line of a PEM file (RFC 7468, section 2).
+/// Characters per line of a PEM file (RFC 7468, section 2).
 const PEM_LINE: usize = 64;
 
-/// Why a gateway has no key. The file is as it was.
+/// Why the key could not be loaded or created. The file is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// It cannot be read or written.
@@ -43,7 +43,7 @@ pub enum IdentityError {
     Damaged { path: PathBuf, why: String },
 }
 
-/// The secret key that makes a gateway what it is: P-256.
+/// A gateway's private P-256 key.
 pub struct Identity {
     pkcs8: PrivatePkcs8KeyDer<'static>,
     signing: Arc<dyn SigningKey>,
@@ -52,15 +52,15 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The key of the gateway whose data directory is `dir`. The first time both are made.
+    /// Loads the key from the data directory `dir`, creating both on first use.
     ///
     /// # Errors
-    /// [`IdentityError`] if the key is not to be had.
+    /// [`IdentityError`] if the key cannot be loaded or created.
     pub fn open(dir: &Path) -> Result<Self, IdentityError> {
         Self::open_or_make(dir, IDENTITY_FILE)
     }
 
-    /// The key that is to take the place of this gateway's own, if one was made.
+    /// The next key, if a rotation is pending.
     ///
     /// # Errors
     /// See [`Identity::open`].
@@ -76,7 +76,7 @@ impl Identity {
         Self::open_or_make(dir, NEXT_FILE)
     }
 
-    /// Puts the next key in the place of the gateway's own.
+    /// Replaces the current key with the next one.
     ///
     /// # Errors
     /// If the directory cannot be written.
@@ -109,7 +109,7 @@ impl Identity {
         dir.join(IDENTITY_FILE).exists()
     }
 
-    /// A new key that ends with the process.
+    /// A new ephemeral key.
     ///
     /// # Panics
     /// If the operating system has no randomness to give.
@@ -149,12 +149,12 @@ impl Identity {
         &self.public
     }
 
-    /// Signs with it.
+    /// The signing key.
     pub fn signing(&self) -> &Arc<dyn SigningKey> {
         &self.signing
     }
 
-    /// The secret key itself, as PKCS#8: for those who make a certificate of it.
+    /// The private key as PKCS#8, for creating a certificate.
     pub fn pkcs8(&self) -> &PrivatePkcs8KeyDer<'static> {
         &self.pkcs8
     }
@@ -183,7 +183,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Writes the whole file or none, for this user alone.
+/// Writes the file atomically, readable only by this user.
 fn write(dir: &Path, path: &Path, text: &[u8]) -> io::Result<()> {
     file::create_private_dir(dir)?;
     file::replace_with(path, text, &file::Options { mode: 0o600, ..Default::default() })

@@ -1,7 +1,7 @@
-//! Access: who this gateway is, whom it knows, and the text of tokens.
+//! Access control: this gateway's identity, the known keys, and token encoding.
 //!
-//! The core says who is on the roster. This keeps the gateway's own secret, and the roster as it is now, for those who
-//! have to judge a key at once: links, and the API.
+//! The core maintains the roster. This module holds the gateway's private key and a current copy of the roster, so that
+//! links and the API can check a key synchronously.
 
 #[doc(hidden)]
 pub mod owner;
@@ -33,7 +33,7 @@ impl Keyring {
         Self { identity, roster: RwLock::new(Arc::new(roster)) }
     }
 
-    /// By which others know this gateway.
+    /// The id of this gateway's key.
     pub fn key(&self) -> Hash {
         self.identity.key()
     }
@@ -48,12 +48,12 @@ impl Keyring {
         self.roster.read().expect("no holder panics").clone()
     }
 
-    /// Puts another roster in the place of the last. It counts for everything that is judged from now on.
+    /// Replaces the roster for all later checks.
     pub fn set(&self, roster: Arc<Roster>) {
         *self.roster.write().expect("no holder panics") = roster;
     }
 
-    /// Takes over changes. They count for everything that is judged from now on.
+    /// Merges changes into the roster for all later checks.
     pub fn merge(&self, changes: Vec<Change>) {
         let mut roster = (*self.roster()).clone();
         roster.merge(changes);

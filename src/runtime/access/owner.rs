@@ -1,8 +1,8 @@
 //! How a program on a gateway's machine proves that it runs as root or as the gateway's own user: it can read a secret in the
 //! data directory.
 //!
-//! The user of a connection would not tell, since a port forward or a proxy makes its connections under its own. The proof is an
-//! HMAC of the address that the program has called. So whoever listens at another address learns nothing that works here.
+//! The socket's owner proves nothing, since a port forward or proxy connects as its own user. The proof is an HMAC of
+//! the address that the program dialed, so a listener at another address cannot replay it here.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

@@ -1,7 +1,7 @@
 //! The roster with which a gateway begins: the file `roster.json` in its data directory.
 //!
-//! Whoever founds a cluster or joins one writes it before the gateway starts. It stays there: a gateway whose store is
-//! damaged still knows those that can tell it the rest.
+//! It is written when a cluster is founded or joined, before the gateway starts. It is never deleted, so that a gateway
+//! with a damaged store still knows peers to recover from.
 
 use std::fs::{self};
 use std::io::{self};
@@ -22,7 +22,7 @@ pub fn write(dir: &Path, roster: &Roster) -> io::Result<()> {
     replace(dir, SEED_FILE, (text + "\n").as_bytes())
 }
 
-/// Writes a file of a data directory: there is the old one or the whole new one, also if the machine fails meanwhile.
+/// Replaces a file in a data directory atomically, even across a power failure.
 ///
 /// # Errors
 /// If the directory cannot be written.

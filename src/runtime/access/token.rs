@@ -24,16 +24,16 @@ const PREFIX: &str = "sctl_";
 const ADDRS_MAX: usize = 3;
 const CHECK_BYTES: usize = 4;
 
-/// Why a text is no token.
+/// Why a token cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is no token.
     #[error("this is no token: a token begins with {PREFIX}")]
     Other,
-    /// Letters are missing or wrong.
+    /// Characters are missing or wrong.
     #[error("this token is incomplete: copy the whole line")]
     Incomplete,
-    /// It is whole, and of a kind that this version does not know.
+    /// The token is intact, but of a kind unknown to this version.
     #[error("this token was made by a newer version: upgrade sensorctl")]
     Newer,
 }
@@ -47,7 +47,7 @@ pub enum Kind {
     Client,
 }
 
-/// What people carry from a gateway to whoever is to be let in.
+/// A credential that a gateway issues to a new gateway or a client.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     /// Whether the token is for a gateway or a client.
@@ -60,17 +60,17 @@ pub struct Token {
     addrs: Vec<Addr>,
 }
 
-/// What only the holder of a token knows. As JSON it is base32, like the token.
+/// A token's secret. In JSON it is base32, like the token.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Secret([u8; 16]);
 
 impl Secret {
-    /// What the roster knows it by.
+    /// Its id in the roster.
     pub fn id(&self) -> Hash {
         Hash::of(&self.0)
     }
 
-    /// Its text, for whoever is to know it.
+    /// The secret as plain text.
     pub fn letters(&self) -> String {
         letters(&self.0)
     }
@@ -98,24 +98,24 @@ impl<'de> Deserialize<'de> for Secret {
 }
 
 impl Token {
-    /// A new token of the gateway with this key. Of its addresses the first three are named.
+    /// A new token issued by the gateway with this key. It includes the first three addresses.
     pub fn new(kind: Kind, key: &Hash, addrs: impl IntoIterator<Item = Addr>) -> Self {
         let short = |addr: &Addr| addr.len() <= usize::from(u8::MAX);
         let addrs = addrs.into_iter().filter(short).take(ADDRS_MAX).collect();
         Self { kind, metered: false, secret: Secret(entropy::bits().to_le_bytes()), key: half(key), addrs }
     }
 
-    /// What the roster knows it by: the SHA-256 of its secret.
+    /// Its id in the roster: the SHA-256 of its secret.
     pub fn id(&self) -> Hash {
         self.secret.id()
     }
 
-    /// What only its holder knows.
+    /// The token's secret.
     pub fn secret(&self) -> Secret {
         self.secret
     }
 
-    /// Where the gateway that made it is reached.
+    /// The issuer's addresses.
     pub fn addrs(&self) -> &[Addr] {
         &self.addrs
     }
@@ -199,7 +199,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 }
 
 fn write_addr(addr: &Addr, bytes: &mut Vec<u8>) {
-    // Only what comes back letter for letter is written as a number.
+    // Use the binary form only for addresses that round-trip exactly.
     match addr.parse::<SocketAddr>().ok().filter(|parsed| parsed.to_string() == **addr) {
         Some(SocketAddr::V4(v4)) => {
             bytes.push(4);

@@ -1,6 +1,6 @@
-//! Blocks that this disk has lost: found at the start, by a reader, or by a check of one block after the other.
+//! Tracks blocks lost from this disk, found at startup, by a reader or by the background scrub.
 //!
-//! A block counts as damaged until it is written again, with its payload or because nobody has that any more.
+//! A block counts as damaged until it is rewritten: with its payload, or without if no gateway has that any more.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,7 +12,7 @@ use crate::history::folder::Folder;
 use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::time::{Mono, Wall};
 
-/// The file that tells a deleted file of payloads from a lost one: a number a line.
+/// Lists pruned payload files, one number per line, to distinguish them from lost ones.
 const THINNED: &str = "thinned";
 
 /// A block that is lost here.
@@ -20,7 +20,7 @@ const THINNED: &str = "thinned";
 pub struct Damage {
     pub chain: Voter,
     pub number: u64,
-    /// The time that it tells of. Of a block whose header is lost too, the time of the blocks around it.
+    /// The time it covers. If its header is lost too, this comes from the neighbouring blocks.
     pub from: Wall,
     pub to: Wall,
     pub(super) id: Hash,

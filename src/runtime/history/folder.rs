@@ -22,7 +22,7 @@ impl Folder {
     /// The whole file.
     ///
     /// # Errors
-    /// What the operating system says; [`io::ErrorKind::NotFound`] if there is none.
+    /// Any I/O error; [`io::ErrorKind::NotFound`] if there is none.
     pub fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => fs::read(dir.join(name)),
@@ -33,7 +33,7 @@ impl Folder {
     /// A part of the file.
     ///
     /// # Errors
-    /// What the operating system says, or that the file ends before.
+    /// Any I/O error, or if the file is too short.
     pub fn read_at(&self, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => {
@@ -52,7 +52,7 @@ impl Folder {
     /// Writes into the file, and makes it if there is none. It is durable when this returns.
     ///
     /// # Errors
-    /// What the operating system says. Some of the bytes may have been written.
+    /// Any I/O error. Some of the bytes may have been written.
     pub fn write_at(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Disk { dir, depth } => {
@@ -81,10 +81,10 @@ impl Folder {
         }
     }
 
-    /// Replaces the file as a whole, or leaves it as it is. `aside` gets what it was.
+    /// Replaces the file atomically. The old content goes to `aside`.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     pub fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
         let Self::Disk { dir, depth } = self else { return self.write_at(name, 0, bytes) };
         if let Some(aside) = aside {
@@ -96,7 +96,7 @@ impl Folder {
     /// Deletes the file.
     ///
     /// # Errors
-    /// What the operating system says.
+    /// Any I/O error.
     pub fn remove(&self, name: &str) -> io::Result<()> {
         match self {
             Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),
@@ -110,7 +110,7 @@ impl Folder {
     /// All files and their lengths.
     ///
     /// # Errors
-    /// What the operating system says. A folder that is not there has no files.
+    /// Any I/O error. A folder that is not there has no files.
     pub fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let Self::Disk { dir, .. } = self else { return Ok(Vec::new()) };
         let files = match fs::read_dir(dir) {
@@ -121,7 +121,7 @@ impl Folder {
         files.map(|entry| entry.and_then(file)).collect()
     }
 
-    /// Makes names durable: those of new files, and new names.
+    /// Syncs the directory, making new files and renames durable.
     fn sync(&self) -> io::Result<()> {
         let Self::Disk { dir, depth: Depth::Disk } = self else { return Ok(()) };
         file::sync_dir(dir)?;

@@ -1,4 +1,4 @@
-//! The file of headers: a line for each block that was ever kept, which stays when the payload goes.
+//! The header file: one line for each block ever stored, retained after the payload is pruned.
 //!
 //! A line is the checksum of the rest in hexadecimal digits, a space, and JSON.
 
@@ -10,19 +10,19 @@ use sensorctl_core::keeping::Block;
 pub(super) const FILE: &str = "headers";
 const SUM_DIGITS: usize = 16;
 
-/// Where bytes stand in a file.
+/// A byte range in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spot {
     pub at: u64,
     pub length: u32,
 }
 
-/// What a line says.
+/// A parsed line.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Line {
     /// The block, without its payload.
     pub block: Block,
-    /// The file of payloads and where its payload begins there; absent if it was kept without.
+    /// Payload file number and offset; absent if the block was stored without a payload.
     pub payload: Option<(u32, u64)>,
     /// True if it has rows with their details.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -48,23 +48,23 @@ impl Line {
         (sum == xxh3_64(json)).then(|| serde_json::from_slice(json).ok())?
     }
 
-    /// Where the payload stands, if there is one.
+    /// The payload's location, if there is one.
     pub fn spot(&self) -> Option<(u32, Spot)> {
         let length = u32::try_from(self.block.header.len).ok()?;
         self.payload.map(|(segment, at)| (segment, Spot { at, length }))
     }
 }
 
-/// What a file is like.
+/// The result of scanning a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// Length of all sound lines.
+    /// Total length of the valid lines.
     pub sound: u64,
-    /// Damaged lines. A last one that was cut short is none: nobody was told that it was durable.
+    /// Number of damaged lines. A torn last line does not count, since it was never acknowledged.
     pub damaged: usize,
 }
 
-/// Hands over each sound line, and where it stands once the others are left out.
+/// Visits each valid line, with its location after invalid lines are removed.
 pub(super) fn read(file: &[u8], mut each: impl FnMut(Spot, Line)) -> State {
     let mut state = State::default();
     let mut lines = file.split_inclusive(|byte| *byte == b'\n').peekable();
@@ -80,7 +80,7 @@ pub(super) fn read(file: &[u8], mut each: impl FnMut(Spot, Line)) -> State {
     state
 }
 
-/// The file without all that is not sound.
+/// The file without its invalid lines.
 pub(super) fn sound(file: &[u8]) -> Vec<u8> {
     file.split_inclusive(|byte| *byte == b'\n').filter(|line| Line::read(line).is_some()).flatten().copied().collect()
 }

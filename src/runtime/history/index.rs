@@ -1,4 +1,4 @@
-//! What blocks there are and where they stand, in memory: to find an hour of a year takes no reading.
+//! In-memory index of blocks and their locations, so that a lookup by time needs no disk read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use sensorctl_core::time::Wall;
 /// A block.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry {
-    /// The number of its chain in the index, and its own.
+    /// Chain number in the index, and block number.
     pub key: (u32, u64),
     id: Hash,
     /// Its line in the file of headers.
     pub line: Spot,
-    /// Its payload and in which file, as long as it is held.
+    /// File and location of its payload, while that is stored.
     pub payload: Option<(u32, Spot)>,
-    /// Checksum of the payload, once its hash was found right: to compute that takes most of the time of a short question.
+    /// Payload checksum, set once the hash is verified. Hashing would dominate the time of a short query.
     pub sum: Option<u64>,
     pub from: Wall,
     pub to: Wall,
@@ -52,7 +52,7 @@ pub(super) enum Class {
     Retained,
 }
 
-/// A file of payloads of one class. Until it has any, nobody asks which.
+/// A file of payloads of one class. The class is irrelevant while it is empty.
 #[derive(Clone, Copy, Debug, Default)]
 struct Segment {
     bytes: u64,
@@ -63,14 +63,14 @@ struct Segment {
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// Shares of the room: minutes and hours outlast the samples that they sum up.
+/// Shares of the size limit: minute and hour rollups outlast their samples.
 const SHARES: [(Kind, f64); 3] = [(Kind::Raw, 0.6), (Kind::Minute, 0.3), (Kind::Hour, 0.1)];
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
     /// Chains, numbered as they come: their names are long.
     chains: Vec<Voter>,
-    /// The latest life in each. Of two stores of one gateway, that with the later one is the newer.
+    /// The latest incarnation in each chain. Of two stores of one gateway, the newer has the later incarnation.
     incarnations: Vec<Hlc>,
     blocks: BTreeMap<(u32, u64), Entry>,
     /// The blocks by their earliest time: those of a day at most, and longer ones.
@@ -80,21 +80,21 @@ pub(super) struct Index {
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
     pub headers: u64,
-    /// Whether a file was deleted since somebody has last asked.
+    /// Whether a file was deleted since this flag was last taken.
     pub has_deleted: bool,
     pub written: Written,
     pub damage: BTreeMap<(u32, u64), Damage>,
 }
 
 impl Index {
-    /// Adds a file of payloads, or says how long it is by now.
+    /// Adds a payload file or updates its length.
     pub fn set_segment(&mut self, number: u32, bytes: u64, class: Option<Class>) {
         let segment = self.segments.entry(number).or_default();
         segment.bytes = bytes;
         segment.class = class;
     }
 
-    /// Adds a block. Its payload counts only if the file is there that it should stand in.
+    /// Adds a block. Its payload counts only if the payload file exists.
     pub fn insert(&mut self, line: &Line, spot: Spot) {
         let header = &line.block.header;
         let mut entry = Entry::new(line, spot);
@@ -162,8 +162,8 @@ impl Index {
         &self.chains[chain as usize].node
     }
 
-    /// The blocks of a chain that count for what is due. Rows of a released version are made again while their samples are
-    /// held; rows that were deleted are not.
+    /// The blocks of a chain that determine which rollups are due. Rollups of a released version are recomputed while
+    /// their samples are stored; deleted rollups are not.
     pub fn current_marks(&self, of: &Voter) -> Vec<Mark> {
         let lacks_samples =
             |rows: &Entry| self.overlapping(rows.from, rows.to, Some(of)).any(|(_, it)| it.is_gone(Kind::Raw));
@@ -194,7 +194,7 @@ impl Index {
         self.blocks.get(&(chain as u32, number)).copied()
     }
 
-    /// The payload of a block was found right, and has this checksum.
+    /// Records the checksum of a verified payload.
     pub fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
         let chain = self.chains.iter().position(|existing| existing == chain);
         if let Some(entry) = chain.and_then(|chain| self.blocks.get_mut(&(chain as u32, number))) {
@@ -202,7 +202,8 @@ impl Index {
         }
     }
 
-    /// A block could not be read as this entry says. Returns false if that is no news, or the entry is outdated.
+    /// Marks a block that could not be read at this entry. Returns false if it is already marked or the entry is
+    /// outdated.
     pub fn mark_damaged(&mut self, read: &Entry) -> bool {
         let is_current = |existing: &&mut Entry| {
             existing.line == read.line && (read.payload.is_none() || existing.payload.is_some())
@@ -218,8 +219,7 @@ impl Index {
         true
     }
 
-    /// All blocks that tell of a time from this one until before the other, with their chain and number. Of one chain
-    /// alone if there is one. In no particular order.
+    /// All blocks that overlap `from..to`, with their chain and number, unordered. `of` restricts them to one chain.
     pub fn overlapping(&self, from: Wall, to: Wall, of: Option<&Voter>) -> impl Iterator<Item = ((u32, u64), Entry)> {
         let of = of.map(|of| self.chains.iter().position(|chain| chain == of));
         let is_meant = move |chain: u32| of.is_none_or(|of| of == Some(chain as usize));
@@ -247,7 +247,7 @@ impl Index {
         found.into_iter().map(|(_, entry)| entry).collect()
     }
 
-    /// The blocks of a chain whose payloads are held.
+    /// The blocks of a chain whose payloads are stored.
     pub fn marks(&self, of: &Voter) -> Vec<Mark> {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
         let existing = all.filter(|(_, entry)| entry.payload.is_some());
@@ -256,7 +256,7 @@ impl Index {
             .collect()
     }
 
-    /// Where a part of this time ends whose blocks have so many samples at most, or one block more.
+    /// The end of a prefix of `from..to` whose blocks have at most `samples_max` samples, or one block more.
     pub fn part(&self, from: Wall, to: Wall, samples_max: u64) -> Wall {
         let mut found = self.between(from, to, None);
         found.sort_by_key(|entry| entry.from);
@@ -285,7 +285,7 @@ impl Index {
         self.headers + self.segments.values().map(|segment| segment.bytes).sum::<u64>()
     }
 
-    /// Where the next payload of this class goes, if files are to have so many bytes.
+    /// File and offset for the next payload of this class, with files limited to `bytes_max`.
     pub fn room(&self, class: Class, bytes_max: u64) -> (u32, u64) {
         let newest = self.of_class(class).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
         let fresh = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
@@ -298,7 +298,7 @@ impl Index {
         these.map(|(number, segment)| (*number, segment))
     }
 
-    /// The files of a class but for the one that is written to, that whose newest time is the oldest first.
+    /// The files of a class except the active one, in ascending order of their newest time.
     pub fn closed_files(&self, class: Class) -> Vec<u32> {
         let mut files: Vec<_> = self.of_class(class).rev().skip(1).map(|(number, file)| (file.to, number)).collect();
         files.sort_unstable();

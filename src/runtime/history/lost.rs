@@ -9,7 +9,7 @@ use sensorctl_core::roster::{Roster, Welcome};
 use sensorctl_core::time::Wall;
 
 const FILE: &str = "lost-history.json";
-/// With a gateway's name, what an incomplete answer calls these readings.
+/// Prefix of the gateway name under which an incomplete response lists these readings.
 pub const LOST_DISK_OF: &str = "the lost disk of ";
 
 /// The lost period. If its record cannot be read, any reading may be missing.

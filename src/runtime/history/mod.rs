@@ -1,18 +1,18 @@
-//! The history that a gateway keeps: its own tail, and the blocks of all chains that it holds.
+//! A gateway's stored history: its own tail, and its blocks of all chains.
 //!
 //! ```text
-//! tail-0, tail-1      pieces that are in no block yet: see `tail`
-//! copies-0, copies-1  the same of the gateways whose keeper this one is
-//! inventory           which pieces the own blocks have, so that none is taken twice
+//! tail-0, tail-1      unsealed segments: see `tail`
+//! copies-0, copies-1  replicas of the tails of other gateways
+//! inventory           the segments in the own blocks, so that none is sealed twice
 //! thinned             the numbers of the files of payloads that were deleted to make room
 //! headers             a line for each block, for ever: see `headers`
-//! payloads-000001 …   payloads, one behind the other: samples, or rows of minutes, or of hours
+//! payloads-000001 …   concatenated payloads: samples, minute rollups or hour rollups
 //! ```
 //!
-//! When the history is longer than it may be, the file of payloads that is oldest by what it holds goes as a whole.
-//! Samples have 60% of the room, rows of minutes 30, those of hours 10. What a rule retains goes last: see `retention`.
+//! When the history exceeds its size limit, the payload file with the oldest data is deleted. Samples get 60% of the
+//! space, minute rollups 30% and hour rollups 10%. Data that a rule retains goes last: see `retention`.
 //!
-//! Unlike the store, it never stops a gateway: what is damaged is set aside, and what cannot be written is said.
+//! Unlike the store, it never stops a gateway: damaged data is set aside, and write failures are reported.
 //!
 //! Invariant: what [`History::keep`] accepted is found again, and nothing else is ever handed out as history.
 
@@ -55,7 +55,7 @@ use tail::Tail;
 #[doc(hidden)]
 pub use unsealed::Unsealed;
 
-/// Room for a history if nobody says otherwise.
+/// Default size limit of a history.
 pub const SIZE_MAX: u64 = 1 << 30;
 const INVENTORY: &str = "inventory";
 
@@ -69,13 +69,13 @@ struct Inner {
     me: Voter,
     folder: Folder,
     size_max: u64,
-    /// Held for moments only: a reader waits for no disk.
+    /// Locked only briefly, so that readers never wait for the disk.
     index: Mutex<Index>,
-    /// Held by whoever writes.
+    /// Locked during a write.
     tails: Mutex<Tails>,
-    /// What is known to be due for summing up, the next one last. To find it takes a pass over all blocks.
+    /// The rollups known to be due, the next one last. Finding them takes a pass over all blocks.
     due: Mutex<Vec<Due>>,
-    /// The rules that say how each channel is summed up, and the region that they are applied to.
+    /// The rules for each channel's rollups, and the region they are applied to.
     profiles: RwLock<Option<(LiveRules, RegionId)>>,
 }
 
@@ -85,26 +85,26 @@ struct Tails {
     copies: Tail<Voter>,
 }
 
-/// How much room a history takes.
+/// A history's disk usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes of its blocks. The tail takes less than a megabyte more.
     pub bytes: u64,
     /// The size limit, in bytes.
     pub size_max: u64,
-    /// The time from which on all readings are held, if a block holds any.
+    /// The time since which all readings are stored, if any block has some.
     pub earliest: Option<Wall>,
-    /// The same for rows of minutes and of hours.
+    /// The same for minute and hour rollups.
     pub summed_up: [Option<Wall>; 2],
     /// Bytes written within the last 24 hours, or since the start: whole pages, as a flash card counts them.
     pub written: u64,
 }
 
 impl History {
-    /// Keeps these after all earlier ones. They are durable when this returns.
+    /// Appends these items. They are durable when this returns.
     ///
     /// # Errors
-    /// The cause and the way out. Some items may have been stored; storing them again does no harm.
+    /// The cause and a hint. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
         let mut tails = self.0.tails.lock().expect("no holder panics");
         self.write_down(&mut tails, items).map_err(|error| self.hint(&error))
@@ -142,7 +142,7 @@ impl History {
                 }
             }
         }
-        // Pieces in memory are with the node, and nothing outlives that.
+        // The node already has the segments in memory, and an in-memory history does not outlive it.
         if self.is_in_memory() {
             return Ok(());
         }
@@ -157,7 +157,7 @@ impl History {
         Ok(())
     }
 
-    /// How much room it takes, and since when it goes back.
+    /// Disk usage and time coverage.
     pub fn usage(&self) -> Usage {
         let mut index = self.index();
         Usage {
@@ -178,7 +178,7 @@ impl History {
         self.0.index.lock().expect("no holder panics")
     }
 
-    /// What to do about what the operating system says.
+    /// A hint for an I/O error.
     fn hint(&self, error: &io::Error) -> String {
         let Folder::Disk { dir, .. } = &self.0.folder else { return error.to_string() };
         let dir = dir.display();
@@ -194,7 +194,7 @@ impl History {
     }
 }
 
-/// The room for a history in this data directory: what was chosen, or, if nobody chose, a tenth of the disk at most.
+/// The size limit for this data directory: the configured one, or by default at most a tenth of the disk.
 pub fn room(dir: Option<&Path>, size_max: u64) -> u64 {
     match dir.and_then(disk_bytes) {
         Some(disk) if size_max == SIZE_MAX => size_max.min(disk / 10),

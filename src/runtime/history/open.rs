@@ -22,8 +22,8 @@ const FOLDER: &str = "history";
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 impl History {
-    /// Takes up the history of the store `me` in this data directory, or begins one there; without any, one in memory.
-    /// It takes `size_max` bytes at most, and writes as far as the store beside it.
+    /// Opens or creates the history of the store `me` in this data directory, or in memory without one. It uses at most
+    /// `size_max` bytes, with the same durability as the store.
     pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
         let Some(dir) = dir.map(|dir| dir.join(FOLDER)) else {
             let folder = Folder::Memory(Mutex::default());
@@ -80,7 +80,7 @@ impl History {
     }
 }
 
-/// What stands in a folder.
+/// The contents of a history folder.
 #[derive(Default)]
 struct Contents {
     index: Index,
@@ -126,7 +126,7 @@ impl Contents {
         Ok(contents)
     }
 
-    /// Marks as damaged those of the blocks without their payload that were not thinned.
+    /// Marks blocks as damaged if their payload is missing and was not pruned.
     fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Spot))]) {
         let index = &mut self.index;
         let thinned = damage::thinned(folder).unwrap_or_else(|| {
@@ -135,7 +135,7 @@ impl Contents {
             let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
             let gone: BTreeSet<u32> = gone.filter(|_| bytes > size_max).collect();
             if !gone.is_empty() {
-                // If this fails, the next start comes to the same.
+                // If this fails, the next start reaches the same result.
                 let _ = damage::note_thinned(folder, gone.iter().copied());
             }
             gone

@@ -15,27 +15,27 @@ use sensorctl_core::series;
 use sensorctl_core::series::{Kind, Sample, Series, Source, Span};
 use sensorctl_core::time::Wall;
 
-/// Says which readings are asked for.
+/// Selects the requested series.
 pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
 /// Samples in the blocks of a part, if there are several.
 const PART_SAMPLES: u64 = 200_000;
 
-/// Where samples stand, in the order in which they were written.
+/// The location of samples, ordered as written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
-    /// The latest life of its chain, and its number.
+    /// The latest incarnation of its chain, and its number.
     Block(Hlc, u64),
     Piece(usize),
 }
 
 /// The earliest samples that were found so far.
 struct Found {
-    /// Each with whether it is of its own gateway's chain, which counts before others.
+    /// The flag is true for the chain of the sensor's own gateway, which takes precedence.
     parts: Vec<((bool, Place), Source, Vec<Sample>)>,
     len: usize,
     count: usize,
-    /// Nothing is held from this time on.
+    /// Exclusive end of the collected samples.
     to: Wall,
 }
 
@@ -61,7 +61,7 @@ impl Found {
         }
         self.parts.retain(|(.., samples)| !samples.is_empty());
         self.len = self.parts.iter().map(|(.., samples)| samples.len()).sum();
-        // Very many may be of one time.
+        // Many samples may share one timestamp.
         self.count = self.count.max(self.len / 2);
     }
 
@@ -84,7 +84,7 @@ impl History {
         self.load(entry)
     }
 
-    /// What a block holds, and the last piece of the tail that is in it or in an earlier one.
+    /// A block's kind, and the last tail segment covered by it or an earlier block.
     pub fn covers(&self, chain: &Voter, number: u64) -> Option<(Kind, TailPosition)> {
         let mut entry = self.index().get(chain, number)?;
         entry.payload = None;
@@ -92,7 +92,7 @@ impl History {
         Some((block.header.kind, block.covers))
     }
 
-    /// The first block of a chain whose samples are still held.
+    /// The first block of a chain whose samples are still stored.
     pub fn first(&self, chain: &Voter) -> Option<u64> {
         let marks = self.index().marks(chain);
         marks.into_iter().filter(|mark| mark.kind == Kind::Raw).map(|mark| mark.number).min()
@@ -103,8 +103,8 @@ impl History {
         self.index().part(from, to, PART_SAMPLES)
     }
 
-    /// The samples of the wanted channels from one time until before another, in all blocks that are held. Of several at
-    /// one time, that in the chain of the sensor's own gateway counts, and then that with the higher number.
+    /// The samples of the wanted channels in `from..to`, from all stored blocks. At equal timestamps the chain of the
+    /// sensor's own gateway wins, then the higher number.
     ///
     /// Takes memory for all of them, a hundred bytes each: ask for long times [part](Self::part) by part.
     pub fn read(&self, from: Wall, to: Wall, wanted: SeriesFilter<'_>) -> Series {
@@ -140,7 +140,7 @@ impl History {
         self.collect(Vec::new(), unsealed, (from, to), wanted, count)
     }
 
-    /// The first time from this one on of which anything may be held.
+    /// The first time at or after `from` that may have data.
     #[doc(hidden)]
     pub fn next_time(&self, from: Wall, unsealed: &Unsealed) -> Option<Wall> {
         let sealed = self.index().next_time(from);
@@ -192,7 +192,7 @@ impl History {
         found.finish()
     }
 
-    /// Reads a block. What is damaged counts as gone, and is asked for.
+    /// Reads a block. A damaged one is treated as missing and requested from peers.
     pub(super) fn load(&self, entry: Entry) -> Option<Block> {
         let folder = &self.0.folder;
         let read = |file: &str, spot: Spot| match folder.read_at(file, spot.at, spot.length as usize) {

@@ -49,7 +49,7 @@ impl History {
         let entries = |file: u32| files.get(&file).into_iter().flatten();
         let retained = |file| entries(file).rev().filter_map(|it| self.load(*it)).filter(|it| self.is_retained(it));
         let newest = |file| entries(file).map(|entry| entry.to).max();
-        // Once its time is over, a retained file takes its turn with the other samples.
+        // Once its retention expires, a retained file is deleted in order with the other samples.
         let oldest = self.index().closed_files(Class::Of(Kind::Raw)).first().copied();
         let mut older = closed.iter().copied().filter(|file| oldest.is_none_or(|it| newest(*file) <= newest(it)));
         if let Some(expired) = older.find(|file| retained(*file).next().is_none()) {

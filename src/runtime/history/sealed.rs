@@ -1,4 +1,4 @@
-//! Blocks as they stand on disk, for those who check them themselves: nothing is left out because it is wrong.
+//! Unverified access to the blocks on disk, including corrupt ones, for callers that verify them.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! Rows of minutes and hours: read from blocks of them, and made from samples where those say more.
+//! Minute and hour rollups: read from rollup blocks, or computed from samples where those are more complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,15 +28,15 @@ pub struct SummaryQuery<'a> {
     pub recent: &'a Series,
 }
 
-/// A time of which all rows have to be found in the same way.
+/// A time range whose rollups are all obtained in the same way.
 #[derive(Debug)]
 struct Stretch {
     time: Due,
-    /// The newest rows of each chain, if there are any.
+    /// The newest rollups of each chain, if any.
     sums: Vec<Entry>,
-    /// Blocks that those rows do not sum up.
+    /// Blocks that those rollups do not cover.
     newer: Vec<Entry>,
-    /// Whether the rows say all that there is to say.
+    /// Whether the rollups are complete.
     is_summed_up: bool,
     /// Whether samples are gone.
     is_thinned: bool,
@@ -54,13 +54,13 @@ impl Stretch {
 }
 
 impl History {
-    /// From now on channels are summed up by the rules in effect, as they apply to this region.
+    /// Makes rollups follow the live rules as they apply to this region.
     #[doc(hidden)]
     pub fn follow(&self, rules: LiveRules, region: RegionId) {
         *self.0.profiles.write().expect("no holder panics") = Some((rules, region));
     }
 
-    /// How a channel with this unit is summed up.
+    /// The rollup profile of a channel with this unit.
     #[doc(hidden)]
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
         let profiles = self.0.profiles.read().expect("no holder panics");
@@ -79,7 +79,7 @@ impl History {
         profiles.as_ref().map(of).unwrap_or_default()
     }
 
-    /// Sums up what is due of this gateway's own chain.
+    /// Computes the rollups that are due in this gateway's own chain.
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
         let mut pending = self.0.due.lock().expect("no holder panics");
@@ -97,7 +97,7 @@ impl History {
         Some(due.seal(&rows))
     }
 
-    /// Rows of a time: of minutes or of hours, whichever it says.
+    /// The minute or hour rollups that `time` specifies.
     pub fn rows(&self, time: Due, question: &SummaryQuery<'_>) -> Table {
         self.rows_of(time, time.kind, None, question)
     }
@@ -110,7 +110,7 @@ impl History {
         all.filter(|stretch| stretch.is_thinned).map(|stretch| stretch.time).collect()
     }
 
-    /// The rows of a time, put together to those of `length` as early as possible: hours need little memory.
+    /// The rollups of a time range, merged to `length` as early as possible, since hours need little memory.
     fn rows_of(&self, time: Due, length: Kind, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Table {
         let mut all = Table::new();
         let stretches = stretches(&self.index(), time, chain, question);
@@ -138,8 +138,8 @@ impl History {
         all
     }
 
-    /// Brings the stored rows of a time up to date of which some samples are gone. A channel whose samples are all held is
-    /// summed up again; to the others, the newer samples are added.
+    /// Updates the stored rollups of a partly pruned time range. A channel that still has all its samples is
+    /// recomputed; for the others, the newer samples are added.
     fn add_late(
         &self,
         rows: &mut Table,
@@ -238,7 +238,7 @@ impl History {
         )
     }
 
-    /// Adds rows of samples that the others do not sum up.
+    /// Adds rollups of samples that the existing ones do not cover.
     fn add(&self, into: &mut Table, other: Table, length: Kind) {
         for (source, mut rows) in other {
             if let Some(existing) = into.remove(&source) {
@@ -270,7 +270,7 @@ struct Known {
     is_thinned: bool,
 }
 
-/// Cuts a time into stretches. Rows sum up hours or days as a whole, or nothing of them.
+/// Splits a time range into stretches. Rollups cover an hour or day entirely or not at all.
 fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &SummaryQuery<'_>) -> Vec<Stretch> {
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
     let first = time.from.as_millis() / length;

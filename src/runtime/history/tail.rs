@@ -1,17 +1,16 @@
-//! Pieces on disk that are in no block yet: the own tail in one pair of files, and copies of other tails in another.
+//! Unsealed segments on disk: this gateway's tail in one pair of files, and replicas of other tails in another.
 //!
-//! It is written once a minute, so each record begins a page: a flash card wears out by pages written, and most records
-//! take one. Two files take turns. When a block has covered most of one, the next record begins the other with all
-//! pieces that are left, and what stood there is written over in place. So one of them always has everything, whenever
-//! the power fails.
+//! The tail is written once a minute, so records are page-aligned: flash wears per page written, and most records fit
+//! in one. Two files alternate. When a block has covered most of one, the next record overwrites the other in place
+//! from its start, with all remaining segments. So one file is always complete, whenever the power fails.
 //!
 //! A file grows by many pages at a time, filled with zeros: each time it grows, the file system writes as much again.
 //!
 //! ```text
 //! checksum of all that follows    8 bytes
-//! round                           8 bytes, one more each time the files take turns
+//! round                           8 bytes, incremented at each switch of files
 //! length                          4 bytes
-//! pieces, packed                  each: life, number, length, samples; of copies first the gateway and its store
+//! segments, packed                each: incarnation, number, length, samples; replicas start with gateway and store
 //! ```
 
 use std::collections::BTreeMap;
@@ -25,18 +24,18 @@ use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
 use sensorctl_core::keeping::{Piece, TailPosition};
 
-/// What a flash card writes at least.
+/// The smallest write of a flash card.
 pub(super) const PAGE_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 20;
-/// The files take turns when one is longer, also if no block has covered anything.
+/// Switch files beyond this length, even if no block has covered anything.
 const FILE_BYTES_MAX: usize = 4 << 20;
 /// The files grow by this.
 const GROWTH_BYTES: usize = 64 << 10;
 
-/// Whose pieces a pair of files has.
+/// The owner of the segments in a pair of files.
 pub(super) trait Owner: Clone + Ord + Sized {
     const FILES: [&str; 2];
-    /// Whether pieces that were dropped may come back after a start.
+    /// Whether dropped segments may reappear after a restart.
     const READS_ALL_ROUNDS: bool;
 
     fn put(&self, bytes: &mut Vec<u8>);
@@ -90,7 +89,7 @@ impl<O> Default for Tail<O> {
 }
 
 impl Tail<()> {
-    /// A durable block covers all pieces up to this one.
+    /// A durable block covers all segments up to this one.
     pub fn cover(&mut self, up_to: TailPosition) {
         let before = self.pieces.len();
         self.pieces.retain(|((), position), _| *position > up_to);
@@ -101,17 +100,17 @@ impl Tail<()> {
 }
 
 impl<O: Owner> Tail<O> {
-    /// Reads all pieces that can be read. Of the own tail also those that a block covers already.
+    /// Loads all readable segments. For the local tail this includes those already covered by a block.
     pub fn open(folder: &Folder) -> Self {
         let mut tail = Self::default();
-        // What cannot be read is with other gateways.
+        // Other gateways have replicas of unreadable data.
         let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
         tail.lengths = files.each_ref().map(Vec::len);
         let mut records = Vec::new();
         for file in &files {
             let mut at = 0;
             while at < file.len() {
-                // Behind a record that is damaged or cut short stands the next one, if there is any.
+                // A valid record may follow a damaged or torn one.
                 let found = record(&file[at..]);
                 at += found.map_or(PAGE_BYTES, |(_, packed)| (HEAD_BYTES + packed.len()).next_multiple_of(PAGE_BYTES));
                 records.extend(found);
@@ -124,27 +123,27 @@ impl<O: Owner> Tail<O> {
         tail
     }
 
-    /// The pieces that are held, with their owners.
+    /// The stored segments, with their owners.
     pub fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Piece>)> {
         self.pieces.iter().map(|((owner, _), piece)| (owner, piece))
     }
 
-    /// Leaves a piece out from the next write on. Returns false if it is not held.
+    /// Omits a segment from later writes. Returns false if it is not stored.
     pub fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
         let was_held = self.pieces.remove(&(owner.clone(), position)).is_some();
         self.end = if was_held { None } else { self.end };
         was_held
     }
 
-    /// Whether a file of this length is better begun anew.
+    /// Whether to switch files at this length.
     fn is_full(&self, length: usize) -> bool {
         length > FILE_BYTES_MAX && length / 4 > self.pieces.values().map(|piece| piece.samples.len()).sum()
     }
 
-    /// Adds pieces, and returns how many bytes were written.
+    /// Adds segments, and returns the number of bytes written.
     ///
     /// # Errors
-    /// What the operating system says. The pieces may be found by the next start, or not.
+    /// Any I/O error. The segments may be found by the next start, or not.
     pub fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Piece>)>) -> io::Result<usize> {
         self.pieces.extend(new.iter().map(|(owner, piece)| ((owner.clone(), piece.place), Arc::clone(piece))));
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
@@ -167,7 +166,7 @@ impl<O: Owner> Tail<O> {
     }
 }
 
-/// The round of the record that begins here, and its pieces.
+/// The round and segments of the record that begins here.
 fn record(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (sum, rest) = bytes.split_first_chunk()?;
     let (round, packed) = rest.split_first_chunk()?;
@@ -178,7 +177,7 @@ fn record(bytes: &[u8]) -> Option<(u64, &[u8])> {
     is_sound.then_some((u64::from_le_bytes(*round), packed))
 }
 
-/// The names of channels stand in each piece: together they take half the room.
+/// Each segment repeats the channel names, so packing them together halves the size.
 fn pack<'a, O: Owner + 'a>(pieces: impl Iterator<Item = (&'a O, &'a Arc<Piece>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
     for (owner, Piece { place, samples }) in pieces.map(|(owner, piece)| (owner, &**piece)) {

@@ -9,10 +9,10 @@ use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::{self, Picker, Sample, Source};
 use sensorctl_core::time::Wall;
 
-/// Samples that are held unpacked. Further pieces are unpacked each time that they are needed.
+/// Maximum samples cached unpacked. Further segments are unpacked on each use.
 const UNPACKED_MAX: usize = 10_000;
 
-/// The pieces that have wanted samples, earlier ones first.
+/// The segments with wanted samples, oldest first.
 #[derive(Default)]
 pub struct Unsealed(Vec<Part>);
 

@@ -8,7 +8,7 @@ use crate::history::{History, headers, payloads};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series::{Kind, has_details, has_tallies};
 
-/// So many files of payloads make a full history: it loses that part of itself at a time.
+/// Number of payload files in a full history. Pruning deletes one at a time.
 const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 

@@ -1,4 +1,4 @@
-//! Tells watchers which entries have changed. Each has a queue of its own, and is woken only for what it wants.
+//! Notifies watchers of changed entries. Each has its own queue and is woken only for matching keys.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -7,13 +7,13 @@ use std::task::{Context, Poll, Waker};
 use sensorctl_core::state::entry::{Entry, Key};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Changes that a slow watcher may fall behind before it is told that it missed some.
+/// How many changes a slow watcher may lag before it is notified of a gap.
 const QUEUED_MAX: usize = 16 * 1024;
 /// Bytes that the queues of all watchers may take together. Beyond it the longest queues lose their older half.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
-/// They are counted each time that they may have grown by this much.
+/// Recount the queues whenever they may have grown by this much.
 const COUNT_AFTER_BYTES: usize = 16 * 1024 * 1024;
-/// What a change takes besides its value.
+/// Overhead of a change besides its value.
 const CHANGE_BYTES: usize = 128;
 /// An empty queue keeps room for this many.
 const IDLE_CAPACITY: usize = 64;
@@ -72,7 +72,7 @@ fn bytes_of(change: &Change) -> usize {
     CHANGE_BYTES + change.1.value.as_str().len()
 }
 
-/// What these queues take. A change that several of them hold counts once.
+/// Memory used by these queues. A shared change counts once.
 fn bytes_in(queues: &[Arc<Mutex<Queue>>]) -> usize {
     let share = |change: &Change| size_of::<Change>() + bytes_of(change) / Arc::strong_count(change);
     queues.iter().map(|queue| lock(queue).waiting.iter().map(share).sum::<usize>()).sum()
@@ -97,7 +97,7 @@ impl Changes {
         lock(&self.0).take()
     }
 
-    /// The same, and wakes the task once there is one.
+    /// Takes the oldest change, or wakes the task once there is one.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Change, Missed>> {
         let mut queue = lock(&self.0);
         let Some(next) = queue.take() else {

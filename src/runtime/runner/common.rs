@@ -1,4 +1,4 @@
-//! What the nodes of one process have in common, if there are many.
+//! Caches shared by the nodes of one process, if there are many.
 //!
 //! They all receive the same values, and hold one copy of each. After a checkpoint they all make the same body from the same
 //! bytes, and compare the same two bodies for their neighbours. The result of a [`Work`] depends on nothing else, so the first
@@ -16,9 +16,9 @@ use sensorctl_core::work::{Done, Work};
 const NODES_MIN: usize = 10;
 /// Number of results that are kept. Nodes that have missed a checkpoint begin with another body than the rest.
 const RESULTS_CACHED: usize = 8;
-/// Number of places for values. A value takes the place of an earlier one with a like hash.
+/// Number of value cache slots. A value evicts an earlier one that hashes to the same slot.
 const VALUES_CACHED: usize = 16 * 1024;
-/// Longer values are not shared, which bounds the memory of these places.
+/// Longer values are not shared, which bounds the cache's memory.
 const VALUE_BYTES_MAX: usize = 1024;
 
 static OF_PROCESS: LazyLock<Common> = LazyLock::new(Common::default);
@@ -34,7 +34,7 @@ struct Cache {
 }
 
 impl Common {
-    /// Those of this process.
+    /// The cache of this process.
     pub fn of_process() -> Self {
         OF_PROCESS.clone()
     }

@@ -1,4 +1,4 @@
-//! What came of the last dial to each address, for people who wonder why gateways do not find each other.
+//! The outcome of the last dial to each address, for diagnosing connectivity.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -7,7 +7,7 @@ use tracing::info;
 
 use sensorctl_core::system::Addr;
 
-/// Addresses whose failures are kept.
+/// Maximum addresses with a recorded failure.
 const KEPT_MAX: usize = 64;
 
 /// Addresses that could not be reached, each with the reason.
@@ -15,7 +15,7 @@ const KEPT_MAX: usize = 64;
 pub struct Dials(Mutex<BTreeMap<Addr, String>>);
 
 impl Dials {
-    /// Takes note of a dial. A failure is logged when it is new or another one than before.
+    /// Records a dial. A failure is logged only if it is new or has changed.
     pub(super) fn note(&self, addr: &Addr, outcome: Result<(), String>) {
         let mut failed = self.failed();
         let Err(why) = outcome else {

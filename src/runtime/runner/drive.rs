@@ -44,7 +44,7 @@ pub(super) struct Driver {
     fx: Vec<Effect>,
     alarm: Timer,
     lateness: Lateness,
-    /// The node's task. `None` before it runs and after the end: then nobody else may feed the node.
+    /// The node's task. `None` before it starts and after it ends, when no other task may feed the node.
     task: Option<Waker>,
     end: Option<Result<StopReason, StopError>>,
 }
@@ -92,13 +92,13 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
     let end = loop {
         match poll_fn(|cx| lock().poll(cx)).await {
             Some(end) => break end,
-            // Whoever fills the queues gets a turn.
+            // Yield to the producers.
             None => tokio::task::yield_now().await,
         }
     };
     if let Err(StopError::Storage(error)) = &end {
-        // The node must stop (C11). It tells the others why, which needs no disk. Nothing that waits for a write leaves the node,
-        // since no write is done any more.
+        // The node must stop (C11). It announces the reason, which needs no disk. Messages that wait for a write are
+        // never sent, since no more writes complete.
         lock().handle(Event::Ailing { reasons: vec![format!("has stopped: {error}")] });
         let until = clock.now().mono + LAST_WORDS;
         while lock().end.is_none() && clock.now().mono < until {
@@ -126,7 +126,7 @@ impl Driver {
         }
     }
 
-    /// Handles what waits and what is due. Gives the node's end, or `None` if it has more to do once other tasks have run.
+    /// Handles queued inputs and due timers. Returns the node's exit, or `None` if it has more to do after yielding.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<StopReason, StopError>>> {
         self.task.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
         if let Some(due) = self.alarm.take_rung()
@@ -155,7 +155,7 @@ impl Driver {
         Poll::Ready(self.end.take())
     }
 
-    /// Frees what long inputs have needed.
+    /// Shrinks buffers after large inputs.
     fn give_back_room(&mut self) {
         if self.fx.capacity() > EFFECTS_IDLE_CAPACITY {
             self.fx = Vec::new();
@@ -163,7 +163,7 @@ impl Driver {
         self.performer.give_back_room();
     }
 
-    /// Handles an input, and wakes the node's task if that leaves something to do before its alarm rings.
+    /// Handles an input, and wakes the node's task if there is work before its timer fires.
     fn take_from_another_task(&mut self, input: Input) {
         self.take(input);
         if (self.end.is_some() || self.performer.has_more() || self.node.deadline() < self.alarm.at)
@@ -218,11 +218,11 @@ impl Driver {
     }
 }
 
-/// What waits for the node. The first queue has the next turn.
+/// The node's input queues. The first is polled next.
 pub(super) struct Queues(pub [mpsc::Receiver<Input>; 2]);
 
 impl Queues {
-    /// What waits, of both in turns. If nothing does, the task is woken when something comes.
+    /// Takes an input, alternating between the queues. If both are empty, the task is woken by the next input.
     fn take(&mut self, cx: &mut Context<'_>) -> Option<Input> {
         for _ in 0..self.0.len() {
             let next = self.0[0].poll_recv(cx);
@@ -237,8 +237,8 @@ impl Queues {
 
 /// Wakes the node no later than its deadline.
 ///
-/// A node that is woken early does nothing, so an alarm is left where it is when the deadline moves away: with every
-/// event that comes it moves a little, and setting a timer is dearer than many an event.
+/// An early wake-up is harmless, so the timer is not reset when the deadline moves later. Every event moves it a
+/// little, and setting a timer costs more than many events do.
 struct Timer {
     sleep: Pin<Box<Sleep>>,
     at: Mono,
@@ -249,7 +249,7 @@ impl Timer {
         Self { sleep: Box::pin(tokio::time::sleep_until(instant(Mono::NEVER).into())), at: Mono::NEVER }
     }
 
-    /// The time for which it was set, if it has rung.
+    /// The timer's deadline, if it has fired.
     fn take_rung(&mut self) -> Option<Mono> {
         (self.at != Mono::NEVER && self.sleep.is_elapsed()).then(|| std::mem::replace(&mut self.at, Mono::NEVER))
     }

@@ -1,4 +1,4 @@
-//! What the rest of the process holds of a running node.
+//! The handle to a running node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -23,13 +23,13 @@ use sensorctl_core::system::OutputProgress;
 use sensorctl_core::time::Now;
 use sensorctl_core::view::View;
 
-/// Why a question was not answered.
+/// Why a request got no reply.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
     /// The node has stopped.
     #[error("the node has stopped")]
     Stopped,
-    /// The answer did not come in time. What was asked may still happen.
+    /// No reply in time. The request may still take effect.
     #[error("no answer within {} ms; it may still be done", .0.as_millis())]
     TimedOut(Duration),
 }
@@ -69,7 +69,7 @@ pub async fn answer(mut answered: oneshot::Receiver<Reply>, timeout: Duration) -
 }
 
 impl NodeHandle {
-    /// Asks the node for something and waits for its answer.
+    /// Sends a command and waits for the reply.
     ///
     /// # Errors
     /// [`AskError`] if it has stopped or takes longer than `timeout`.
@@ -77,7 +77,7 @@ impl NodeHandle {
         answer(self.order(command).await?, timeout).await
     }
 
-    /// Asks the node for something, after all that was asked before; [`answer`] waits for what it says.
+    /// Queues a command after all earlier ones; [`answer`] waits for the reply.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if it has stopped.
@@ -87,7 +87,7 @@ impl NodeHandle {
         Ok(answered)
     }
 
-    /// Looks at the node between two events. Keep it short: the node waits.
+    /// Inspects the node between two events. Keep it short: it blocks the node.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if it has stopped.
@@ -103,7 +103,7 @@ impl NodeHandle {
         answered.await.map_err(|_| AskError::Stopped)
     }
 
-    /// What the node knows.
+    /// A snapshot of the node's state.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if it has stopped.
@@ -111,12 +111,12 @@ impl NodeHandle {
         self.inspect(Node::view).await
     }
 
-    /// What came of the last dials.
+    /// The outcomes of the last dials.
     pub fn dials(&self) -> &Dials {
         &self.dials
     }
 
-    /// Hands over what the local sensors said.
+    /// Submits readings of local sensors.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
@@ -125,12 +125,12 @@ impl NodeHandle {
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
     }
 
-    /// Says what is wrong with this gateway, for the others to know.
+    /// Publishes this gateway's problems.
     pub async fn ailing(&self, reasons: Vec<String>) {
         let _ = self.inputs.send(Input::Event(Event::Ailing { reasons })).await;
     }
 
-    /// Says what this gateway does for a target that is told what the cluster knows.
+    /// Publishes this gateway's progress on an output.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
@@ -139,18 +139,18 @@ impl NodeHandle {
         self.inputs.send(event).await.map_err(|_| AskError::Stopped)
     }
 
-    /// Every entry that changes from now on, if `wants` says so of its key. Keep that short: the node waits.
+    /// Subscribes to changes of the keys that `wants` accepts. Keep that short: it blocks the node.
     pub fn watch(&self, wants: impl Fn(&Key) -> bool + Send + 'static) -> Changes {
         self.watchers.add(Box::new(wants))
     }
 
-    /// Asks the node to leave in order; its task ends soon after.
+    /// Starts a graceful leave; the node's task ends soon after.
     pub async fn leave(&self) {
         self.leaving.store(true, Ordering::SeqCst);
         let _ = self.inputs.send(Input::Event(Event::Leave)).await;
     }
 
-    /// Whether it was asked to leave. What it takes from then on may never reach its disk.
+    /// Whether the node is leaving. Writes accepted from then on may never reach its disk.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::SeqCst)
     }
@@ -186,7 +186,7 @@ impl NodeHandle {
         &self.rules
     }
 
-    /// What it was told before it started.
+    /// Its startup parameters.
     pub fn params(&self) -> &Params {
         &self.params
     }

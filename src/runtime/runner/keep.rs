@@ -1,4 +1,4 @@
-//! Keeping a node's history: what it asks is done in order, beside the node, which never waits for it.
+//! Runs a node's history I/O in order and in the background. The node never waits for it.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use sensorctl_core::id::Voter;
 use sensorctl_core::keeping::Keep;
 use sensorctl_core::time::Wall;
 
-/// What is done at a time: all that is to be kept takes one write.
+/// Maximum jobs per batch. All their items are persisted in one write.
 const JOBS_MAX: usize = 64;
 
-/// The check for damage reads a block in this time, and needs this time more for each MiB. It reads all blocks once a day.
+/// The scrub's time per block, and additional time per MiB. It reads all blocks once a day.
 const CHECK_PAUSE: Duration = Duration::from_millis(200);
 const CHECK_PAUSE_PER_MIB: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -31,7 +31,7 @@ enum Job {
     Read { chain: Voter, number: u64 },
 }
 
-/// Hands over what the node asks.
+/// Queues the node's history requests.
 pub(super) struct Keeper {
     jobs: mpsc::UnboundedSender<Job>,
     history: Option<History>,
@@ -39,7 +39,7 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    /// Starts on a history. The task ends when the keeper is dropped and everything is done.
+    /// Starts the history task. It ends when this handle is dropped and all jobs are done.
     ///
     /// It holds on to the store, and so to the lock of the data directory, in which it writes.
     pub fn start(history: Option<History>, storage: Storage, inputs: mpsc::Sender<Input>) -> (Self, JoinHandle<()>) {
@@ -65,14 +65,14 @@ impl Keeper {
                     work(&history, jobs)
                 } else {
                     let history = history.clone();
-                    // Nothing comes of a thread that the end of the process has taken away.
+                    // The thread was cancelled because the process is exiting.
                     let Ok(events) = task::spawn_blocking(move || work(&history, jobs)).await else {
                         return;
                     };
                     events
                 };
                 for event in events {
-                    // A node that has stopped hears no more.
+                    // The node may have stopped.
                     let _ = inputs.send(Input::Event(event)).await;
                 }
             }
@@ -80,7 +80,7 @@ impl Keeper {
         (keeper, task::spawn(task))
     }
 
-    /// Keeps these after all earlier ones.
+    /// Persists these items after all earlier ones.
     pub fn keep(&self, seq: u64, items: Vec<Keep>) {
         let _ = self.jobs.send(Job::Keep { seq, items });
     }
@@ -90,7 +90,7 @@ impl Keeper {
         let _ = self.jobs.send(Job::Read { chain, number });
     }
 
-    /// Sums up what is due. That may take seconds, in which other things are kept.
+    /// Computes the due rollups. That may take seconds, during which writes continue.
     pub fn sum_up(&self, now: Wall) {
         let Some(history) = self.history.clone() else { return };
         let inputs = self.inputs.clone();
@@ -123,7 +123,7 @@ fn damaged(history: &History) -> impl Iterator<Item = Event> + use<> {
     history.take_damaged().into_iter().map(|(chain, number, id)| Event::BlockDamaged { chain, number, id })
 }
 
-/// Does all this, and returns what the node is to hear of it.
+/// Runs the jobs and returns the resulting events for the node.
 fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
     let mut stored = Vec::new();
     let mut all = Vec::new();

@@ -1,9 +1,9 @@
 //! The runtime: one task around one [`Node`], which performs its effects in order and wakes it in time.
 //!
-//! Decides nothing. Everything that happens reaches the node through two short queues that take turns: what peers and
-//! the disk say, and what local sensors and clients do. While one is full, whoever fills it waits: links stop reading, and
-//! TCP tells the peers. A flood at the API so delays no heartbeat, nor peers a client. A short input passes an empty queue: see
-//! [`drive`](mod@drive).
+//! It makes no decisions. All inputs reach the node through two short queues, polled alternately: one for peers and the
+//! disk, one for local sensors and clients. A full queue blocks its producers: links stop reading, and TCP applies
+//! back-pressure. So an API flood delays no heartbeat, and peers delay no client. A short input bypasses an empty
+//! queue: see [`drive`](mod@drive).
 
 mod changes;
 mod common;
@@ -57,9 +57,9 @@ use perform::Performer;
 use queries::Queries;
 pub use queries::QueryError;
 
-/// Messages that may wait for the node: with those of a flood, each may be as long as a flush and take some milliseconds.
+/// Capacity of the peer queue. In a flood, each message may be as large as a flush and take some milliseconds.
 const PEERS_QUEUE: usize = 64;
-/// What may wait of sensors and clients.
+/// Capacity of the queue for sensors and clients.
 const LOCAL_QUEUE: usize = 128;
 
 /// How a node ended.
@@ -73,9 +73,9 @@ pub enum StopError {
     Clone(String),
 }
 
-/// What a node needs of the world to run.
+/// The resources that a node needs to run.
 pub struct Start {
-    /// Who it is, and every number of the protocol.
+    /// Its identity and protocol parameters.
     pub params: Params,
     /// Its clock.
     pub clock: Clock,
@@ -83,28 +83,28 @@ pub struct Start {
     pub listener: Listener,
     /// Its own key and those that it knows, if it has one.
     pub keyring: Option<Arc<Keyring>>,
-    /// Its store, and what that gave back.
+    /// Its store and the recovered state.
     pub opened: Opened,
-    /// Its history, if it keeps any. What that gave back is in `opened`, too.
+    /// Its history, if any. The state recovered from it is also in `opened`.
     pub history: Option<History>,
     /// Seed of its generator.
     pub seed: u64,
     /// Sends the notifications of alarms. Without one, each notification fails.
     pub notifier: Option<Box<dyn Notify>>,
-    /// Told of what the node does, before anybody else is: for measuring.
+    /// Called first for everything the node does; used for measurements.
     pub observer: Option<Observer>,
 }
 
 /// Delivers the notifications of alarms.
 pub trait Notify: Send + Sync {
-    /// Sends one notification. The error says why the receiver did not get it; the node then asks again.
+    /// Sends one notification. After an error the node retries; the error is the reason that delivery failed.
     fn notify<'a>(&'a self, notification: &'a Notification) -> BoxFuture<'a, Result<(), String>>;
 }
 
-/// Looks on while the node works; keep it short, the node waits.
+/// Observes the node's activity. Keep it short: it blocks the node.
 pub type Observer = Box<dyn FnMut(Activity<'_>) + Send>;
 
-/// A look at the node between two events, at the time that it believes.
+/// Inspects the node between two events, with the node's current time.
 type Look = Box<dyn FnOnce(&Node, Now) + Send>;
 
 /// One thing in the node's queue.
@@ -143,7 +143,7 @@ impl Sink for Shared {
 
     async fn event(&self, event: Event) {
         let driver = self.driver.get().expect("it is set before there are links");
-        // A node that has stopped hears no more.
+        // The node may have stopped.
         let _ = give(driver, &self.inputs, Input::Event(event)).await;
     }
 
@@ -258,7 +258,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let stopped = stopped.drop_guard();
     let task = async move {
         let outcome = drive(driver).await;
-        // What was to be kept is on disk before the process ends.
+        // Flush pending history writes before the process exits.
         let _ = stored.await;
         drop((accept, stopped));
         outcome

@@ -27,15 +27,15 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::Activity;
 use sensorctl_core::work::Work;
 
-/// Work that takes no longer is done where it is asked for: a thread is not worth its while.
+/// Work up to this duration runs inline, since a thread would cost more.
 const COMPUTED_AT_ONCE_US: u64 = 1000;
 /// An idle node keeps room for a frame of this size.
 const FRAME_IDLE_CAPACITY: usize = 4096;
-/// Turns of those that compute beside their nodes.
+/// Limits concurrent background computations.
 static TURNS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 
-/// The hands of one node.
+/// Executes the effects of one node.
 pub(super) struct Performer {
     shared: Arc<Shared>,
     watchers: Arc<Watchers>,
@@ -46,12 +46,12 @@ pub(super) struct Performer {
     /// The frame last sent, and what was written into it if that may go to several links.
     frame: Vec<u8>,
     framed: Option<SensorUpdate>,
-    /// Changes that nobody has been told of yet.
+    /// Changes not yet delivered to watchers.
     changed: Vec<Change>,
     links: Links,
-    /// What the node is to hear of at once: links that have taken all, and work that was soon done.
+    /// Events to feed back immediately: drained links, and work done inline.
     at_once: Vec<Event>,
-    /// Who waits for an answer, in the order of asking.
+    /// Pending reply channels, in request order.
     answers: VecDeque<(RequestId, oneshot::Sender<Reply>)>,
     next_request: u64,
     observer: Option<Observer>,
@@ -131,7 +131,7 @@ impl Performer {
         }
     }
 
-    /// What has come of what was performed since the last call.
+    /// The events produced by effects since the last call.
     pub fn take_at_once(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.at_once)
     }
@@ -144,7 +144,7 @@ impl Performer {
     pub fn on_ask(&mut self, answer: oneshot::Sender<Reply>) -> RequestId {
         self.next_request += 1;
         let request = RequestId(self.next_request);
-        // Whoever stopped waiting is forgotten.
+        // Drop abandoned requests.
         self.answers.retain(|(_, answer)| !answer.is_closed());
         self.answers.push_back((request, answer));
         request
@@ -198,7 +198,7 @@ impl Performer {
             }
         }
         self.framed = None;
-        // Peers first: telling a watcher wakes somebody who then wants this processor, or the other one.
+        // Send to peers first: notifying a watcher wakes a task that competes for the CPU.
         if !self.changed.is_empty() {
             self.watchers.publish(&self.changed);
             self.changed.clear();
@@ -211,7 +211,7 @@ impl Performer {
         self.shared.span.in_scope(|| log_notice(notice, &self.shared.metrics));
     }
 
-    /// Frees what long frames have needed.
+    /// Shrinks the buffer after large frames.
     pub fn give_back_room(&mut self) {
         if self.frame.capacity() > FRAME_IDLE_CAPACITY {
             self.frame = Vec::new();
@@ -221,7 +221,7 @@ impl Performer {
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
         self.show(Activity::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
-        // What one has pushed to it, the next often has as well: names that are shared compare at once.
+        // The same push often goes to several links in a row. Shared names compare quickly.
         let again = self.framed.as_ref().is_some_and(
             |framed| matches!(&message, Message::Gossip(GossipMessage::SensorUpdate(update)) if update == framed),
         );
@@ -262,7 +262,7 @@ impl Performer {
             if inputs.is_closed() {
                 return;
             }
-            // What is not done is that of a process that ends: a panic has ended it already.
+            // This fails only while the process exits: a panic would have aborted it already.
             let Ok(done) = task::spawn_blocking(move || shared.common.run(work)).await else { return };
             drop(turn);
             let done = Box::new(done);
@@ -270,7 +270,7 @@ impl Performer {
         });
     }
 
-    /// Tells somebody of an alarm, which may take minutes.
+    /// Sends an alarm notification, which may take minutes.
     #[inline(never)]
     fn notify(&self, notification: Box<Notification>) {
         let shared = self.shared.clone();

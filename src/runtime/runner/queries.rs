@@ -1,4 +1,4 @@
-//! Queries between gateways: the own ones that wait for an answer, and those of others that wait for this gateway's API.
+//! Queries between gateways: outgoing ones that await a response, and incoming ones that await this gateway's API.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -14,9 +14,9 @@ use sensorctl_core::message::QueryMessage;
 use sensorctl_core::message::query::{Ask, Outcome, Part, Query, QueryAnswer};
 use sensorctl_core::roster::Role;
 
-/// Own queries that may wait for an answer.
+/// Maximum pending outgoing queries.
 const OPEN_MAX: usize = 1024;
-/// Queries of others that may wait for the API.
+/// Maximum queued incoming queries.
 const INCOMING_MAX: usize = 256;
 
 /// Why a query got no answer.
@@ -39,7 +39,7 @@ struct State {
     incoming: Option<mpsc::Sender<Query>>,
 }
 
-/// Forgets an open query when its asker stops waiting.
+/// Removes a pending query when its caller stops waiting.
 struct Open<'a>(&'a Queries, u64);
 
 impl Queries {

@@ -1,6 +1,6 @@
 //! What records change in the tables: one list for both the store and its journal.
 //!
-//! Invariant: doing the same changes twice, in order, comes to the same as doing them once.
+//! Invariant: applying a list of changes is idempotent.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use crate::storage::tables;
 use crate::storage::tables::seal;
 use sensorctl_core::hard_state::Record;
 
-/// A table, by the number that the journal calls it.
+/// A table, by its number in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum In {
@@ -59,7 +59,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Adds the changes that a record stands for. The clock's mark is not among them: see `marks`.
+    /// Adds the changes for a record, except the clock watermark: see `marks`.
     pub fn of(record: &'a Record, all: &mut Vec<Self>) {
         let change = match record {
             Record::Cluster(id) => Self::put(In::Meta, tables::CLUSTER.as_bytes(), seal(id)),
@@ -137,7 +137,7 @@ fn text(key: &[u8]) -> &str {
     std::str::from_utf8(key).expect("names are written as text, and the journal checks its bytes")
 }
 
-/// A place in a ledger as bytes: the index, then the group's name.
+/// Encodes a ledger position: the index, then the group's name.
 pub(super) fn ledger_key(group: &str, index: u64) -> Vec<u8> {
     [&index.to_le_bytes()[..], group.as_bytes()].concat()
 }
@@ -147,10 +147,10 @@ fn ledger_position(key: &[u8]) -> (&str, u64) {
     (text(group), u64::from_le_bytes(*index))
 }
 
-/// Length that stands for a part that is not there.
+/// Length that marks an absent key or value.
 const NO_PART: u32 = u32::MAX;
 
-/// Writes changes down: of each the table, the key and the value, both behind their length.
+/// Encodes each change as its table, then its length-prefixed key and value.
 pub(super) fn encode(changes: &[Change<'_>]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(changes.iter().map(Change::encoded_len).sum());
     for Change { table, key, value } in changes {

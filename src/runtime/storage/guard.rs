@@ -1,15 +1,15 @@
-//! Panics of the store's library over a damaged file, caught where a store is read first.
+//! Catches redb's panics on a damaged file while a store is opened.
 //!
-//! redb finds most damage by its checksums and says so; over some bytes it panics. A process that ends there would end
-//! at every start, so what panics while a store is taken up counts as corrupt, and the store is set aside (C11). Any
-//! other panic is a broken invariant and ends the process: see [`abort_on_panic`].
+//! redb reports most damage through its checksums, but panics on some. That would crash every start, so a panic while
+//! opening counts as corruption and the store is set aside (C11). Any other panic is a broken invariant and aborts the
+//! process: see [`abort_on_panic`].
 
 use std::any::Any;
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, set_hook, take_hook};
 
 thread_local! {
-    /// Whether this thread is taking up a store.
+    /// Whether this thread is opening a store.
     static TAKING_UP: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -25,10 +25,10 @@ pub fn abort_on_panic() {
     }));
 }
 
-/// Runs what reads a store for the first time.
+/// Runs the first read of a store, catching panics.
 ///
 /// # Errors
-/// What the panic said. Nothing of what `read` made is left.
+/// The panic message. Nothing of what `read` made is left.
 pub(super) fn guarded<T>(read: impl FnOnce() -> T) -> Result<T, String> {
     let before = TAKING_UP.replace(true);
     // Nothing outlives a panic: the database and all that was read of it are dropped on the way out.

@@ -10,7 +10,7 @@ const DIGITS_MIN: usize = 4;
 const DIGITS_UNIQUE: usize = 12;
 /// Checkpoints read at a time.
 const PAGE: u64 = 10_000;
-/// Newest checkpoints that are looked through: those of two months, at the default interval.
+/// How many of the newest checkpoints are searched: two months at the default interval.
 const SEARCHED_MAX: u64 = 1_000_000;
 
 /// Finds the checkpoint of a ledger whose hash begins with `text`. The inner error says why it names none.

@@ -3,14 +3,14 @@
 //! One commit of the store writes six pages or more of 4 kB, however little changes. A batch in the journal mostly
 //! takes one. The store's own file gets all of them at once when the journal is full, and when the store is opened.
 //!
-//! Each batch stands behind its length and its checksum. The first checksum begins with a number that the store's own
-//! file names, each further one with the checksum before it. So what remains of earlier rounds is never read again, and
-//! the journal is written over from its beginning.
+//! Each batch is prefixed with its length and checksum. The first checksum is seeded with a number in the store's main
+//! file, and each later one with its predecessor. So leftovers of earlier rounds are never replayed, and the journal
+//! can be overwritten from its start.
 //!
-//! The last batch may have been cut short by a crash, and counts as never written: nobody was told that it was durable. A
-//! damaged batch with a sound one of the same round behind it was durable, and the store is corrupt.
+//! A last batch torn by a crash counts as never written, since it was not acknowledged. A damaged batch followed by a
+//! valid one of the same round was durable, so the store is corrupt.
 //!
-//! Invariant: the store's own file with the batches of its journal is all that was ever said to be durable.
+//! Invariant: the store's main file plus its journal contain everything acknowledged as durable.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Longest journal, in bytes.
 pub(super) const JOURNAL_BYTES: usize = 512 * 1024;
-/// A longer batch goes to the store's own file at once: it would be written twice otherwise, to no end.
+/// A larger batch goes straight to the store's main file, to avoid writing it twice.
 const BATCH_BYTES_MAX: usize = 32 * 1024;
 /// Round, length, length again, and checksum.
 const HEAD_BYTES: usize = 20;
@@ -33,11 +33,11 @@ pub(super) struct Journal {
     file: File,
     /// Where the next batch goes.
     end: usize,
-    /// What all batches since the last beginning have in common.
+    /// Identifies the batches since the journal's last restart.
     round: u32,
-    /// What the checksum of the next batch begins with.
+    /// Seed of the next batch's checksum.
     chain: u64,
-    /// Whether batches wait for the disk.
+    /// Whether batches are synced.
     syncs: bool,
 }
 
@@ -49,8 +49,7 @@ impl Journal {
         path.into()
     }
 
-    /// Opens a journal that begins with this number, and reads its batches. With `is_new`, makes the file if it is not
-    /// there.
+    /// Opens a journal with this checksum seed and reads its batches. With `is_new`, creates a missing file.
     ///
     /// # Errors
     /// If the file cannot be read or, unless `is_new`, is gone. [`io::ErrorKind::InvalidData`] if a batch is damaged that
@@ -71,8 +70,8 @@ impl Journal {
         }
     }
 
-    /// Whether a sound batch stands behind the one that could not be read. Either length may be the right one, and so may
-    /// the checksum that is written or that of what is there.
+    /// Whether a valid batch follows the unreadable one. Either length may be correct, as may either the stored or the
+    /// computed checksum.
     fn goes_on_behind_damage(&self, bytes: &[u8]) -> bool {
         let Some((_, lengths, sum, rest)) = head(bytes.get(self.end..).unwrap_or_default()) else { return false };
         lengths.iter().filter_map(|length| rest.get(..*length)).any(|batch| {
@@ -98,7 +97,7 @@ impl Journal {
         let _ = offsets.try_for_each(|offset| self.file.write_all_at(&[0; PAGE_BYTES], offset));
     }
 
-    /// Whether a batch of this length has a place here.
+    /// Whether a batch of this length fits.
     pub fn takes(&self, length: usize) -> bool {
         length <= BATCH_BYTES_MAX && self.end + HEAD_BYTES + length <= JOURNAL_BYTES
     }
@@ -106,7 +105,7 @@ impl Journal {
     /// Writes a batch after all earlier ones, and returns once all of them are on the disk.
     ///
     /// # Errors
-    /// If the disk says no. The batch may be found by the next start, or not.
+    /// If the write fails. The batch may be found by the next start, or not.
     pub fn append(&mut self, batch: &[u8]) -> io::Result<()> {
         if !batch.is_empty() {
             let sum = xxh3_64_with_seed(batch, self.chain);
@@ -119,7 +118,7 @@ impl Journal {
         if self.syncs { self.file.sync_data() } else { Ok(()) }
     }
 
-    /// Begins anew, once the store's own file has all batches and names this number.
+    /// Restarts the journal, once the store's main file has all batches and this seed.
     pub fn restart(&mut self, chain: u64) {
         self.end = 0;
         self.round = chain as u32;
@@ -137,7 +136,7 @@ fn head(bytes: &[u8]) -> Option<(u32, [usize; 2], u64, &[u8])> {
     Some((u32::from_le_bytes(*round), lengths, u64::from_le_bytes(*sum), rest))
 }
 
-/// The batch at this place and its checksum, if it is whole, of this round, and follows on this chain.
+/// The batch at this offset and its checksum, if it is intact, of this round, and continues this chain.
 fn sound(bytes: &[u8], at: usize, round: u32, chain: u64) -> Option<(&[u8], u64)> {
     let (found, lengths, sum, rest) = head(bytes.get(at..)?)?;
     let is_whole = |batch: &&[u8]| !batch.is_empty() && lengths[0] == lengths[1] && found == round;

@@ -1,7 +1,8 @@
 //! The layout of a store, and when it changes.
 //!
-//! Layout 2 has a journal, thins old checkpoints, and writes its clock marks seldom. Layout 3 compresses checkpoints and own
-//! entries. A store keeps its layout until somebody finishes the upgrade, so that the version that made it can open it again.
+//! Layout 2 has a journal, prunes old checkpoints and writes clock watermarks rarely. Layout 3 compresses checkpoints
+//! and own entries. A store keeps its layout until the operator finishes the upgrade, so that the version that created
+//! it can still open it.
 
 use std::fs::{self};
 use std::io;
@@ -16,7 +17,7 @@ use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, 
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, Writing, tables};
 
-/// The layout of the store, for programs that ask while another uses it.
+/// File with the store's layout, readable while another process uses the store.
 const LAYOUT_FILE: &str = "layout";
 /// The newest layout without a journal.
 const PLAIN: u32 = 1;
@@ -29,7 +30,7 @@ impl Storage {
     /// # Errors
     /// [`OpenError::Newer`] if it cannot.
     pub fn check_layout(dir: &Path) -> Result<(), OpenError> {
-        // A store whose layout is not said is older than this file.
+        // A store without a layout file predates that file.
         let content = fs::read_to_string(dir.join(LAYOUT_FILE)).ok();
         match content
             .and_then(|content| content.trim().parse::<u32>().ok())
@@ -45,7 +46,7 @@ impl Storage {
         self.dir.is_some() && self.writing.lock().expect("no holder panics").layout < tables::FORMAT_VERSION
     }
 
-    /// Does what stands in the journal, or begins one in a new store.
+    /// Replays the journal, or creates one in a new store.
     pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
         let (layout, chain) = {
             let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
@@ -72,7 +73,7 @@ impl Storage {
         let file = Journal::path_of(&dir.join(STORE_FILE));
         let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
         let (mut journal, batches) = opened.map_err(|error| match error.kind() {
-            // What was promised last stood there.
+            // It contained the latest acknowledged writes.
             io::ErrorKind::NotFound => OpenFailure::Corrupt(format!("its journal {} is gone", file.display())),
             io::ErrorKind::InvalidData => OpenFailure::Corrupt(format!("its journal {} is damaged", file.display())),
             _ => OpenFailure::Fatal(io_error(dir, error)),
@@ -101,7 +102,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Nobody goes back: a store of an older layout gets the newest.
+    /// Irreversibly upgrades the store to the newest layout.
     pub(super) fn finish_upgrade(&self, writing: &mut Writing) -> Result<(), redb::Error> {
         let Some(dir) = self.dir.as_deref() else { return Ok(()) };
         if writing.layout == tables::FORMAT_VERSION {

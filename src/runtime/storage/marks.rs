@@ -1,13 +1,13 @@
-//! The mark of the hybrid clock, which rises every second or two, and is written to disk once a minute.
+//! The hybrid clock's watermark, which rises every second or two and is persisted once a minute.
 //!
-//! No stamp is issued above the mark, and a gateway starts above it. The mark on disk is a *far* one, a minute ahead.
-//! With it stands the exact mark of that moment and how long the machine had been running. As long as the machine runs
-//! on, that says how far the mark can have come since, and a gateway whose process died starts there. After a new start
-//! of the machine it starts at the far mark.
+//! No stamp is issued above the watermark, and a gateway starts above it. The persisted watermark is a *far* one, a
+//! minute ahead, stored with the exact watermark and the machine's uptime. Within one boot these bound how far the
+//! watermark can have advanced, and a gateway whose process died starts at that bound. After a reboot it starts at the
+//! far watermark.
 //!
-//! In a store of layout 1 the far mark is the exact one, and each is written: its version knows no other way.
+//! In layout 1 the far watermark is the exact one and each is persisted, as the version with that layout requires.
 //!
-//! Invariant: a start is never below a mark that was said to be durable.
+//! Invariant: a gateway never starts below a watermark that was acknowledged as durable.
 
 use std::time::Duration;
 
@@ -18,22 +18,22 @@ use crate::storage::tables;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use sensorctl_core::hlc::Hlc;
 
-/// How far ahead of the exact mark the far one is written.
+/// How far the far watermark is ahead of the exact one.
 const LEAD: Duration = Duration::from_secs(60);
-/// By how much marks may outrun the time since the last write. Beyond it, the wall clock was set forward.
+/// How far watermarks may outrun the time since the last write. More means that the wall clock was set forward.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// A moment in a run of the machine.
+/// An instant within one boot of the machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Moment {
-    /// The name of the run.
+    /// The boot id.
     boot: String,
-    /// Milliseconds since it began, those of sleep included.
+    /// Milliseconds since boot, including suspend.
     ms: u64,
 }
 
 impl Moment {
-    /// `None` where the system does not say.
+    /// `None` if the system does not provide it.
     #[cfg(target_os = "linux")]
     fn now() -> Option<Self> {
         // See proc(5) on boot_id, and clock_gettime(2).
@@ -46,7 +46,7 @@ impl Moment {
         None
     }
 
-    /// The time since an earlier moment of the same run.
+    /// The time since an earlier instant of the same boot.
     fn since(&self, earlier: &Self) -> Option<Duration> {
         if self.boot != earlier.boot {
             return None;
@@ -62,7 +62,7 @@ fn since_boot_ms() -> Option<u64> {
     Some(time.tv_sec as u64 * 1000 + time.tv_nsec as u64 / 1_000_000)
 }
 
-/// An exact mark, and when it was written.
+/// An exact watermark, and when it was written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Near {
     at: Moment,
@@ -70,35 +70,35 @@ struct Near {
 }
 
 impl Near {
-    /// The highest mark that may have been taken up to `now` without another write.
+    /// The highest watermark that may have been accepted by `now` without another write.
     fn bound(&self, now: &Moment) -> Option<Hlc> {
         Some(Hlc::new(self.mark.wall() + now.since(&self.at)? + SLACK, 0))
     }
 }
 
-/// The marks of a store.
+/// A store's watermarks.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    /// The newest mark, on disk or not.
+    /// The newest watermark, persisted or not.
     newest: Hlc,
     far: Hlc,
     near: Option<Near>,
-    /// Whether each mark goes to the disk as it is.
+    /// Whether every exact watermark is persisted.
     is_each_written: bool,
 }
 
 impl Marks {
-    /// Writes each mark from now on.
+    /// Persists every watermark from now on.
     pub fn write_each(&mut self) {
         self.is_each_written = true;
     }
 
-    /// Writes a mark far ahead with the next one, and then seldom.
+    /// Persists a far watermark next time, and rarely after that.
     pub fn write_seldom(&mut self) {
         *self = Self { newest: self.newest, ..Self::default() };
     }
 
-    /// Takes a mark, and adds what has to reach the disk before it counts: nothing, mostly.
+    /// Accepts a watermark, and adds the changes that must be durable first: usually none.
     pub fn take(&mut self, mark: Hlc, changes: &mut Vec<Change<'_>>) {
         self.take_at(Moment::now(), mark, changes);
     }
@@ -110,7 +110,7 @@ impl Marks {
             changes.push(Change::put(In::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
             return true;
         }
-        // A clock that was far ahead and is set right takes its marks back.
+        // Correcting a clock that was far ahead lowers its watermarks.
         let is_below_far = mark <= self.far && self.far <= lead(mark);
         let is_expected = match (&self.near, &now) {
             (Some(near), Some(now)) => near.bound(now).is_some_and(|bound| mark <= bound),
@@ -123,7 +123,7 @@ impl Marks {
         !is_covered
     }
 
-    /// Writes the marks anew if half of the lead is gone: for a write that reaches the disk in any case.
+    /// Piggybacks fresh watermarks on another write if half of the lead is used up.
     pub fn ride_along(&mut self, changes: &mut Vec<Change<'_>>) {
         if !self.is_each_written && self.newest > Hlc::ZERO && self.far.wall() < self.newest.wall() + LEAD / 2 {
             self.renew(Moment::now(), changes);
@@ -140,7 +140,7 @@ impl Marks {
         });
     }
 
-    /// The mark to start from, by what is stored.
+    /// The starting watermark, from the stored ones.
     ///
     /// # Errors
     /// [`Corrupt`] if the far mark is corrupt.

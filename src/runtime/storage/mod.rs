@@ -6,8 +6,8 @@
 //!
 //! A small batch goes to a [`journal`] first and to the store's own file later: flash cards wear out by pages written.
 //!
-//! Invariant: a batch is answered only once it is as durable as the store's [`Depth`] says; a failed write is never
-//! retried, it stops the node.
+//! Invariant: a batch is acknowledged only once it is as durable as the store's [`Depth`] requires. A failed write is
+//! never retried; it stops the node.
 
 pub mod hash_prefix;
 
@@ -113,7 +113,7 @@ impl Storage {
         db
     }
 
-    /// Thins documents from now on that are older than this.
+    /// Enables pruning of documents older than this.
     pub fn thin_after(&self, retention: Duration) {
         self.writing.lock().expect("no holder panics").documents_kept = Some(retention);
     }

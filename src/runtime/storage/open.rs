@@ -1,4 +1,4 @@
-//! Opening a data directory, and what a node starts on.
+//! Opens a data directory and recovers a node's state.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -24,13 +24,13 @@ const CACHE_BYTES: usize = 4 * 1024 * 1024;
 pub(super) const STORE_FILE: &str = "store.redb";
 const LOCK_FILE: &str = "lock";
 
-/// A store and what it gave back.
+/// A store and its recovered state.
 pub struct Opened {
     /// The store, ready for writes.
     pub storage: Storage,
-    /// Whose it is.
+    /// The store's identity.
     pub identity: StoreIdentity,
-    /// What the node takes up.
+    /// The state that the node resumes from.
     pub recovered: Recovered,
     /// Where a corrupt store was moved, and what was wrong with it (C11).
     pub set_aside: Option<(PathBuf, String)>,
@@ -42,18 +42,18 @@ pub enum OpenError {
     /// Another process runs on it.
     #[error("{dir} is in use by another process (stop that node first, or give this one another data_dir)")]
     InUse { dir: PathBuf },
-    /// The operating system refuses.
+    /// An I/O error.
     #[error("data directory {dir} cannot be used: {hint}")]
     Io { dir: PathBuf, hint: String, source: io::Error },
     /// Written by a newer version.
     #[error("{dir} was written by a newer version (layout {found}; this one knows {known}): upgrade sensorctl")]
     Newer { dir: PathBuf, found: u32, known: u32 },
-    /// The store's own library refuses.
+    /// A redb error.
     #[error("store in {dir} cannot be opened: {why}")]
     Store { dir: PathBuf, why: String },
 }
 
-/// What stands in the way of taking up a store as it is.
+/// Why a store cannot be opened as it is.
 pub(super) enum OpenFailure {
     Corrupt(String),
     Fatal(OpenError),
@@ -76,7 +76,7 @@ impl From<Corrupt> for OpenFailure {
 }
 
 impl Storage {
-    /// Opens or creates the store in `dir` and reads what the node starts on.
+    /// Opens or creates the store in `dir` and recovers the node's state.
     ///
     /// A store that is corrupt is renamed, not deleted, and replaced by a fresh one: see [`Opened::set_aside`].
     ///
@@ -86,7 +86,7 @@ impl Storage {
         Self::open_to(dir, Depth::Disk)
     }
 
-    /// The same, with writes that go only so far.
+    /// Like `open`, with this durability.
     ///
     /// # Errors
     /// See [`Storage::open`].
@@ -157,7 +157,7 @@ impl Storage {
         Ok(StoreIdentity { id, fresh: true })
     }
 
-    /// Everything a node starts on.
+    /// Reads the node's persisted state.
     fn recover(&self, dir: &Path) -> Result<Recovered, OpenFailure> {
         let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
         let mut recovered = Recovered::default();
@@ -199,7 +199,7 @@ impl Storage {
         let thinned = thinned.into_iter().filter_map(|(group, index)| Some((group.parse().ok()?, Index(index))));
         recovered.thinned = thinned.collect();
 
-        // The documents that the hard states stand on are needed; without one the hard state is a guess.
+        // The documents that the hard states reference are required: without them a hard state cannot be trusted.
         let mut needed: Vec<Hash> = recovered.cluster.into_iter().collect();
         for (_, state) in &recovered.hard {
             needed.push(state.accepted.hash);
@@ -222,7 +222,7 @@ impl Storage {
             let (_, stored) = item.map_err(|error| open_failure(dir, error))?;
             recovered.bodies_held.push(unseal::<HeldBody>("held body", stored.value())?);
         }
-        // The top may stand on the document of a region that founded it, and needs no body of that.
+        // The top may reference the document of its founding region, and does not need that body.
         let regions = || recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
         let is_of_region = |hash| {
             regions().any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
@@ -238,7 +238,7 @@ impl Storage {
                 Err(error) => return Err(OpenFailure::Corrupt(error.to_string())),
             }
         }
-        // The newest readings held stand in for what this node had learned of the others.
+        // The newest stored body replaces what this node had learned from the others.
         let newest = recovered.bodies_held.iter().max_by_key(|stored| stored.taken_at).map(|stored| stored.hash);
         if let Some(hash) = newest.filter(|hash| bodies.iter().all(|body| body.hash() != *hash)) {
             bodies.extend(self.body(&hash).ok().flatten());
@@ -250,7 +250,7 @@ impl Storage {
     }
 }
 
-/// A fresh store where none is.
+/// Creates a new store.
 pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result<Storage, OpenError> {
     let failed = |why: String| OpenError::Store { dir: dir.to_owned(), why };
     let db = Database::builder().set_cache_size(CACHE_BYTES).create(path).map_err(|error| failed(error.to_string()))?;
@@ -284,7 +284,7 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
     Ok(Opened { storage, identity, recovered, set_aside: None })
 }
 
-/// Sorts what the library says into what replacing the store would mend and what it would not.
+/// Classifies a redb error by whether replacing the store would fix it.
 pub(super) fn open_failure(dir: &Path, error: impl Into<redb::Error>) -> OpenFailure {
     match error.into() {
         redb::Error::Io(error) => OpenFailure::Fatal(io_error(dir, error)),
@@ -324,7 +324,7 @@ pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBu
     Ok(aside)
 }
 
-/// What to do about what the operating system says.
+/// A hint for an I/O error.
 pub(super) fn io_hint(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {

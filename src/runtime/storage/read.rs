@@ -1,4 +1,4 @@
-//! Reading while the node runs: documents, bodies and the ledger, each checked against its name.
+//! Reads documents, bodies and the ledger while the node runs, verifying each against its key.
 
 use redb::ReadableDatabase;
 
@@ -10,13 +10,13 @@ use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
 
-/// Why something held could not be read. The node goes on; peers may hold it.
+/// Why stored data could not be read. The node continues; peers may have it.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The disk or the store's library says no.
+    /// An I/O or redb error.
     #[error("store cannot be read: {0}")]
     Store(String),
-    /// The bytes are not what their name says.
+    /// The bytes fail verification.
     #[error("stored {what} is corrupt: {why}")]
     Corrupt { what: String, why: String },
 }
@@ -69,7 +69,7 @@ impl Storage {
         Body::from_packed(&bytes[..], *hash).map(Some).map_err(|error| corrupt(error.to_string()))
     }
 
-    /// Whether the body of this hash is held.
+    /// Whether the body with this hash is stored.
     ///
     /// # Errors
     /// [`ReadError::Store`] if the disk fails.

@@ -34,7 +34,7 @@ pub struct Recovery<'a> {
 pub struct Recovered {
     /// The new cluster.
     pub cluster: ClusterId,
-    /// Readings of the old checkpoint that were taken over; `None` if they are not held here.
+    /// Readings carried over from the old checkpoint; `None` if they are not stored here.
     pub readings: Option<u64>,
     /// Where the old store is.
     pub set_aside: PathBuf,

@@ -21,7 +21,7 @@ pub fn disk_bytes(dir: &Path) -> Option<u64> {
     sizes(dir).map(|[_, all]| all)
 }
 
-/// What is free and all there is.
+/// Free and total bytes.
 fn sizes(dir: &Path) -> Option<[u64; 2]> {
     let disk = rustix::fs::statvfs(dir).ok()?;
     Some([disk.f_bavail, disk.f_blocks].map(|blocks| blocks * disk.f_frsize))

@@ -26,7 +26,7 @@ pub const OWN_SNAPSHOT: &str = "";
 
 /// Layout of the store; a newer one is refused.
 pub const FORMAT: &str = "format";
-/// The data directory's own 128 bits.
+/// The data directory's 128-bit id.
 pub const STORE_ID: &str = "store_id";
 /// The cluster it belongs to.
 pub const CLUSTER: &str = "cluster";
@@ -34,15 +34,15 @@ pub const CLUSTER: &str = "cluster";
 pub const CLOCK_MARK: &str = "clock_mark";
 /// The exact one, and when it was written.
 pub const CLOCK_NEAR: &str = "clock_near";
-/// The number that the journal begins with: see `journal`.
+/// The journal's checksum seed: see `journal`.
 pub const JOURNAL: &str = "journal";
 /// The number of entries in the snapshot of own entries.
 pub const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
 /// Where members were last seen.
 pub const LAST_SEEN: &str = "last_seen";
-/// Lines of the roster begin with this, and end with what they are about.
+/// Key prefix of roster entries; the entry's subject follows.
 pub const ROSTER: &str = "roster/";
-/// How far each ledger has been thinned: see `thin`.
+/// How far each ledger has been pruned: see `thin`.
 pub const THINNED: &str = "thinned";
 
 /// The newest layout: see `layout`.

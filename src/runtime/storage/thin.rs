@@ -1,8 +1,8 @@
-//! Thinning: of old documents, the first of each day stays, and those whose readings are still here.
+//! Prunes old documents, except the first of each day and those whose readings are still stored.
 //!
-//! Each document names the last one before it that is kept for good, so what stays is a chain as before (see
-//! `Document::is_anchor`). Documents of older versions name none, and stay. Age is counted from the newest document of
-//! the same ledger, so a wrong clock deletes nothing.
+//! Each document references the last permanently retained one before it, so the remainder is still a chain (see
+//! `Document::is_anchor`). Documents of older versions reference none and are not pruned. Age is relative to the
+//! ledger's newest document, so a wrong clock deletes nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use sensorctl_core::hard_state::{HardState, Position};
 use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::document::Document;
 
-/// Most documents that are looked at each time: the writes that wait meanwhile are those of a leader.
+/// Maximum documents scanned per pass, since a leader's writes wait meanwhile.
 const SCANNED_MAX: u64 = 1000;
 
-/// By ledger, the index up to which it has been thinned.
+/// The index up to which each ledger has been pruned.
 pub(super) type Thinned = BTreeMap<String, u64>;
 
 impl Storage {
-    /// What removes the documents that are too old, as far as one look goes.
+    /// The changes that remove expired documents in one pass.
     pub(super) fn thinning(&self, retention: Duration) -> Result<Vec<Change<'static>>, ReadError> {
         let mut thinned = self.thinned()?;
         let firsts = self.firsts()?;
@@ -88,12 +88,12 @@ impl Storage {
         Ok(with)
     }
 
-    /// How far each ledger has been thinned.
+    /// How far each ledger has been pruned.
     pub(super) fn thinned(&self) -> Result<Thinned, ReadError> {
         let read = self.db().begin_read().map_err(store)?;
         let meta = read.open_table(tables::META).map_err(store)?;
         let thinned = meta.get(tables::THINNED).map_err(store)?;
-        // If it cannot be read, thinning begins anew.
+        // If it is unreadable, pruning starts over.
         Ok(thinned.and_then(|v| unseal("thinned", v.value()).ok()).unwrap_or_default())
     }
 
@@ -109,7 +109,7 @@ impl Storage {
         Ok(accepted)
     }
 
-    /// The first document held of each ledger. A ledger may begin with a document of another one.
+    /// The first stored document of each ledger. A ledger may begin with a document of another one.
     fn firsts(&self) -> Result<BTreeMap<GroupId, Hash>, ReadError> {
         let read = self.db().begin_read().map_err(store)?;
         let table = read.open_table(tables::LEDGER).map_err(store)?;

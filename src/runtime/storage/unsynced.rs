@@ -1,4 +1,4 @@
-//! A store's file whose writes reach the operating system and are left to it.
+//! A store file that is written without fsync.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -8,7 +8,7 @@ use std::path::Path;
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
-/// The file, never told to sync.
+/// A file backend that never syncs.
 #[derive(Debug)]
 pub(super) struct Unsynced(FileBackend);
 

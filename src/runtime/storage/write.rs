@@ -26,7 +26,7 @@ pub struct WriteError {
     pub hint: String,
 }
 
-/// Accepts batches and tells when they are durable.
+/// Accepts batches and reports when they are durable.
 pub struct Writer {
     jobs: mpsc::UnboundedSender<(PersistSeq, Vec<Record>)>,
 }
@@ -46,7 +46,7 @@ impl Writer {
                 let newest = jobs.last().expect("at least one was received").0;
                 let begun = Clock::default().now().mono;
                 let written = match storage.dir {
-                    // Memory answers at once: no need for another thread.
+                    // In-memory commits do not block, so they need no other thread.
                     None => storage.commit(jobs),
                     Some(_) => {
                         let storage = storage.clone();
@@ -68,7 +68,7 @@ impl Writer {
 
     /// Writes these records after all earlier ones.
     pub fn write(&self, seq: PersistSeq, records: Vec<Record>) {
-        // A writer that failed has told so; the node is stopping.
+        // A failed writer has already reported its error; the node is stopping.
         let _ = self.jobs.send((seq, records));
     }
 }
@@ -77,7 +77,7 @@ impl Storage {
     /// Writes batches in order, atomically, and makes them durable.
     ///
     /// # Errors
-    /// [`WriteError`] if the disk says no. Whether the batches took effect shows at the next start.
+    /// [`WriteError`] if the write fails. Whether the batches took effect shows at the next start.
     pub fn commit(&self, batches: Vec<(PersistSeq, Vec<Record>)>) -> Result<(), WriteError> {
         if let Some(mut memory) = self.memory() {
             batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
@@ -131,7 +131,7 @@ impl Storage {
         }
     }
 
-    /// Makes these changes, and all that stand in the journal, durable in the store's own file. The journal begins anew.
+    /// Makes these changes and all journaled ones durable in the store's main file, then restarts the journal.
     pub(super) fn apply_and_restart(
         &self,
         journal: &mut Journal,

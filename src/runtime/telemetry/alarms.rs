@@ -13,7 +13,7 @@ use sensorctl_core::ledger::rules_report::RulesReport;
 
 type Number = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
 
-/// The text for the alarms of a region and the report of this gateway, without what ends an exposition.
+/// The metrics for a region's alarms and this gateway's report, without `# EOF`.
 pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
     let [counts, ringing, failing, number] = std::array::from_fn(|_| Number::default());
     let region = ("region", region.to_owned());

@@ -24,8 +24,8 @@ pub struct StandingFault {
 type Labels = Vec<(&'static str, String)>;
 type Number = Family<Labels, Gauge<f64, AtomicU64>>;
 
-/// The text, without what ends an exposition. Names and values are as of the call: what has gone is not shown. A sensor
-/// that stands alone has no estimate here: that would be its reading again.
+/// The metrics, without `# EOF`. Only current series are included. A lone sensor has no estimate here, since that would
+/// repeat its reading.
 pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
     let mut registry = Registry::with_prefix("sensorctl");
     let [value, sigma, lower, upper, inflation] = std::array::from_fn(|_| Number::default());

@@ -1,6 +1,6 @@
 //! Structured logs on stderr.
 //!
-//! Invariant: a line that cannot be written is lost, and nothing else.
+//! Invariant: a failed write loses the log line and has no other effect.
 
 use std::io::{self, Write};
 use std::sync::Mutex;
@@ -75,7 +75,7 @@ struct Log(Mutex<Repeats>);
 /// Takes one line.
 struct Line<'a> {
     log: &'a Log,
-    /// Whether the line is written however often it comes: who asks for details wants all of them.
+    /// Whether the line is exempt from repeat suppression: verbose logging shows every line.
     is_detail: bool,
 }
 

@@ -147,12 +147,12 @@ impl Metrics {
         self.http.inc();
     }
 
-    /// A database has taken so many estimates, or has refused them.
+    /// Counts estimates that a database accepted or refused.
     pub fn count_told_estimates(&self, outcome: &'static str, count: usize) {
         self.sent_estimates.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
 
-    /// The same, of readings.
+    /// Counts readings that a database accepted or refused.
     pub fn count_told_readings(&self, outcome: &'static str, count: usize) {
         self.sent_readings.get_or_create(&[("outcome", outcome)]).inc_by(count as u64);
     }
@@ -162,7 +162,7 @@ impl Metrics {
         self.lags.median().map(f64::from)
     }
 
-    /// A notice may be a number as well.
+    /// Updates the metrics for a notice, if it has any.
     pub fn count_notice(&self, notice: &Notice) {
         match notice {
             Notice::Rejected { .. } => self.rejected.inc(),

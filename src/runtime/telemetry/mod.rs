@@ -1,4 +1,4 @@
-//! What the core tells becomes logs and counters here, and nowhere else.
+//! The only module that turns the core's notices into logs and counters.
 
 #[doc(hidden)]
 pub mod alarms;

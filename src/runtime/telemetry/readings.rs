@@ -13,7 +13,7 @@ use sensorctl_core::state::entry::Key;
 type Labels = Vec<(&'static str, String)>;
 type Number = Family<Labels, Gauge<f64, AtomicU64>>;
 
-/// The text, without what ends an exposition. A sensor whose source gives no value has no `reading`.
+/// The metrics, without `# EOF`. A sensor whose source gives no value has no `reading`.
 pub fn text(readings: &[(Key, Reading)]) -> String {
     let [value, good, time] = std::array::from_fn(|_| Number::default());
     for (key, reading) in readings {

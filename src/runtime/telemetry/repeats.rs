@@ -1,6 +1,6 @@
 //! Log lines that come again and again: the first few are written, the others counted.
 //!
-//! A gateway that runs out of files says so ten times a second. Written each time, that fills a disk.
+//! A gateway that is out of file descriptors logs that ten times a second, which would fill a disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl Repeats {
     }
 }
 
-/// Splits a line behind its time, which stands first in text and in JSON.
+/// Splits a line after its timestamp, which comes first in both text and JSON.
 fn split(line: &str) -> (&str, &str) {
     line.split_at(line.find([' ', ',']).unwrap_or_default())
 }

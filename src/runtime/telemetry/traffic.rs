@@ -1,7 +1,7 @@
-//! What is counted for every frame and every entry that comes.
+//! Per-frame and per-entry counters.
 //!
-//! Each metric of the registry is an allocation of its own, and reaching a few of them takes as long as merging an entry. So these
-//! counts lie side by side, and go to the registry when somebody asks.
+//! Each registry metric is a separate allocation, and touching a few costs as much as merging an entry. So these
+//! counters are contiguous, and are copied to the registry on a scrape.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,7 @@
 //! Cuts what a link reads into frames.
 //!
-//! A link has a large buffer only while much comes: a gateway has many links, and each brings a long frame now and then.
+//! A link has a large buffer only under heavy traffic: a gateway has many links, and each gets a large frame
+//! occasionally.
 
 use std::io;
 
@@ -37,7 +38,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     /// The content of the next frame; `None` at the end of the connection.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] as soon as a frame of more than `bytes_max` is announced, or what the connection says.
+    /// [`io::ErrorKind::InvalidData`] as soon as a frame of more than `bytes_max` is announced, or any I/O error.
     pub async fn next(&mut self, bytes_max: usize) -> io::Result<Option<&[u8]>> {
         loop {
             let waiting = &self.buffer[self.taken..];

@@ -1,7 +1,7 @@
-//! Places for those that a gateway does not know yet, so that a crowd of strangers costs little and keeps nobody out.
+//! Slots for unauthenticated connections, so that a flood of them costs little and locks no member out.
 //!
-//! Whoever comes gets a place. If there is none left, the one that has been on its way for the longest time loses its own:
-//! a gateway that belongs here needs some milliseconds, and somebody who only takes up room needs it for long.
+//! Every connection gets a slot. If none is free, the oldest handshake is evicted: a member needs only milliseconds,
+//! while an attacker must hold its slot for long.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -17,15 +17,15 @@ const WRONG_ADDRS_MAX: usize = 1024;
 const WRONG_MAX: u32 = 10;
 const WRONG_WINDOW: Duration = Duration::from_secs(60);
 
-/// Who shares limits: an IPv4 address, or the first half of one of IPv6, of which a single machine has any number.
+/// The unit of rate limiting: an IPv4 address or an IPv6 /64, since one machine can have any number of IPv6 addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin(IpAddr);
 
 /// Connections whose handshake is not done.
 pub struct HandshakeSlots {
-    /// Of all addresses together.
+    /// Total limit.
     all_max: usize,
-    /// Of one address.
+    /// Limit per address.
     each_max: usize,
     taken: Mutex<Occupied>,
 }
@@ -33,7 +33,7 @@ pub struct HandshakeSlots {
 #[derive(Default)]
 struct Occupied {
     next: u64,
-    /// By number: whoever came first stands first.
+    /// By sequence number, oldest first.
     occupied: BTreeMap<u64, (Origin, Arc<Notify>)>,
 }
 
@@ -54,12 +54,12 @@ impl From<IpAddr> for Origin {
 }
 
 impl HandshakeSlots {
-    /// So many in all, and of each address.
+    /// Creates slots with a total and a per-address limit.
     pub fn new(all_max: usize, each_max: usize) -> Arc<Self> {
         Arc::new(Self { all_max, each_max, taken: Mutex::default() })
     }
 
-    /// A place for somebody from `origin`. Another one may lose its own.
+    /// Takes a slot for a connection from `origin`, possibly evicting another.
     pub fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
         let mut taken = self.taken();
         let of_origin = taken.occupied.iter().filter(|(_, (other, _))| *other == origin);
@@ -86,7 +86,7 @@ impl HandshakeSlots {
 }
 
 impl HandshakeSlot {
-    /// Resolves when somebody else has it.
+    /// Resolves when this connection is evicted.
     pub async fn lost(&self) {
         self.lost.notified().await;
     }

@@ -1,6 +1,6 @@
-//! How a newcomer with a token comes into a closed cluster: one question and one answer, each a frame of JSON.
+//! The join protocol of a closed cluster: one request with a token and one response, each a JSON frame.
 //!
-//! The newcomer says its secret only to the gateway that its token names, which has proved by then that it is the one.
+//! The joining gateway sends its secret only to the token's issuer, after authenticating it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,9 +20,9 @@ use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Newcomer, NotAdmitted, Welcome};
 use sensorctl_core::system::Addr;
 
-/// Longest question.
+/// Maximum request size.
 const REQUEST_BYTES_MAX: usize = 4 * 1024;
-/// Longest answer: a roster of the most lines there may be, with room to spare.
+/// Maximum response size: the largest possible roster, with room to spare.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// How long an answer may take, of which a large roster on a slow network needs most.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Why a gateway has not joined. It may try again with the same token.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// Somebody else has the address now.
+    /// The address no longer belongs to the token's issuer.
     #[error(
         "{0} is not the gateway this token names; it was told nothing. `sensorctl token gateway` on a gateway of the cluster \
              prints a new line to paste here"
@@ -39,7 +39,7 @@ pub enum JoinError {
     /// No gateway was reached.
     #[error("the gateway that made this token does not answer: {}; start it and try again", if .0.is_empty() { "the token names no address" } else { .0 })]
     Silent(String),
-    /// It was, and then the connection ended.
+    /// A gateway was reached, but the connection broke.
     #[error("{0} did not answer: {1}; try again in a minute")]
     Broken(Addr, String),
     /// The cluster refuses this gateway.
@@ -47,7 +47,7 @@ pub enum JoinError {
     NotAdmitted(#[from] NotAdmitted),
 }
 
-/// What a newcomer says.
+/// A join request.
 #[derive(Serialize, Deserialize)]
 pub struct Request {
     secret: Secret,
@@ -57,7 +57,7 @@ pub struct Request {
     region: Option<RegionId>,
 }
 
-/// The answer to a newcomer.
+/// A join response.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Answer {
@@ -65,8 +65,8 @@ enum Answer {
     NotAdmitted(NotAdmitted),
 }
 
-/// Asks the gateway that made `token` to let in the one with this `identity`, under the name `node` if it has chosen one.
-/// Returns what it is told, the address that answered, and its own address as seen from there.
+/// Asks the issuer of `token` to admit `identity`, under the name `node` if given. Returns the response, the responding
+/// address, and the local address as seen from there.
 ///
 /// # Errors
 /// [`JoinError`] says what to do.
@@ -111,14 +111,14 @@ async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> 
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Reads what a newcomer wants.
+/// Reads a join request.
 pub async fn request(stream: &mut server::TlsStream<TcpStream>) -> io::Result<Request> {
     let mut frames = Framed::new(stream, codec(REQUEST_BYTES_MAX));
     let request = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
     Ok(serde_json::from_slice(&request)?)
 }
 
-/// Lets the newcomer in, or tells it why not; false if its token is not valid.
+/// Admits or refuses the joining gateway; false if its token is invalid.
 pub async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Request, sink: &S) -> bool {
     let Some(key) = tls::key_of(stream.get_ref().1) else { return false };
     let Request { secret, node, region } = request;

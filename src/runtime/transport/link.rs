@@ -1,8 +1,8 @@
-//! One connection: a reader and a writer that end together. Each is a task of its own: what comes wakes nobody but who
-//! reads it.
+//! One connection: a reader and a writer that end together. They are separate tasks, so incoming data wakes only the
+//! reader.
 //!
-//! While nothing waits, a frame goes to the network on the task that sends it: handing it to another would cost more
-//! than the write. What the network has no room for waits for the writer, and what comes after it behind it.
+//! While the queue is empty, the sending task writes a frame itself, since a handoff would cost more than the write.
+//! Bytes that the socket does not accept, and all later frames, are queued for the writer.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,10 +27,10 @@ use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
 use sensorctl_core::message::{DecodeError, Message, SessionMessage};
 use sensorctl_core::system::Addr;
 
-/// Why a dial found no gateway, though somebody answered.
+/// Dial error when the remote end responds but is not a gateway.
 const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";
 
-/// The same if it ended the connection without a word.
+/// Dial error when the remote end closes without sending anything.
 const HUNG_UP: &str =
     "the gateway there hung up without a word. Those of a closed cluster do so: to join one you need a token";
 
@@ -45,12 +45,12 @@ pub struct LinkHandle {
 /// What is to be sent on a link.
 struct Outgoing {
     waiting: Mutex<Waiting>,
-    /// Something waits.
+    /// Wakes the writer.
     work: Notify,
 }
 
 struct Waiting {
-    /// Where frames go at once while nothing waits: nowhere once the link has ended, or within this process.
+    /// The socket for direct writes while the queue is empty. `None` for closed and in-process links.
     direct: Option<Arc<Outlet>>,
     bytes: Vec<u8>,
     /// Bytes that the writer has taken and is still writing.
@@ -60,10 +60,10 @@ struct Waiting {
 }
 
 impl LinkHandle {
-    /// Sends a frame, or lets it wait. With `notify`, somebody has to hear that it was handed to the network: true if
-    /// it was already; if not, the link reports `LinkReady`.
+    /// Sends or queues a frame. With `notify`, returns true if the frame has been handed to the network; otherwise the
+    /// link reports `LinkReady` later.
     ///
-    /// A peer that lets more than [`QUEUE_BYTES_MAX`] pile up is hung up on.
+    /// A peer is disconnected if more than [`QUEUE_BYTES_MAX`] is queued for it.
     pub fn send(&self, bytes: &[u8], notify: bool) -> bool {
         let mut waiting = self.out.waiting();
         let written = if waiting.is_idle() { waiting.write_now(bytes) } else { WriteProgress::default() };
@@ -78,7 +78,7 @@ impl LinkHandle {
         false
     }
 
-    /// Ends the link after what waits.
+    /// Closes the link after flushing its queue.
     pub fn hang_up(&self) {
         self.out.waiting().hang_up = true;
         self.out.work.notify_one();
@@ -96,7 +96,7 @@ impl Waiting {
         self.bytes.is_empty() && self.taken == 0 && !self.hang_up
     }
 
-    /// What the network takes at once. An error is for the writer to find.
+    /// Writes without blocking. Errors are left for the writer to detect.
     fn write_now(&self, bytes: &[u8]) -> WriteProgress {
         self.direct.as_ref().and_then(|stream| stream.try_write(bytes).ok()).unwrap_or_default()
     }
@@ -108,14 +108,14 @@ pub async fn run_tcp<S: Sink>(stream: TcpStream, dialed: Option<Addr>, sink: Arc
     run(read, Writing::Tcp(Arc::new(write)), dialed, None, sink).await;
 }
 
-/// The same by TLS, after the handshake.
+/// Runs a TLS connection after its handshake.
 pub async fn run_tls<S: Sink>(stream: TcpStream, session: Connection, dialed: Option<Addr>, sink: Arc<S>) {
     let key = tls::key_of(&session);
     let (read, write) = halves(stream, Some(session));
     run(read, Writing::Tcp(Arc::new(write)), dialed, key, sink).await;
 }
 
-/// The same within this process, with somebody whose key is known to be `key`.
+/// Runs an in-process connection to a peer with the known key `key`.
 pub async fn run_in_memory<S: Sink>(stream: DuplexStream, dialed: Option<Addr>, key: Option<Hash>, sink: Arc<S>) {
     let (read, write) = tokio::io::split(stream);
     run(read, Writing::Memory(write), dialed, key, sink).await;
@@ -140,14 +140,14 @@ where
     let ended = tokio::select! {
         _ = &mut reader => true,
         () = write_frames(write, id, &out, &sink) => {
-            // Nothing of a link comes after its end.
+            // No event of a link may follow its close.
             reader.abort();
             let _ = (&mut reader).await;
             true
         }
         () = sink.stopped() => false,
     };
-    // The connection ends now, whoever still holds the handle.
+    // Close the connection now, even if handles remain.
     out.waiting().direct = None;
     if ended {
         sink.event(Event::LinkDown { link: id }).await;
@@ -161,7 +161,7 @@ async fn read_frames<S: Sink>(
     sink: Arc<S>,
 ) {
     let link = handle.id;
-    // Room is made for a frame as soon as it is announced: a stranger is not given much.
+    // A frame's buffer is allocated as soon as its length arrives, so unidentified peers get tight limits.
     let mut frame_timeout = HELLO_TIMEOUT;
     let mut bytes_max = HELLO_BYTES_MAX;
     let mut frames = Frames::new(read);
@@ -177,7 +177,7 @@ async fn read_frames<S: Sink>(
             Some(Ok(bytes)) => bytes,
             Some(Err(error)) => {
                 if let Some(why) = tls::why(&error) {
-                    // Whom a peer does not know learns it only now: the handshake is over for us before it is for the peer.
+                    // We learn only now that the peer rejects our key, since our side of the handshake finishes first.
                     if let Some(addr) = &dialed {
                         sink.dialed(addr, Err(why.to_owned()));
                     }
@@ -233,7 +233,7 @@ async fn read_frames<S: Sink>(
     }
 }
 
-/// Writes what waits, and ends when the link is hung up or the peer takes nothing any more.
+/// Writes queued frames until the link is closed or the peer stops reading.
 async fn write_frames<S: Sink>(mut write: Writing, link: LinkId, out: &Outgoing, sink: &Arc<S>) {
     loop {
         out.work.notified().await;
@@ -268,7 +268,7 @@ enum Writing {
 const WRITE_BYTES: usize = 256 * 1024;
 
 impl Writing {
-    /// Writes all of it, and what the network has not taken before.
+    /// Writes any leftover bytes and all of `bytes`.
     async fn all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         loop {
             let (chunk, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES));
@@ -287,7 +287,7 @@ impl Writing {
         }
     }
 
-    /// Tells the peer that no more comes. A TCP stream does so when its writing half is dropped.
+    /// Signals end of stream. A TCP stream does so when its write half is dropped.
     async fn shut_down(self) {
         match self {
             Self::Tcp(stream) => stream.close(),

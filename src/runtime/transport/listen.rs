@@ -10,7 +10,7 @@ use crate::task;
 use crate::transport::peer_port::PeerPort;
 use crate::transport::{MemoryListener, Sink, link};
 
-/// Why a port could not be had.
+/// Why a port could not be bound.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// Another process has the port.
@@ -80,7 +80,7 @@ async fn serve_tcp<S: Sink>(listener: Option<TcpListener>, sink: &Arc<S>) {
                 task::spawn(async move { door.open(stream, from, room).await });
             }
             Err(error) => {
-                // Out of descriptors, mostly: the ones that end make room again.
+                // Usually out of descriptors; closing connections will free some.
                 warn!(err = %error, "a connection could not be accepted");
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }

@@ -12,10 +12,10 @@ use sensorctl_core::system::Addr;
 /// Bytes that one direction of a connection holds before its writer waits.
 const PIPE_BYTES: usize = 64 * 1024;
 
-/// One end of a connection, and the key of whoever has the other: within a process nobody has to prove it.
+/// One end of a connection, and the peer's key, which needs no proof within a process.
 pub type Met = (DuplexStream, Option<Hash>);
 
-/// Who listens at an address.
+/// The listener at an address.
 struct Port {
     key: Option<Hash>,
     accepted: mpsc::UnboundedSender<Met>,
@@ -25,7 +25,7 @@ struct Port {
 #[derive(Clone, Default)]
 pub struct MemoryNet {
     ports: Arc<Mutex<HashMap<Addr, Port>>>,
-    /// Whoever has no address here is on the network.
+    /// Addresses that are not registered here are reached over TCP.
     beside_tcp: bool,
 }
 
@@ -41,12 +41,12 @@ impl MemoryNet {
         Self { beside_tcp: true, ..Self::default() }
     }
 
-    /// Whether there is nobody but those who have an address here.
+    /// Whether only in-process addresses are reachable.
     pub fn stands_alone(&self) -> bool {
         !self.beside_tcp
     }
 
-    /// Takes an address; whoever had it before is reached no more.
+    /// Binds an address, replacing any previous listener.
     pub fn listen(&self, addr: Addr) -> MemoryListener {
         self.listen_as(addr, None)
     }

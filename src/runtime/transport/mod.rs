@@ -39,22 +39,23 @@ pub use memory::{MemoryListener, MemoryNet};
 
 /// Longest first frame: a HELLO fits many times over.
 pub const HELLO_BYTES_MAX: usize = 64 * 1024;
-/// How long a stranger may take to say HELLO.
+/// Timeout for a new peer's HELLO.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long any one frame may take to arrive; keepalives make silence this long a dead link.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a host may take to answer a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a peer may take nothing of what is written to it.
+/// How long a write may make no progress.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a link that is being hung up may take to send what was queued.
 const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes waiting to be sent on one link before the peer is given up as too slow.
 pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Where links report, and whom they count for. Implemented by the runtime.
+/// Receives the events and counts of links. Implemented by the runtime.
 pub trait Sink: Send + Sync + 'static {
-    /// A link stands; its handle must be registered before any of its events is handled. `key` is what the peer has proved.
+    /// A link is established; its handle must be registered before any of its events is handled. `key` is the peer's
+    /// authenticated key.
     fn up(&self, handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash>) -> impl Future<Output = ()> + Send;
     /// Something happened on a link, or to a dial. Waits while the node is behind: that is the back-pressure.
     fn event(&self, event: Event) -> impl Future<Output = ()> + Send;
@@ -62,17 +63,17 @@ pub trait Sink: Send + Sync + 'static {
     fn count_in(&self, type_name: &'static str, bytes: usize);
     /// A frame was refused; the connection ends unless `unknown`.
     fn reject(&self, link: LinkId, why: String, unknown: bool);
-    /// What came of a dial: a gateway answered, or the reason why none did.
+    /// Reports the outcome of a dial.
     fn dialed(&self, addr: &Addr, outcome: Result<(), String>);
     /// A number no other link of this node has had.
     fn next_link(&self) -> LinkId;
     /// Largest frame, in bytes.
     fn frame_bytes_max(&self) -> usize;
-    /// Where dials go before they go to the network, or instead.
+    /// The in-process network, tried before or instead of TCP.
     fn memory(&self) -> Option<&MemoryNet>;
     /// Its own key and those that it knows. Without one it speaks and understands only plain frames.
     fn keyring(&self) -> Option<&Arc<Keyring>>;
-    /// Somebody with a token wants to come into the cluster. Does not return if the node has stopped.
+    /// Handles a join request with a token. Does not return if the node has stopped.
     fn knock(&self, newcomer: Newcomer) -> impl Future<Output = Result<Welcome, NotAdmitted>> + Send;
     /// Resolves when the node has stopped: its links end then.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
@@ -113,7 +114,7 @@ async fn greet<S: Sink>(stream: TcpStream, addr: Addr, sink: Arc<S>) {
     let Some(keyring) = sink.keyring().filter(|keyring| keyring.is_closed()).cloned() else {
         return link::run_tcp(stream, Some(addr), sink).await;
     };
-    // In a box, or the task of every plain link would have room for a handshake.
+    // Boxed, or the future of every plain link would be as large as a handshake's.
     Box::pin(greet_by_tls(stream, addr, keyring, sink)).await;
 }
 

@@ -1,7 +1,7 @@
-//! Who comes in at the peer port.
+//! Admission of connections at the peer port.
 //!
-//! The first byte tells what somebody speaks: plain frames, or TLS. An open cluster takes both. A closed one takes only
-//! TLS, from keys on its roster and from newcomers with a token, and tells others nothing.
+//! The first byte distinguishes plain frames from TLS. An open cluster accepts both. A closed one accepts only TLS,
+//! from keys on its roster and from joining gateways with a token, and reveals nothing to others.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,13 +23,13 @@ use crate::transport::join::Request;
 use crate::transport::{HANGUP_TIMEOUT, HELLO_TIMEOUT, Sink, join, link, tls};
 use sensorctl_core::id::LinkId;
 
-/// Connections that others may have made to us at a time.
+/// Maximum concurrent inbound connections.
 const ACCEPTED_MAX: usize = 1024;
-/// Unfinished handshakes of strangers, in all and from one address.
+/// Limits on pending handshakes from unknown addresses: total and per address.
 const STRANGERS: (usize, usize) = (64, 8);
-/// The same from addresses with which a link stands. Many gateways may share one.
+/// The same limits for addresses with an established link. Many gateways may share one address.
 const NEIGHBOURS: (usize, usize) = (256, 64);
-/// Refusals are told without a link: there is none yet, and lines that are equal are written once.
+/// Refusals are reported without a link id: there is no link yet, and identical log lines are deduplicated.
 const NO_LINK: LinkId = LinkId(0);
 
 /// Accepts the connections of one gateway.
@@ -39,19 +39,19 @@ pub struct PeerPort<S> {
     keys: Option<Keys>,
 }
 
-/// What a gateway with a key needs to tell others apart.
+/// The state needed to authenticate peers.
 struct Keys {
     keyring: Arc<Keyring>,
     members: Arc<ServerConfig>,
     newcomers: Arc<ServerConfig>,
     strangers: Arc<HandshakeSlots>,
     neighbours: Arc<HandshakeSlots>,
-    /// Links that stand, by address.
+    /// Number of established links, by address.
     known: Arc<Mutex<BTreeMap<Origin, usize>>>,
     wrong: Wrong,
 }
 
-/// Who has finished a handshake.
+/// A peer that has completed its handshake.
 enum Come {
     Member(Box<TlsStream<TcpStream>>),
     Newcomer(Box<TlsStream<TcpStream>>, Request),
@@ -79,7 +79,7 @@ impl<S: Sink> PeerPort<S> {
         Some(self.links.clone().acquire_owned().await.expect("the semaphore is never closed"))
     }
 
-    /// Finds out who has come, and runs the link until it ends.
+    /// Identifies the peer and runs the link until it ends.
     pub async fn open(&self, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
         let Some(keys) = &self.keys else { return link::run_tcp(stream, None, self.sink.clone()).await };
         let is_open = room.is_some() && !keys.keyring.is_closed();
@@ -95,7 +95,7 @@ impl<S: Sink> PeerPort<S> {
                 Err(_) => return self.refuse(from, "no frame within 5 s"),
             }
         }
-        // In a box, or the task of every plain link would have room for a handshake.
+        // Boxed, or the future of every plain link would be as large as a handshake's.
         Box::pin(self.open_by_tls(keys, stream, from, room)).await;
     }
 
@@ -142,7 +142,7 @@ impl Keys {
         if is_known { self.neighbours.take(origin) } else { self.strangers.take(origin) }
     }
 
-    /// The handshake, and what a newcomer wants.
+    /// Performs the handshake and reads a join request, if any.
     async fn greet(&self, stream: TcpStream, origin: Origin) -> Result<Come, String> {
         let words = |error: io::Error| error.to_string();
         if !speaks_tls(&stream).await.map_err(words)? {
@@ -170,7 +170,7 @@ impl Keys {
     }
 }
 
-/// Whether the first byte is that of a handshake. It stays where it is.
+/// Peeks whether the first byte begins a TLS handshake.
 async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
     let mut first = [0];
     match stream.peek(&mut first).await? {
@@ -179,7 +179,7 @@ async fn speaks_tls(stream: &TcpStream) -> io::Result<bool> {
     }
 }
 
-/// Lets the other end read why it is refused: a socket that is closed with something unread takes back what it has said.
+/// Lets the peer read the refusal: closing a socket with unread input resets it and discards sent data.
 async fn linger(mut stream: TcpStream) {
     let _ = stream.shutdown().await;
     let end = Instant::now() + HANGUP_TIMEOUT;
@@ -187,7 +187,7 @@ async fn linger(mut stream: TcpStream) {
     while let Ok(Ok(1..)) = timeout_at(end, stream.read(&mut unread)).await {}
 }
 
-/// Counts a link as long as it stands.
+/// Counts a link while it is open.
 struct LinkGuard(Arc<Mutex<BTreeMap<Origin, usize>>>, Origin);
 
 impl LinkGuard {

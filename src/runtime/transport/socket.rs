@@ -1,6 +1,6 @@
-//! The two halves of a link's socket, plain or sealed by TLS.
+//! The two halves of a link's socket, plain or TLS.
 //!
-//! A TLS session is one thing for both halves, so they share it under a lock that nobody holds while he waits.
+//! Both halves share one TLS session, under a lock that is never held across an await.
 
 use std::io::{self, BufRead, IoSlice, Read, Write};
 use std::pin::Pin;
@@ -21,7 +21,7 @@ pub struct Inlet {
     session: Option<Session>,
 }
 
-/// The half that writes. The peer hears that no more comes when it is dropped.
+/// The write half. Dropping it signals end of stream.
 pub struct Outlet {
     socket: OwnedWriteHalf,
     session: Option<Session>,
@@ -30,9 +30,9 @@ pub struct Outlet {
 /// How much of some bytes went out.
 #[derive(Clone, Copy, Default)]
 pub struct WriteProgress {
-    /// So many of the first need not be written again.
+    /// Number of leading bytes consumed.
     pub bytes: usize,
-    /// Some of those are sealed and still here: [`Outlet::write`] sends them, even if it is given nothing more.
+    /// Some of them are encrypted but still buffered: [`Outlet::write`] sends them, even with empty input.
     pub rest: bool,
 }
 
@@ -50,7 +50,7 @@ fn lock(session: &Session) -> MutexGuard<'_, Connection> {
 }
 
 impl Outlet {
-    /// Hands over what the network takes at once. Of a long text that is to be sealed only the beginning is taken.
+    /// Writes without blocking. With TLS, only the beginning of a long input is consumed.
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if it takes nothing now, others if it never will.
@@ -67,7 +67,7 @@ impl Outlet {
         }
     }
 
-    /// Hands over all of it, and whatever was left.
+    /// Writes any leftover bytes and all of `bytes`.
     ///
     /// # Errors
     /// If the connection has ended.
@@ -84,12 +84,12 @@ impl Outlet {
         Ok(())
     }
 
-    /// Says that nothing more comes, as TLS wants it.
+    /// Sends the TLS `close_notify`.
     pub fn close(&self) {
         if let Some(session) = &self.session {
             let mut session = lock(session);
             session.send_close_notify();
-            // Who does not take it sees the socket end.
+            // A peer that misses it sees the socket close.
             let _ = self.flush(&mut session);
         }
     }

@@ -1,9 +1,9 @@
-//! Who may speak TLS with whom.
+//! TLS configuration and peer authentication.
 //!
-//! Gateways show each other bare keys (RFC 7250): no names, no dates, nobody who signs. So a wrong clock changes nothing,
-//! and nothing runs out. Whether a key will do is asked while the handshake is under way; `rustls` does all cryptography.
+//! Gateways present raw public keys (RFC 7250), without names, dates or a CA. So a wrong clock has no effect and
+//! nothing expires. Keys are authorized during the handshake; `rustls` does all cryptography.
 //!
-//! Invariant: no session is ever resumed. Whoever was removed would come back that way.
+//! Invariant: sessions are never resumed, since a removed gateway could reconnect that way.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,31 +28,31 @@ use tokio_rustls::{TlsConnector, client};
 use crate::access::{Identity, Keyring};
 use sensorctl_core::id::Hash;
 
-/// The first byte of every handshake. That of a frame is smaller: it is the highest of its length.
+/// The first byte of every handshake. A plain frame starts with the high byte of its length, which is smaller.
 pub const HANDSHAKE: u8 = 0x16;
-/// What gateways of a cluster speak (ALPN).
+/// ALPN protocol of cluster members.
 pub const MEMBERS: &[u8] = b"sensorctl";
-/// What a newcomer with a token speaks.
+/// ALPN protocol of gateways that join with a token.
 pub const NEWCOMERS: &[u8] = b"sensorctl-join";
 
-/// Whoever speaks only plain frames hangs up on a handshake, or says HELLO.
+/// A peer without TLS answers a handshake by closing or with HELLO.
 pub const NO_TLS: &str = "what answers there speaks no TLS, so it is no gateway of this cluster, or one with an older version: check the address";
 
-/// Whether a key will do.
+/// Decides whether a key is accepted.
 type Judge = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
 
-/// Any key for which `judge` is true, if its owner has it.
+/// Accepts any key that passes the predicate, if the peer proves possession.
 struct Verifier {
     verifier: Judge,
     provider: Arc<CryptoProvider>,
 }
 
-/// The other end's key. Whoever has finished a handshake has shown one.
+/// The peer's key, always present after a completed handshake.
 pub fn key_of(session: &CommonState) -> Option<Hash> {
     session.peer_certificates()?.first().map(|key| Hash::of(key))
 }
 
-/// What a gateway needs to take calls from those that speak `protocol` and whose keys will do.
+/// Server configuration for `protocol` and the accepted keys.
 pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerConfig> {
     let provider = provider();
     let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
@@ -63,12 +63,12 @@ pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerC
     config.alpn_protocols = vec![protocol.to_vec()];
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
-    // A machine that is slow at AES decides for both.
+    // A machine without fast AES chooses the cipher for both ends.
     config.ignore_client_order = !has_aes();
     Arc::new(config)
 }
 
-/// What a gateway needs to call somebody whose key will do.
+/// Client configuration for `protocol` and the accepted keys.
 fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfig> {
     let provider = provider();
     let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
@@ -82,7 +82,7 @@ fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfi
     Arc::new(config)
 }
 
-/// Shows a gateway's key at the other end of `stream`, and has one shown for which `verifier` is true.
+/// Performs a mutually authenticated handshake on `stream`, accepting only a peer key that passes the predicate.
 ///
 /// # Errors
 /// [`why`] puts them into words.
@@ -92,12 +92,12 @@ pub async fn call(
     protocol: &[u8],
     verifier: Judge,
 ) -> io::Result<client::TlsStream<TcpStream>> {
-    // Nobody reads it: keys have no names.
+    // Unused: raw keys have no names.
     let name = ServerName::try_from("sensorctl").expect("it is a name");
     TlsConnector::from(client(identity, protocol, verifier)).connect(name, stream).await
 }
 
-/// Those that belong to the cluster: whoever is on the roster, or anybody while there is none.
+/// Accepts the keys on the roster, or any key while there is no roster.
 pub fn members(keyring: &Arc<Keyring>) -> Judge {
     let keyring = keyring.clone();
     Box::new(move |key| {
@@ -106,17 +106,17 @@ pub fn members(keyring: &Arc<Keyring>) -> Judge {
     })
 }
 
-/// Whether a handshake has failed because our end did not want the other's key.
+/// Whether a handshake failed because we rejected the peer's key.
 pub fn is_stranger(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::InvalidCertificate(_)))
 }
 
-/// Whether the other end, which has proved its key, does not want ours.
+/// Whether the authenticated peer rejected our key.
 pub fn is_denied(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::AlertReceived(AlertDescription::AccessDenied)))
 }
 
-/// Why a call came to nothing, for people; `None` if it is not about who is there.
+/// Describes a failed handshake; `None` if the failure is unrelated to the peer's identity.
 pub fn why(error: &io::Error) -> Option<&'static str> {
     match of_tls(error)? {
         Error::InvalidCertificate(_) => Some(
@@ -141,7 +141,7 @@ fn certified_key(identity: &Identity) -> Arc<CertifiedKey> {
     Arc::new(CertifiedKey::new(vec![key], identity.signing().clone()))
 }
 
-// What it lacks is a key exchange for the time after quantum computers, and that warning is all the attribute is for.
+// The provider lacks a post-quantum key exchange; the attribute only silences that warning.
 #[allow(deprecated)]
 fn provider() -> Arc<CryptoProvider> {
     let mut suites =
@@ -164,7 +164,7 @@ fn has_aes() -> bool {
     false
 }
 
-/// Bare keys have no dates, and sessions are not resumed: nobody needs to know what time it is.
+/// Raw keys have no dates and sessions are not resumed, so TLS needs no clock.
 #[derive(Debug)]
 struct NoTime;
 
