@@ -82,12 +82,12 @@ pub struct Measured<'a, T> {
 /// Compares all results with all thresholds.
 ///
 /// # Errors
-/// Exit code 5 if a threshold is missed by any result, or cannot be judged.
+/// Exit code 5 if a threshold is missed by any result, or cannot be evaluated.
 pub fn judge<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Measured<'_, T>]) -> Result<(), CliError> {
     verdict(&missed(thresholds, figures, measured))
 }
 
-/// A line for each threshold that a result misses, or that cannot be judged.
+/// A line for each threshold that is missed or cannot be evaluated.
 pub fn missed<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Measured<'_, T>]) -> Vec<String> {
     let mut missed = Vec::new();
     for threshold in thresholds {

@@ -28,7 +28,7 @@ pub enum Verb {
     Load(Box<load::LoadArgs>),
     /// Run the same nodes under virtual time and faults, from a seed
     Sim(sim::SimArgs),
-    /// Hurt a running local cluster, and judge what its clients saw
+    /// Inject faults into a local cluster and check what clients saw
     Chaos(chaos::ChaosArgs),
 }
 

@@ -44,7 +44,7 @@ pub struct CatchupArgs {
     /// Number of keys that these updates change
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     stale: u64,
-    /// End with exit code 5 unless this is kept, for example 'newcomer<2s', 'push<2' or 'paused<2s'; may be said again
+    /// Exit with code 5 unless this holds, for example 'newcomer<2s', 'push<2' or 'paused<2s'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }
@@ -88,7 +88,7 @@ struct Paused {
     keys: u64,
     /// Updates that others wrote meanwhile.
     written: u64,
-    /// Time from when it went on until it held the newest value of every key.
+    /// Time from resuming until it had the newest value of every key.
     held_us: u64,
     /// Entries that changed on it, and bytes that it received, until then.
     changes: u64,

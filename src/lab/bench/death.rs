@@ -44,7 +44,7 @@ pub struct DeathArgs {
     /// Seed from which the victims and the times are drawn
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// End with exit code 5 unless this is kept, for example 'killed_p99<2s'; may be said again
+    /// Exit with code 5 unless this holds, for example 'killed_p99<2s'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }
@@ -81,9 +81,9 @@ struct Deaths {
     nodes: usize,
     how: How,
     times: usize,
-    /// Time from the death until another gateway says so; one time for each of the others.
+    /// Time from the death until its detection; one sample per surviving gateway.
     each: Percentiles,
-    /// Time until the last of the others says so.
+    /// Time until the last gateway detects it.
     last: Percentiles,
     /// Time until the system had removed a killed process. Its connections may break long before that; its port closes
     /// last.
@@ -228,7 +228,7 @@ impl Cluster {
             }
             Ok(())
         };
-        // Members go on telling of other things: silence is not what ends this.
+        // Unrelated reports keep arriving, so an idle timeout would not fire.
         let received = tokio::time::timeout(TIMEOUT, listening).await;
         all.remove(&victim);
         match received {
@@ -247,7 +247,7 @@ impl Cluster {
 
 /// Times of one death in µs, counted from the signal that killed or stopped the gateway.
 struct Death {
-    /// Until each of the others said that the gateway is dead.
+    /// Time until each other gateway declared it dead.
     times: Vec<u64>,
     /// Until the process had ended. Only for a killed gateway.
     gone_us: u64,

@@ -1,4 +1,4 @@
-//! `bench disk`: how much an idle gateway writes to its disk, since that is what flash cards die of.
+//! `bench disk`: how much an idle gateway writes to its disk, since writes wear out flash cards.
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub struct DiskArgs {
     /// Where its data directory is made: a folder on a disk, since writes to memory are not counted
     #[arg(long, default_value = ".", value_name = "DIR")]
     dir: PathBuf,
-    /// End with exit code 5 unless this is kept, for example 'mb_a_day<50'; may be said again
+    /// Exit with code 5 unless this holds, for example 'mb_a_day<50'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }
@@ -131,7 +131,7 @@ fn device_bytes(dir: &Path) -> Option<u64> {
     Some(sectors * SECTOR_BYTES)
 }
 
-/// A process with a directory of its own, which both go in the end.
+/// A process and its directory, both removed at the end.
 struct Gateway {
     process: Child,
     dir: PathBuf,

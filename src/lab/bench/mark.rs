@@ -23,15 +23,15 @@ pub enum Mark {
     Leads { group: String, node: String, term: u64 },
     /// Gateway `node`, the leader of a group, says that this index is committed and durable.
     Committed { group: String, node: String, index: u64 },
-    /// The gateway takes another one for dead.
+    /// The gateway declares another one dead.
     Died { node: String },
-    /// The gateway takes another one for alive, for the first time or again.
+    /// The gateway sees another one alive, for the first time or again.
     Alive { node: String },
     /// The gateway proposes a global document.
     Proposed { index: u64 },
     /// The gateway has received the proposal and begins to write the document.
     Heard { index: u64 },
-    /// The gateway has written the document, and tells that to the relay of its region.
+    /// The gateway has written the document, and acknowledges it to its region's relay.
     Wrote { index: u64 },
     /// The gateway is a relay, and passes on that voters of its region have written the document.
     PassedOn { index: u64, region: String },
@@ -102,7 +102,7 @@ impl Mark {
             Some(AgreementMessage::CheckpointAck(ack)) => ack.voter.node.as_str() == node,
             _ => false,
         };
-        // A voter's answer to its relay is its own alone; a relay's to the asker holds those of others.
+        // A voter sends its relay only its own answer; a relay sends the requester those of others too.
         if answer.answers.iter().all(own) {
             Some(Self::Wrote { index })
         } else {

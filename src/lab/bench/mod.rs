@@ -93,24 +93,24 @@ fn measure(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliErr
 /// Percentiles of times in µs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Percentiles {
-    /// Half are no longer.
+    /// Median.
     pub p50_us: u64,
-    /// Nine of ten are no longer.
+    /// 90th percentile.
     pub p90_us: u64,
-    /// 99 of a hundred are no longer.
+    /// 99th percentile.
     pub p99_us: u64,
-    /// The longest.
+    /// Maximum.
     pub max_us: u64,
 }
 
 impl Percentiles {
-    /// Of what was recorded.
+    /// The percentiles of a histogram.
     pub fn of(times: &Histogram<u64>) -> Self {
         let at = |quantile| times.value_at_quantile(quantile);
         Self { p50_us: at(0.5), p90_us: at(0.9), p99_us: at(0.99), max_us: times.max() }
     }
 
-    /// Each the median of as many repetitions' own; zeros of none.
+    /// The median of each percentile over the repetitions; zeros if there are none.
     pub fn median(of: &[Self]) -> Self {
         let median = |pick: fn(&Self) -> u64| {
             let mut values: Vec<u64> = of.iter().map(pick).collect();
@@ -126,12 +126,12 @@ impl Percentiles {
     }
 }
 
-/// A histogram of times in µs: three digits, as far as it has to reach.
+/// An auto-resizing histogram of times in µs, with three significant digits.
 pub fn histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three digits are allowed")
 }
 
-/// Notes a time.
+/// Records a time.
 pub fn record(times: &mut Histogram<u64>, us: u64) {
     times.record(us).expect("the histogram grows");
 }

@@ -108,7 +108,7 @@ pub fn run(cx: &Context, args: &ReconcileArgs) -> Result<(), CliError> {
 fn measure(entries: u32, differ: Option<u32>, opener: Opener) -> Result<Run, CliError> {
     let mut pair = Pair::new(entries, differ.is_none());
     if differ.is_some() {
-        // What the two say of themselves crosses before anything is measured.
+        // Exchange the two gateways' own metadata before measuring.
         pair.connect(0);
         pair.settle(&mut Run::default());
         pair.part();
@@ -118,7 +118,7 @@ fn measure(entries: u32, differ: Option<u32>, opener: Opener) -> Result<Run, Cli
     pair.connect(usize::from(differ.is_none() || opener == Opener::Older));
     pair.settle(&mut run);
     let [new, old] = [0, 1].map(|n| pair.nodes[n].replica().summary_of(Share::All));
-    // A filter claims some entries by mistake: the next exchange brings them.
+    // The filter has false positives: the next exchange delivers those entries.
     if new != old && differ.is_some_and(|differ| differ < 1000) {
         return Err(CliError::new(Kind::Failed, format!("the nodes still differ: {new:?} and {old:?}")));
     }

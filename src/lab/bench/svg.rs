@@ -39,7 +39,7 @@ impl Axis {
             lo = 1.0;
             hi = 10.0;
         }
-        // A little air, and at least half a decade.
+        // Add a margin, and span at least half a decade.
         let middle = (lo * hi).sqrt();
         let lo = (lo / 1.15).min(middle / 1.8);
         let hi = (hi * 1.15).max(middle * 1.8);

@@ -48,7 +48,7 @@ pub struct ThroughputArgs {
     /// Whether the gateways keep a history of all readings, as real ones do
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
     history: bool,
-    /// End with exit code 5 unless this is kept, for example 'rate>150000' or 'hot<10ms'; may be said again
+    /// Exit with code 5 unless this holds, for example 'rate>150000' or 'hot<10ms'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }

@@ -24,9 +24,9 @@ use sensorctl_shell::formats::json::PushReading;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two operations of one client.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
-/// Time between two looks at the ledger of a gateway.
+/// Poll interval for a gateway's ledger.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Number of checkpoints in such a look.
+/// Number of checkpoints fetched per poll.
 const QUERY_ROWS: u64 = 50;
 /// After this share of the reads, the client also reads what the checkpoint holds.
 const BODIES_READ: f64 = 0.2;

@@ -29,7 +29,7 @@ pub enum Fault {
     Storm,
     /// Stop a process (SIGSTOP), and let it go on some time later (SIGCONT)
     Pause,
-    /// Stop a gateway in order, and start it again
+    /// Restart a gateway gracefully
     Restart,
     /// Kill a gateway, and run it for a while with a clock that is wrong by two seconds to an hour
     Clock,
@@ -39,7 +39,7 @@ pub enum Fault {
     Cut,
     /// Cut one direction of the network between two gateways
     OneWay,
-    /// Stop all gateways in order, and start them again
+    /// Stop all gateways gracefully, then start them
     StopAll,
     /// Take the database of --database down until the next such fault
     Outage,
@@ -48,7 +48,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// Those that destroy nothing.
+    /// The non-destructive faults.
     pub const USUAL: [Self; 10] = [
         Self::Kill,
         Self::Storm,

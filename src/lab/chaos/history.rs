@@ -1,5 +1,4 @@
-//! The history of a run: every operation of the clients, with the times of question and answer by one clock, and every
-//! fault.
+//! The history of a run: every client operation, with request and response times on one clock, and every fault.
 //!
 //! It is saved as a file of JSON lines, so that it can be checked again, also by other programs.
 
@@ -28,13 +27,13 @@ pub struct Op {
     pub what: Action,
 }
 
-/// Action a client did, with the answer.
+/// A client operation and its response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
     /// Writes a value that is larger than all earlier ones of the same key.
     Put { channel: String, value: u64, ack: Level },
-    /// Reads the newest committed checkpoint, which a quorum has confirmed after the question.
+    /// Reads the newest committed checkpoint, confirmed by a quorum after the request.
     Latest { found: Option<SeenCheckpoint> },
     /// Reads the newest part of the ledger on the disk of a gateway, newest first.
     Ledger { rows: Vec<SeenCheckpoint> },

@@ -1,5 +1,5 @@
-//! `sensorctl chaos`: causes faults in a running local cluster, and checks by what clients see that it keeps its
-//! promises.
+//! `sensorctl chaos`: injects faults into a running local cluster, and checks its guarantees against what clients
+//! observe.
 
 mod clients;
 mod database;

@@ -29,13 +29,13 @@ use serde::Serialize;
 
 use crate::chaos::history::{Action, FaultEvent, History, Key, Level, Op, SeenCheckpoint};
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Violation {
     /// Name of the oracle that found it.
     #[serde(rename = "judge")]
     pub oracle: &'static str,
-    /// Action the oracle found.
+    /// What the oracle found.
     pub detail: String,
 }
 
@@ -62,7 +62,7 @@ const ORACLES: [(&str, Oracle); 6] = [
     ("kept", kept),
 ];
 
-/// Finds everything in a history that breaks a promise.
+/// Finds all violations in a history.
 pub fn check(history: &History) -> Vec<Violation> {
     let violations = |(oracle, find): (&'static str, Oracle)| {
         find(history).into_iter().take(REPORTED).map(move |detail| Violation { oracle, detail })
@@ -122,7 +122,7 @@ fn no_rollback(history: &History) -> Vec<String> {
             Action::Ledger { rows } => Some((op.invoked_us, at, rows.first().map(|position| position.index))),
             _ => None,
         });
-        // An empty disk begins with an empty ledger, which is judged from there on.
+        // A wiped disk starts with an empty ledger, so the check restarts there.
         let wipes = history.faults.iter().filter(|fault| fault.fault == "wipe" && fault.nodes.contains(node));
         let wiped = wipes.map(|fault| fault.at_us).max().unwrap_or(0);
         let reported: Vec<_> = reported.filter(|(invoked, ..)| *invoked >= wiped).collect();

@@ -23,7 +23,7 @@ use sensorctl_runtime::task;
 pub struct Job {
     /// The operations with their times.
     pub plan: Plan,
-    /// API addresses of the gateways to send to. An operation names its target by the place in this list.
+    /// API addresses of the target gateways. Operations refer to them by index.
     pub targets: Vec<String>,
     /// The target that was leader at the start. Linearizable reads go there.
     pub leader: Option<usize>,

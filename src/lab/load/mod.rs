@@ -289,7 +289,7 @@ fn check(args: &LoadArgs) -> Result<(), CliError> {
 async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let client = cx.client()?;
     let status: Status = client.get("/v1/status", STATUS_TIMEOUT).await?;
-    // Through another gateway, the way there would be measured too.
+    // Proxying through another gateway would add that hop to the measurement.
     let alive: Vec<_> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
     let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();
     let addrs: Vec<Option<String>> = stream::iter(probes).buffered(PROBES_AT_ONCE).collect().await;

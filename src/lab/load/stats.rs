@@ -8,25 +8,25 @@ use serde::Serialize;
 use crate::load::conn::RequestError;
 use crate::load::schedule::{Kind, Op};
 
-/// Percentiles of times in µs; zeros of none.
+/// Percentiles of times in µs; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Latency {
-    /// How many were measured.
+    /// Number of samples.
     pub count: u64,
-    /// Half are no longer.
+    /// Median.
     pub p50_us: u64,
-    /// Nine of ten are no longer.
+    /// 90th percentile.
     pub p90_us: u64,
-    /// 99 of a hundred are no longer.
+    /// 99th percentile.
     pub p99_us: u64,
-    /// 999 of a thousand are no longer.
+    /// 99.9th percentile.
     pub p999_us: u64,
-    /// The longest.
+    /// Maximum.
     pub max_us: u64,
 }
 
 impl Latency {
-    /// Of what was recorded.
+    /// The percentiles of a histogram.
     pub fn of(times: &Histogram<u64>) -> Self {
         let at = |quantile| times.value_at_quantile(quantile);
         Self {
@@ -45,7 +45,7 @@ pub fn histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three digits are allowed")
 }
 
-/// Notes a time.
+/// Records a time.
 pub fn record(times: &mut Histogram<u64>, us: u64) {
     times.record(us).expect("the histogram grows");
 }

@@ -67,7 +67,7 @@ struct RunArgs {
     minimize: bool,
 }
 
-/// What Tab proposes for a scenario.
+/// Shell completions for a scenario.
 fn candidates() -> Vec<CompletionCandidate> {
     scenarios::names().map(CompletionCandidate::new).collect()
 }
@@ -129,7 +129,7 @@ struct Spreading {
     near_p99_ms: Option<f64>,
     far_p50_ms: Option<f64>,
     far_p99_ms: Option<f64>,
-    /// Longest time until all gateways held the same, after everything worked again.
+    /// Longest time to converge after all faults were healed.
     equal_ms: Option<f64>,
 }
 
@@ -361,7 +361,7 @@ impl SweepReport {
     }
 }
 
-/// Most memory that this process has used, in MiB. Only Linux says.
+/// Peak memory of this process, in MiB. Linux only.
 fn memory_max_mib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;

@@ -46,7 +46,7 @@ pub struct CheckpointArgs {
     /// Seed from which everything is drawn in virtual time
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// End with exit code 5 unless this is kept, for example 'total_p99<50ms'; may be said again
+    /// Exit with code 5 unless this holds, for example 'total_p99<50ms'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }
@@ -204,14 +204,14 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
             progress.set_position(u64::from(counted));
         }
     }
-    // Processes tell in turns; all clocks are one.
+    // Processes report in batches, but share one clock.
     notes.sort_by_key(|(at, _, _)| *at);
     let watched = watch(&notes, |place| pool.plan().region_name(place));
     pool.stop().await;
     Ok(watched)
 }
 
-/// Virtual time between two looks at the marks.
+/// Virtual time between polls of the marks.
 const POLL_US: u64 = 1_000_000;
 
 fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watched, CliError> {

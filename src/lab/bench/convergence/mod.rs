@@ -128,7 +128,7 @@ pub struct ConvergenceArgs {
     /// Also write an HTML page with charts
     #[arg(long, value_name = "FILE.html")]
     report: Option<PathBuf>,
-    /// End with exit code 5 unless every run keeps to this, for example 'p99<50ms'; may be said again
+    /// Exit with code 5 unless every run meets this, for example 'p99<50ms'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
     /// Compare with an earlier result that was written with -o json

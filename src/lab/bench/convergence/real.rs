@@ -33,10 +33,10 @@ pub struct Effort {
     pub closed: bool,
 }
 
-/// In each repetition, cluster and plain TCP are measured in this many turns. So other load on the machine disturbs
-/// both equally.
+/// Each repetition alternates between the cluster and plain TCP this many times, so that other load on the machine
+/// disturbs both equally.
 const TURNS: u64 = 4;
-/// The same for a crowd of gateways, where a change of turns takes as long as a turn. The repetitions still alternate.
+/// The number of rounds in a large cluster, where switching takes as long as a round. The repetitions still alternate.
 const CROWD_TURNS: u64 = 1;
 /// One of this many updates is also sent over plain TCP.
 const RAW_SHARE: u64 = 4;
@@ -146,7 +146,7 @@ impl Bench {
     async fn repetitions(&mut self, effort: Effort, progress: &ProgressBar) -> Result<Vec<Repetition>, CliError> {
         progress.set_message(format!("{}: warming up", self.setting));
         if self.setting.nodes > self.setting.degree + 1 && !shares_a_tree(&self.setting) {
-            // Until everybody has the neighbours that it keeps: a link that is new has no prunes yet.
+            // Wait until the neighbour sets are stable: a new link has no prunes yet.
             tokio::time::sleep(SETTLE).await;
         }
         let count = warm_up(&self.setting);
@@ -226,7 +226,7 @@ impl Bench {
         if self.setting.nodes > CROWD { CROWD_TURNS } else { TURNS }
     }
 
-    /// Number of plain TCP frames for a turn that wants this many.
+    /// Number of plain TCP frames for a round that requests this many.
     fn plain_count(&self, wanted: u64) -> u64 {
         wanted.min(RAW_FRAMES_MAX / self.turns() / self.setting.nodes as u64).max(2)
     }

@@ -114,9 +114,9 @@ pub struct Live {
     pub slowest_link: Option<SlowLink>,
     /// Gateways that left at least one probe unanswered.
     pub missing: Vec<Missing>,
-    /// Regions whose list of gateways could not be had, with the reason.
+    /// Regions whose list of gateways could not be fetched, with the reason.
     pub silent_regions: Vec<String>,
-    /// Gateways that push did not bring every probe.
+    /// Gateways that did not receive every probe by push.
     pub repaired: Vec<Repaired>,
 }
 
@@ -127,7 +127,7 @@ pub struct RegionTimes {
     /// Number of its gateways, and of those that answered every probe.
     pub gateways: usize,
     pub answered: usize,
-    /// `None` if nobody there answered.
+    /// `None` if no gateway of the region responded.
     pub to_all: Option<Percentiles>,
     /// The most by which each percentile differs from the true one.
     pub error: Option<Percentiles>,

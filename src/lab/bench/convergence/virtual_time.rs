@@ -19,7 +19,7 @@ use sensorctl_sim::flood::Flood;
 
 /// Virtual time between the starts of two gateways.
 const APART_US: u64 = 1000;
-/// Virtual time within which all gateways must have joined and hold the same.
+/// Virtual time within which all gateways must have joined and converged.
 const WHOLE_US: u64 = 300_000_000;
 /// Virtual time until the gateways have chosen their neighbours.
 const SETTLE_US: u64 = 30_000_000;
@@ -56,7 +56,7 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         scale_sim.run_until(scale_sim.now() + 250_000);
         progress.set_message(format!("{setting}: starting, {:.1} virtual s", scale_sim.now() as f64 / 1e6));
     }
-    // Until everybody has the neighbours that it keeps.
+    // Wait until the neighbour sets are stable.
     scale_sim.run_until(scale_sim.now() + SETTLE_US);
     let mut first = 0;
     let mut schedule = |scale_sim: &ScaleSim, count: u64| {
@@ -112,7 +112,7 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
         }
     }
     progress.inc(schedule.count % 16);
-    // Repair has its time as well, should push have missed anything.
+    // Allow time for repair, in case push missed anything.
     let quiet = end + if schedule.count > 0 { 1_000_000 } else { 0 };
     scale_sim.run_until(quiet);
     let wanted = schedule.updates().last().map(|(update, _, _)| update);
@@ -139,7 +139,7 @@ pub fn model(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         let mut messages = 0;
         for _ in 0..origins {
             let mut tree = flood.tree(rng.below(setting.nodes));
-            // The first update floods, and teaches.
+            // The first update floods and builds the tree.
             flood.spread(&mut tree);
             for _ in 0..each {
                 let spread = flood.spread(&mut tree);

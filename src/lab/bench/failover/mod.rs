@@ -53,7 +53,7 @@ pub struct FailoverArgs {
     /// Also write an HTML page with charts
     #[arg(long, value_name = "FILE.html")]
     report: Option<PathBuf>,
-    /// End with exit code 5 unless this is kept, for example 'p50<900ms'; may be said again
+    /// Exit with code 5 unless this holds, for example 'p50<900ms'; can be repeated
     #[arg(long, value_name = "FIGURE<VALUE")]
     threshold: Vec<Threshold>,
 }
@@ -96,11 +96,11 @@ struct Failovers {
 /// Percentiles in ms.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Times {
-    /// Half are no longer.
+    /// Median.
     pub p50_ms: f64,
-    /// 99 of a hundred are no longer.
+    /// 99th percentile.
     pub p99_ms: f64,
-    /// The longest.
+    /// Maximum.
     pub max_ms: f64,
 }
 

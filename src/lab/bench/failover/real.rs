@@ -79,7 +79,7 @@ impl Cluster {
             }
         };
         self.pool.restart(&indices, &mut observe).await?;
-        // What lost its leader goes on, before it is counted on.
+        // Wait until the groups that lost their leader commit again.
         while orphaned.iter().any(|(group, index)| self.agreement.index(group) <= *index) {
             self.observe().await?;
         }

@@ -22,13 +22,13 @@ const READY_US: u64 = 120_000_000;
 const QUIET_US: u64 = 10_000_000;
 /// Virtual time within which another leader must have committed.
 const OVER_US: u64 = 120_000_000;
-/// Virtual time between two looks at the marks.
+/// Virtual time between polls of the marks.
 const POLL_US: u64 = 50_000;
 
-/// Marks since the last look, each with its time and the number of the gateway.
+/// Marks since the last poll, each with its time and gateway index.
 pub type Notes = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
 
-/// Records the marks of all gateways of a crowd from now on.
+/// Starts recording the marks of all simulated gateways.
 pub fn note(scale_sim: &mut ScaleSim) -> Notes {
     let notes = Notes::default();
     let into = notes.clone();
@@ -39,7 +39,7 @@ pub fn note(scale_sim: &mut ScaleSim) -> Notes {
     notes
 }
 
-/// Names of the gateways in every region of a crowd.
+/// Names of the simulated gateways, by region.
 fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
     let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for index in 0..plan.nodes {
@@ -48,7 +48,7 @@ fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
     members
 }
 
-/// Lets a new crowd run until every group has committed a checkpoint.
+/// Runs a new simulation until every group has committed a checkpoint.
 ///
 /// # Errors
 /// If that takes longer than two virtual minutes.

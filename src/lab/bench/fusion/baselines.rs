@@ -1,10 +1,10 @@
-//! What people would take instead: ways to make one value of many, given the very same values.
+//! Baseline estimators, given the same inputs as fusion.
 
 use serde::Serialize;
 
 use sensorctl_core::fusion::robust;
 
-/// Root mean square errors of other ways to make one value, in the sensors' unit.
+/// Root mean square errors of the baseline estimators, in the sensors' unit.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub(super) struct Baselines {
     /// The plain mean.
@@ -15,7 +15,7 @@ pub(super) struct Baselines {
     pub trimmed: f64,
     /// The mean weighted by inverse variances, without what lies beyond three standard deviations of the rest.
     pub clipped: f64,
-    /// The mean weighted by inverse variances to which one between the sensors is added.
+    /// The inverse-variance weighted mean, with an added between-sensor variance.
     ///
     /// Source: DerSimonian and Laird, Meta-analysis in clinical trials, Controlled Clinical Trials 7 (1986).
     pub dersimonian_laird: f64,
@@ -25,7 +25,7 @@ impl Baselines {
     /// Their names, in order.
     pub const NAMES: [&str; 5] = ["mean", "median", "trimmed mean, 20%", "clipped weighted mean", "DerSimonian-Laird"];
 
-    /// Of values with their standard uncertainties; `None` without any.
+    /// Computes the baselines from values and their standard uncertainties; `None` without any.
     pub fn of(measurements: &[(f64, f64)]) -> Option<Self> {
         let mut values: Vec<(f64, u64)> = measurements.iter().map(|(value, _)| (*value, 1)).collect();
         let median = robust::median(&mut values)?;

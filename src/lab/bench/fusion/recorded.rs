@@ -61,13 +61,13 @@ pub(super) struct Recorded {
     spread: f64,
     /// Error and coverage by number of faulty neighbours.
     pub(super) points: Vec<Point>,
-    /// Parts of the recorded place: errors of the fused value and of simpler ways to make one value.
+    /// Errors of fusion and of the baselines in parts of the recorded site.
     pub(super) rooms: Vec<Room>,
     /// Nodes whose values were far from those of their neighbours for half an hour or more.
     in_sun: Vec<InSun>,
     /// Nodes that were reported as faulty, although no fault was simulated.
     condemned: Vec<Condemned>,
-    /// What of the recording took no part, and why.
+    /// The excluded parts of the recording, with reasons.
     left_out: Vec<String>,
 }
 
@@ -172,7 +172,7 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
     Ok((recorded, detection))
 }
 
-/// The nodes of the recording, and what of it takes no part.
+/// Loads the recording's nodes, and lists what was excluded.
 fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let locations = places(&plan.places)?;
     let mut series: BTreeMap<String, Vec<(Wall, f64)>> = BTreeMap::new();
@@ -265,7 +265,7 @@ fn some(names: &BTreeSet<String>) -> String {
     format!("{}{more}", listed.join(", "))
 }
 
-/// Where nodes stand, in metres.
+/// Node positions, in metres.
 fn places(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
     let mut locations = BTreeMap::new();
     let mut wrong = None;
@@ -337,7 +337,7 @@ fn points(plan: &Plan, nodes: &[Node], spread: f64, terms: &Terms, progress: &Pr
             if all.len() < plan.neighbours {
                 continue;
             }
-            // Who is faulty has nothing to do with who is near.
+            // Shuffle, so that faults are independent of distance.
             for j in (1..all.len()).rev() {
                 all.swap(j, rng.below(j + 1));
             }

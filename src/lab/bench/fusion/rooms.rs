@@ -1,5 +1,5 @@
-//! The recorded place in parts of about seventeen nodes: each is fused as gateways do it, window by window, while
-//! nobody lies and while a quarter does, and compared with what people would take instead.
+//! Splits the recorded site into parts of about seventeen nodes. Each is fused window by window as gateways do it, with
+//! no faulty nodes and with a quarter faulty, and compared with the baselines.
 //!
 //! The truth is the mean of the middle half of the healthy nodes, smoothed over 25 minutes. A trimmed mean is nearly
 //! that, so it is favoured. Gateways mark what their diagnosis has found; the others get the values as they are.
@@ -18,32 +18,32 @@ use sensorctl_core::time::Wall;
 
 /// Nodes in a part, about.
 const NODES: usize = 17;
-/// Times that other nodes are drawn to lie.
+/// Number of random draws of the faulty nodes.
 const DRAWS: u64 = 5;
 /// Windows over which the truth is smoothed, to either side.
 const SMOOTH: usize = 2;
 
-/// How near one way comes to the truth.
+/// The accuracy of one estimator.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Room {
-    /// What the lying quarter does; nothing if nobody lies.
+    /// The behaviour of the faulty quarter, if any.
     liars: &'static str,
-    /// The way.
+    /// The estimator.
     way: &'static str,
     /// Root mean square error.
     rms: f64,
-    /// The largest.
+    /// Maximum error.
     worst: f64,
-    /// Share of windows in which the truth is within two standard uncertainties; only fusing says them.
+    /// Share of windows in which the truth is within two standard uncertainties; only fusion reports these.
     within_2_sigma: Option<f64>,
-    /// Half of the standard uncertainties are below this.
+    /// Median standard uncertainty.
     median_sigma: Option<f64>,
 }
 
-/// What a lying node says instead.
+/// The value that a faulty node reports.
 type Lie = fn(&mut Rng, value: f64, hours: f64, at_first: f64) -> f64;
 
-/// Liars by what each of them does, in turn.
+/// Fault scenarios. The behaviours of each are assigned round-robin to the faulty nodes.
 const LIARS: [(&str, &[Lie]); 3] = [
     ("nobody", &[]),
     ("a quarter, each in another way", &[far, stuck, drift, noise]),
@@ -66,7 +66,7 @@ fn noise(rng: &mut Rng, value: f64, _: f64, _: f64) -> f64 {
     value + 20.0 * (rng.unit() - 0.5)
 }
 
-/// Adds up errors of one way.
+/// Accumulates the errors of one estimator.
 #[derive(Clone, Default)]
 struct Errors {
     squares: f64,
@@ -110,7 +110,7 @@ pub(super) fn run(
     rooms
 }
 
-/// What came of all windows.
+/// Totals over all windows.
 #[derive(Default)]
 struct Tally {
     windows: u64,
@@ -142,7 +142,7 @@ impl Tally {
     }
 }
 
-/// A part of the place, and who lies there.
+/// A part of the site, and its faulty nodes.
 struct Played<'a> {
     plan: &'a Plan,
     nodes: &'a [Node],
@@ -189,7 +189,7 @@ impl Played<'_> {
         }
     }
 
-    /// What a node says, whose value is `value`.
+    /// What a node reports when its recorded value is `value`.
     fn told(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
         let Some(index) = self.lying.iter().position(|liar| *liar == node) else { return value };
         let hours = (window - begins) as f64 * WINDOW_MS as f64 / 3_600_000.0;
@@ -197,7 +197,7 @@ impl Played<'_> {
         self.lies[index % self.lies.len()](rng, value, hours, at_first)
     }
 
-    /// The liars that their gateways find, and since when they mark them.
+    /// The faulty nodes that diagnosis detects, and when they are marked.
     fn marked(&self, begins: usize, rng: &mut Rng) -> Vec<(usize, Wall)> {
         let found = self.lying.iter().filter_map(|node| {
             let lie = |at: Wall, value: f64| {

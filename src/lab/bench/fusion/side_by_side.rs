@@ -292,7 +292,7 @@ impl Recording {
         (0..columns.len()).map(|i| percent(estimates[self.first()..].iter().map(|e| self.is_named(e, i)))).collect()
     }
 
-    /// Hours from the beginning of a fault until it is named in four rows on end.
+    /// Hours from the start of a fault until it is reported in four consecutive rows.
     fn hours_until_detected(&self, columns: &[Column], (begin, sensor): (usize, usize)) -> Option<f64> {
         let estimates = self.play(columns, Vec::new(), None);
         let rows = estimates[begin..].windows(4).position(|four| four.iter().all(|e| self.is_named(e, sensor)))?;

@@ -26,7 +26,7 @@ enum Kind {
     Spikes,
     /// All faulty sensors report the same value, far from the truth.
     Collusion,
-    /// All faulty sensors report the same value, as wrong as fusion still believes it.
+    /// All faulty sensors report the same value, with the largest error that fusion still accepts.
     SlyCollusion,
     /// Each faulty sensor has another fault.
     Mixed,
@@ -159,7 +159,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
         spread: 0.0,
         min: None,
         max: None,
-        // Made-up days last an hour.
+        // Simulated days last an hour.
         drift_after_ms: 1_800_000,
         silent_after_ms: 300_000,
     };

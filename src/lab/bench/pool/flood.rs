@@ -19,7 +19,7 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(2);
 
 /// Time between two batches of a stream.
 const STREAM_INTERVAL_US: u64 = 10_000;
-/// Number of batches between two looks at the memory.
+/// Number of batches between memory samples.
 const STREAM_POLLS: u64 = 50;
 
 impl Nodes {

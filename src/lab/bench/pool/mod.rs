@@ -65,7 +65,7 @@ pub enum Hosting {
     Memory,
 }
 
-/// Settings of a crew.
+/// Settings of a worker pool.
 pub struct PoolPlan {
     /// Number of gateways.
     pub nodes: usize,
@@ -125,7 +125,7 @@ impl PoolPlan {
     }
 
     fn node(&self, index: usize, dir: &std::path::Path) -> NodePlan {
-        // Many nodes in one process are about the network, not about the disk.
+        // Runs with many nodes per process measure the network, not the disk.
         let dir = (self.place == Hosting::Processes(self.nodes)).then(|| dir.join(name(index)));
         NodePlan { place: index, region: self.region_name(index), listen: "127.0.0.1:0".to_owned(), dir }
     }
@@ -360,7 +360,7 @@ impl WorkerPool {
         }
     }
 
-    /// Stops all workers in order, and waits until they have ended.
+    /// Stops all workers gracefully and waits for them to exit.
     pub async fn stop(mut self) {
         for worker in std::mem::take(&mut self.workers) {
             match worker.orders {

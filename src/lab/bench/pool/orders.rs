@@ -151,7 +151,7 @@ pub struct Heat {
     pub stopped_us: u64,
 }
 
-/// Settings of a stream: updates at a fixed rate, which change the first keys of a flood in turns.
+/// Settings of a stream: updates at a fixed rate, which change the first keys of a flood round-robin.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Stream {
     /// Number of the gateway to write to.
@@ -162,7 +162,7 @@ pub struct Stream {
     pub rate: u64,
     /// Length of the stream.
     pub seconds: u64,
-    /// Value of all keys in the first turn. Each later turn writes the next number.
+    /// Value of all keys in the first round. Each later round writes the next number.
     pub value: u64,
 }
 
@@ -171,7 +171,7 @@ pub struct Stream {
 pub struct Streamed {
     /// Number of updates. Each key was changed equally often.
     pub written: u64,
-    /// Value of the last turn.
+    /// Value of the last round.
     pub newest: u64,
     /// How long the writing took.
     pub took_us: u64,

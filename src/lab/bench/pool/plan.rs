@@ -102,7 +102,7 @@ pub struct Schedule {
     pub count: u64,
     /// Seed from which the gateway of each update is drawn.
     pub seed: u64,
-    /// True if the gateways take turns instead.
+    /// True if gateways are chosen round-robin instead.
     pub in_turn: bool,
     /// Number of gateways.
     pub nodes: usize,

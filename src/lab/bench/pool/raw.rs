@@ -21,10 +21,10 @@ pub async fn receive(listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => drop(task::spawn(async move {
-                // The writer going away is the end.
+                // Ends when the writer disconnects.
                 let _ = answer(stream).await;
             })),
-            // Its peer has gone, or there is no descriptor left for a moment: the others still come.
+            // The peer is gone, or descriptors have run out briefly. Keep accepting.
             Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
         }
     }

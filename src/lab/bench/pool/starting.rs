@@ -1,7 +1,7 @@
 //! The pace at which a worker starts its gateways, and how far the start is.
 //!
-//! Each new gateway has to become known to all others. Many join at the same time, so that this news shares messages. If all
-//! did, it would wait for the processor so long that gateways would suspect each other, which is more work still.
+//! Every gateway must learn of each new one. Many join at once, so that their announcements share messages. If all did,
+//! CPU delays would make gateways suspect each other, which adds more work.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::bench::pool::orders::WorkerMessage;
 /// Bounds of the gateways that have started and are not known to the others yet, on average. Between them it is a quarter of all.
 const JOINING_MIN: usize = 10;
 const JOINING_MAX: usize = 80;
-/// Time between two looks at what the gateways know.
+/// Poll interval for the gateways' membership.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time between two reports of progress.
 const REPORT: Duration = Duration::from_millis(500);
@@ -38,7 +38,8 @@ impl<'a> Starting<'a> {
         }
     }
 
-    /// Waits until the gateways of the worker know `members` gateways on average. So one that is slow holds nobody up.
+    /// Waits until the worker's gateways know `members` gateways on average, so that a slow one does not block the
+    /// rest.
     async fn wait_until_known(&mut self, own: &Nodes, members: usize) {
         while let Some(known) = known(own) {
             if known > self.reported.0 && self.reported.1.elapsed() >= REPORT {
@@ -53,8 +54,8 @@ impl<'a> Starting<'a> {
     }
 }
 
-/// Mean number of gateways that those of a worker have heard of, among those that have joined. `None` if it has no gateway,
-/// or one that has stopped counting since a flood has begun.
+/// Mean number of members known to the worker's joined gateways. `None` if it has no gateway, or one has stopped
+/// counting because a flood has begun.
 fn known(own: &Nodes) -> Option<usize> {
     let mut joined = 0;
     let mut sum = 0;

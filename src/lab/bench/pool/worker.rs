@@ -209,7 +209,7 @@ impl Worker {
     ) -> Result<(), CliError> {
         let bound = std::mem::take(&mut self.bound);
         for ((plan, listener, mut params, keyring), bootstrap) in bound.into_iter().zip(bootstrap) {
-            // A region's first voters must all be there before anybody can join.
+            // All initial voters of a region must be up before others can join.
             if !params.initial_voters.values().any(|voters| voters.contains(&params.node)) {
                 starting.wait_for_turn(&self.own, plan.place).await;
             }
@@ -275,7 +275,7 @@ impl Worker {
             let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
             alive >= members && view.group.leader.is_some() && view.group.checkpoint.is_some()
         };
-        // A look costs a node time that grows with its members.
+        // The cost of a poll grows with the number of members.
         let pause = Duration::from_millis(10 + members as u64 / 5);
         let wait = async |node: &NodeHandle| {
             while !node.inspect(has_joined).await? {
@@ -283,7 +283,7 @@ impl Worker {
             }
             Ok::<_, runner::AskError>(())
         };
-        // A few at a time, so that all processors work and no timer rings much too late.
+        // Poll a few at a time, so that all cores are busy and no timer fires much too late.
         for nodes in self.own.nodes.chunks(POLLS_AT_ONCE) {
             let waits: Vec<_> = nodes.iter().map(|(_, node)| wait(node)).collect();
             try_join_all(waits).await.map_err(|error| CliError::because("a node has stopped", &error))?;
@@ -292,7 +292,7 @@ impl Worker {
     }
 
     async fn write(&self, schedule: Schedule) -> Result<Share, CliError> {
-        // Those of this schedule may have begun to come from workers that were faster.
+        // Updates of this schedule may already have arrived from faster workers.
         for arrivals in &self.own.held {
             arrivals.lock().expect("no holder panics").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
@@ -342,7 +342,7 @@ impl Worker {
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
         let has_all = |arrivals: &SharedHeld| arrivals.lock().expect("no holder panics").has(&last);
         let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
-        // One gateway after another: looking at all each time would take the processor from those that are behind.
+        // Poll one gateway at a time: polling all would take CPU from those that lag.
         let all = async {
             for arrivals in &self.own.held {
                 while !has_all(arrivals) {
@@ -350,7 +350,7 @@ impl Worker {
                 }
             }
         };
-        // What is still behind then is told.
+        // Gateways that still lag after the timeout are reported.
         let _ = tokio::time::timeout(timeout, all).await;
         let nodes = self.own.nodes.iter().zip(&self.own.held);
         nodes.filter(|(_, arrivals)| !has_all(arrivals)).map(|((index, _), _)| *index).collect()
