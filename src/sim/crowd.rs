@@ -59,7 +59,7 @@ impl Links {
     }
 }
 
-/// Settings of a crowd.
+/// Settings of a scale simulation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Plan {
     /// Number of gateways.
@@ -94,7 +94,7 @@ impl Plan {
         params.bootstrap = voters.values().flatten().map(|id| id.as_str().into()).collect();
         params.initial_voters = voters;
         params.gossip.overlay_degree = self.degree;
-        // What is measured shows in checkpoints, so they are as frequent as while somebody waits for one.
+        // Results show up in checkpoints, so use the interval that applies while a client waits for one.
         params.consensus.checkpoint_interval = params.consensus.checkpoint_wait;
         params
     }
@@ -152,7 +152,7 @@ pub type Onlooker = Box<dyn FnMut(u64, usize, Activity<'_>)>;
 /// Number of messages and bytes of each type.
 pub type Traffic = BTreeMap<&'static str, (u64, u64)>;
 
-/// A running crowd.
+/// A running scale simulation.
 pub struct ScaleSim {
     plan: Plan,
     members: Vec<Gateway>,
@@ -173,7 +173,7 @@ pub struct ScaleSim {
 }
 
 impl ScaleSim {
-    /// A crowd whose gateways start one after another, voters first, with `apart_us` between them.
+    /// A simulation whose gateways start one after another, voters first, `apart_us` apart.
     pub fn new(plan: Plan, apart_us: u64) -> Self {
         let member = || Gateway {
             node: None,
@@ -487,7 +487,7 @@ mod tests {
         crowd.write_at(due, node, Reading::new(update as f64, ScaleSim::wall_at(due)));
     }
 
-    /// A crowd in which every gateway has joined and written three updates.
+    /// A simulation in which every gateway has joined and written three updates.
     pub(super) fn taught(plan: Plan) -> ScaleSim {
         let mut crowd = ScaleSim::new(plan, 1000);
         while !crowd.is_whole() {

@@ -155,11 +155,11 @@ pub struct Disk {
     flipped: bool,
     /// Documents and bodies in which a bit has flipped.
     rotten: BTreeSet<Hash>,
-    /// What is kept of the past.
+    /// The stored history.
     pub past: MemoryHistory,
-    /// Until then nothing of the past can be written.
+    /// History writes fail until then.
     pub full_until: u64,
-    /// What of the past is not durable yet, with the number of each write.
+    /// History writes that are not durable yet, with their sequence numbers.
     pending_history: VecDeque<(u64, Vec<Keep>)>,
 }
 
@@ -215,14 +215,14 @@ impl Disk {
         self.busy_until
     }
 
-    /// Begins to keep something of the past. Returns when it will be durable.
+    /// Starts a history write. Returns when it will be durable.
     pub fn keep(&mut self, seq: u64, items: Vec<Keep>, now: u64, latency: u64) -> u64 {
         self.pending_history.push_back((seq, items));
         self.read_at(now, latency)
     }
 
-    /// Makes the next write of the past durable, if its number is not above `up_to`, and shows what it holds to `each`.
-    /// Returns its number.
+    /// Makes the next history write durable if its number is at most `up_to`, and passes its items to `each`. Returns
+    /// its number.
     pub fn keep_next(&mut self, me: &Voter, up_to: u64, each: impl FnOnce(&MemoryHistory, &[Keep])) -> Option<u64> {
         self.pending_history.front().filter(|(seq, _)| *seq <= up_to)?;
         let (seq, items) = self.pending_history.pop_front()?;
@@ -231,17 +231,17 @@ impl Disk {
         Some(seq)
     }
 
-    /// Drops the next write of the past, if its number is not above `up_to`. Returns its number.
+    /// Drops the next history write if its number is at most `up_to`. Returns its number.
     pub fn fail_next(&mut self, up_to: u64) -> Option<u64> {
         self.pending_history.pop_front_if(|(seq, _)| *seq <= up_to).map(|(seq, _)| seq)
     }
 
-    /// Number of writes of the past that are not durable yet.
+    /// Number of history writes that are not durable yet.
     pub fn unkept(&self) -> usize {
         self.pending_history.len()
     }
 
-    /// Writes of the past that are not durable are lost.
+    /// Discards the history writes that are not durable.
     pub fn forget_unkept(&mut self) {
         self.pending_history.clear();
     }

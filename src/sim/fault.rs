@@ -54,11 +54,11 @@ faults! {
     Stall = "stall",
     /// All paths of a gateway become slow for a while (per second).
     DelaySpike = "delay_spike",
-    /// A message of agreement is lost, though its connection works (probability per message).
+    /// A consensus message is lost, though its connection works (probability per message).
     Loss = "loss",
-    /// A message of agreement arrives twice (probability per message).
+    /// A consensus message arrives twice (probability per message).
     Duplicate = "duplicate",
-    /// A message of agreement is overtaken by later ones (probability per message).
+    /// A consensus message is overtaken by later ones (probability per message).
     Reorder = "reorder",
     /// Every write to a disk takes long for a while (per second).
     SlowDisk = "slow_disk",
@@ -82,13 +82,13 @@ faults! {
     MadSource = "mad_source",
     /// A new gateway joins (per second).
     Join = "join",
-    /// A gateway leaves the cluster in order, and comes back later (per second).
+    /// A gateway leaves gracefully, and returns later (per second).
     Leave = "leave",
-    /// A gateway is to restart once it is its turn, and comes back later (per second).
+    /// A gateway restarts once it holds the restart lease, and returns later (per second).
     Restart = "restart",
     /// An operator removes a voter (per second).
     RemoveVoter = "remove_voter",
-    /// An operator has a gateway forgotten that is down (per second).
+    /// An operator runs `forget` for a gateway that is down (per second).
     Forget = "forget",
     /// A gateway dies and comes back under another address (per second).
     Move = "move",
@@ -110,7 +110,7 @@ faults! {
     /// The port of a dead process still accepts connections for up to 30 ms, and drops them, since the system takes its
     /// time to clean up (probability per death).
     Linger = "linger",
-    /// In a closed cluster, an operator removes a gateway, which goes on all the same. Later its machine is set up anew (per
+    /// In a closed cluster, an operator removes a gateway, which keeps running. Later its machine is reinstalled (per
     /// second).
     Expel = "expel",
     /// In a closed cluster, a stranger connects under a member's name (per second).
@@ -122,7 +122,7 @@ faults! {
     Close = "close",
     /// The history of a gateway cannot be written for a while, and its process goes on (per second).
     FullHistory = "full_history",
-    /// All gateways stop in order at once, and come back later (per second).
+    /// All gateways stop gracefully at once, and return later (per second).
     StopAll = "stop_all",
     /// The database of the outputs is down for a while, or one gateway does not reach it (per second).
     TargetDown = "target_down",

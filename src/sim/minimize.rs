@@ -6,13 +6,13 @@ use crate::scenario::Scenario;
 use crate::swarm::{Cut, Plan};
 use crate::trace::Trace;
 
-/// Shares of its length to which a run is tried to be cut.
+/// Fractions of the run's length to try.
 const SHORTER: [f64; 4] = [0.25, 0.5, 0.75, 0.9];
 /// Runs are not cut below this many virtual seconds: a rule that breaks in so short a run breaks at any length.
 const SHORTEST_S: f64 = 0.1;
 
 /// Looks for the smallest run of a seed that still breaks the same rule. Returns what to leave out for that, and the
-/// report of the small run; `None` if the seed breaks no rule. `tried` is told every attempt.
+/// report of the small run; `None` if the seed breaks no rule. `tried` is called for every attempt.
 pub fn minimize(scenario: &Scenario, seed: u64, mut tried: impl FnMut(&Cut)) -> Option<(Cut, RunReport)> {
     let go = |cut: &Cut| run(&Plan::draw(scenario, seed, cut), Trace::default());
     let mut cut = Cut::default();

@@ -2,8 +2,8 @@
 //! arrive in order and none is lost. When a host dies, a path works in one direction only or a connection is reset,
 //! messages may be lost, and one end may not learn of it.
 //!
-//! A blocked path holds messages back until it opens again, or one end gives the connection up. In addition, messages
-//! of agreement may be lost, doubled and overtaken. TCP does not do that, but agreement must not depend on it.
+//! A blocked path holds messages back until it reopens or one end gives up. In addition, consensus messages may be
+//! lost, duplicated and reordered. TCP does not do that, but consensus must not depend on it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,7 +30,7 @@ pub struct End {
     pub life: u32,
     /// Number of the connection at this gateway.
     pub link: LinkId,
-    /// True while the gateway takes the connection for open.
+    /// True while the gateway considers the connection open.
     pub up: bool,
     /// The gateway has closed the connection, and has not been told yet that this is done.
     closing: bool,
@@ -61,7 +61,7 @@ struct Conn {
     ways: [Direction; 2],
 }
 
-/// SimEvent arrives at the end of a connection.
+/// What arrives at the end of a connection.
 #[derive(Debug)]
 pub enum Arrival {
     /// A message for this gateway.
@@ -72,7 +72,7 @@ pub enum Arrival {
     Nothing,
 }
 
-/// Probabilities with which something happens to a single message. All but the last concern only messages of agreement.
+/// Per-message fault probabilities. All but the last apply only to consensus messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mangling {
     /// The message is lost.
@@ -520,7 +520,7 @@ enum Mangle {
     Delay(u64),
 }
 
-/// True for messages of agreement. The protocols of all other messages may rely on TCP.
+/// True for consensus messages. The other protocols may rely on TCP.
 fn is_agreement(message: &Message) -> bool {
     matches!(message, Message::Agreement(_) | Message::Relay(_))
 }

@@ -21,7 +21,7 @@ pub enum SimEvent {
     /// The processor has got to an event that waited for it.
     #[doc(hidden)]
     Served(Box<SimEvent>),
-    /// The machine of a removed gateway is set up anew.
+    /// The machine of a removed gateway is reinstalled.
     SetUp {
         member: usize,
     },
@@ -97,17 +97,18 @@ pub enum SimEvent {
         content: Content,
         hash: Hash,
     },
-    /// Something of the history is on disk.
+    /// A history write is durable.
     Kept {
         member: usize,
         life: u32,
         seq: u64,
     },
-    /// A disk has read a block.
+    /// A gateway sends its pending output.
     Output {
         member: usize,
         life: u32,
     },
+    /// A disk has read a block.
     BlockRead {
         member: usize,
         life: u32,
@@ -125,13 +126,13 @@ pub enum SimEvent {
         life: u32,
         done: Box<Done>,
     },
-    /// A gateway tells somebody of an alarm.
+    /// A gateway sends an alarm notification.
     Tell {
         member: usize,
         life: u32,
         letter: Box<Notification>,
     },
-    /// It knows that this is done.
+    /// The gateway learns that the notification was sent.
     Told {
         member: usize,
         life: u32,

@@ -40,7 +40,7 @@ pub struct Scenario {
     pub history: bool,
     /// Whether gateways send queries to each other over their links.
     pub queries: bool,
-    /// One gateway has rules for alarms, and three tell people.
+    /// One gateway has alarm rules, and three send notifications.
     pub alarms: bool,
     /// The cluster is closed: gateways prove their keys, and new ones come in by token.
     pub closed: bool,
@@ -59,9 +59,9 @@ pub struct Scenario {
     pub wan_ms: (u64, u64),
     /// What sensors and clients do.
     pub load: Load,
-    /// Timing of agreement within a region.
+    /// Consensus timing within a region.
     pub timing: Timing,
-    /// Timing of agreement at the top.
+    /// Consensus timing at the top.
     pub top: TopTiming,
     /// Rate or probability of each fault; [`Fault`] says which of the two.
     pub faults: BTreeMap<Fault, f64>,
@@ -129,11 +129,11 @@ pub struct Expect {
     pub far_within_ms: Option<f64>,
     /// No gateway may be declared dead while its process runs.
     pub no_false_death: bool,
-    /// Time within which all gateways hold the same, once everything works again and nobody writes, in milliseconds.
+    /// Time within which all gateways converge after faults are healed and writes stop, in milliseconds.
     pub equal_within_ms: Option<f64>,
 }
 
-/// Timing of agreement within a region, in milliseconds.
+/// Consensus timing within a region, in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Timing {
@@ -151,7 +151,7 @@ pub struct Timing {
     pub bodies_kept: usize,
 }
 
-/// Timing of agreement at the top, in milliseconds.
+/// Consensus timing at the top, in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TopTiming {

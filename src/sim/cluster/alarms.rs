@@ -1,5 +1,5 @@
-//! Alarms: sensors that are too warm from time to time, people who are told of it, and an operator who changes the
-//! agreed rules meanwhile.
+//! Simulates alarms: sensors that overheat periodically, notified receivers, and an operator who changes the agreed
+//! rules meanwhile.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use sensorctl_core::state::entry::Key;
 
 /// The channel that is watched.
 const WATCHED: &str = "c0";
-/// Above this it is too warm; it is well again below the second.
+/// The alarm fires above this value and resolves below the next constant.
 const ABOVE: f64 = 25.0;
 const UNTIL: f64 = 22.0;
 /// An excursion must be notified if it is longer than this: the delay of the rule, and two evaluations.
@@ -33,8 +33,8 @@ const LED_WITHIN_US: u64 = 30_000_000;
 /// How likely the operator changes the rules after a message.
 const CHANGE_CHANCE: f64 = 0.3;
 
-/// The first gateway has the rules, and three can tell somebody: two of them the same one. All of these are in the first
-/// region, if there are several.
+/// The first gateway has the rules, and three have a receiver, two of them the same one. All are in the first region,
+/// if there are several.
 pub(super) fn params(id: &NodeId) -> AlarmParams {
     let rule = Rule {
         name: "warm".into(),
@@ -55,7 +55,7 @@ pub(super) fn params(id: &NodeId) -> AlarmParams {
 }
 
 impl Cluster {
-    /// What a gateway's watched sensor says now; nothing of other channels, and where no alarms are tried.
+    /// The current value of a gateway's watched sensor; `None` for other channels and in scenarios without alarms.
     pub(super) fn warmth(&mut self, m: usize, channel: &Channel) -> Option<f64> {
         if !self.plan.scenario.alarms || channel.as_str() != WATCHED {
             return None;
@@ -73,13 +73,13 @@ impl Cluster {
         Some(value)
     }
 
-    /// A gateway is to tell somebody.
+    /// Starts sending a gateway's notification.
     pub(super) fn send_notification(&mut self, m: usize, notification: Box<Notification>) {
         let wait = exponential(&mut self.rng, SENDING_US);
         self.queue.after(wait, SimEvent::Tell { member: m, life: self.members[m].life, letter: notification });
     }
 
-    /// The message is sent. Its gateway hears of that a little later.
+    /// Delivers the notification. Its gateway gets the result a little later.
     pub(super) fn on_notify(&mut self, m: usize, incarnation: u32, notification: Box<Notification>) {
         if self.members[m].life != incarnation || self.members[m].node.is_none() {
             return;
@@ -106,7 +106,7 @@ impl Cluster {
             self.change_rules();
         }
         if notification.unconfirmed {
-            // Once all is well, somebody leads soon.
+            // After healing, a leader is elected soon.
             let is_led = self.phase == Phase::Healed && self.queue.now() > self.goal.begun + LED_WITHIN_US;
             let answer = if is_led { Err(format!("{notification:?} is unconfirmed")) } else { Ok(()) };
             self.check("W7 unconfirmed", answer);
@@ -126,7 +126,7 @@ impl Cluster {
         self.queue.after(wait, SimEvent::Told { member: m, life: incarnation, letter: notification });
     }
 
-    /// The operator asks some gateway for rules that no other change has, after the newest that it knows.
+    /// The operator sends some gateway a unique rule change, based on the newest rules it knows.
     fn change_rules(&mut self) {
         let m = self.rng.below(self.members.len());
         let id = self.request();
@@ -155,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// An alarm that nobody was told of, or that does not ring although it must, or the other way round.
+    /// Finds an alarm that was not notified, or whose firing state is wrong.
     pub(super) fn notification_violation(&self) -> Option<(&'static str, String)> {
         if !self.plan.scenario.alarms {
             return None;
@@ -171,7 +171,7 @@ impl Cluster {
         wrong.or_else(nothing).map(|why| ("alarms", why))
     }
 
-    /// An excursion that the receiver on duty has not heard of.
+    /// An excursion of which the receiver on duty was not notified.
     fn missed(&self) -> Option<String> {
         let truth = &self.oracles.alarms.truth;
         self.members
@@ -204,7 +204,7 @@ impl Cluster {
             let key = Key::new(member.id.clone(), Channel::new(WATCHED).ok()?);
             let reading = leader.replica().get(&key)?.value.reading()?;
             let value = reading.value?;
-            // A crash may have taken a newer reading that was too warm. The older one is no all-clear.
+            // A crash may have lost a newer reading above the limit. The older one does not resolve the alarm.
             if value <= ABOVE && self.oracles.alarms.truth.last_beyond_limit(&key.to_string()) > Some(reading.time) {
                 return None;
             }

@@ -21,7 +21,7 @@ const NEWS_TRAVEL_US: u64 = 1_000_000;
 const PAUSE_TOLERATED_US: u64 = 1_000_000;
 
 impl Gateway {
-    /// What this gateway is for the count of traffic.
+    /// This gateway's role in the traffic counts.
     pub(super) fn party(&self) -> Party<'_> {
         let node = self.node.as_ref();
         Party {
@@ -49,9 +49,8 @@ impl Cluster {
         self.phase == Phase::Faults && died >= self.warm_at && seen_by <= (scenario.duration_s * 1e6) as u64
     }
 
-    /// True if `other` runs and takes `victim` for alive or suspect, so that it must notice the victim's death. It
-    /// cannot notice if it has never heard of the victim, or has not heard yet that the victim came back from an
-    /// earlier death.
+    /// True if `other` runs and considers `victim` alive or suspect, so that it must detect the victim's death. It
+    /// cannot if it does not know the victim, or has not yet learned of its return from an earlier death.
     fn is_to_see_dead(&self, other: usize, victim: usize) -> bool {
         let name = &self.members[victim].id;
         let knows = |node: &Node| matches!(node.liveness_of(name), Some(Liveness::Alive | Liveness::Suspect));
@@ -156,7 +155,7 @@ impl Cluster {
         self.end_on(answer);
     }
 
-    /// Gateway `by` says that another one is dead.
+    /// Gateway `by` declares another one dead.
     fn on_death_reported(&mut self, by: usize, node: &NodeId) {
         let now = self.queue.now();
         let counting = self.phase == Phase::Faults;

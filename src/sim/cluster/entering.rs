@@ -1,4 +1,4 @@
-//! A closed cluster: brings gateways in by token, keeps removed ones out, and sends strangers.
+//! A closed cluster: admits gateways by token, rejects removed ones, and injects unknown peers.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 
 /// An operator tries again with another gateway after this time.
 const TRY_AGAIN_US: u64 = 1_500_000;
-/// A removed gateway goes on for about this long before its machine is set up anew.
+/// A removed gateway keeps running for about this long before its machine is reinstalled.
 const GOES_ON_US: usize = 4_000_000;
 
 impl Cluster {
@@ -35,7 +35,7 @@ impl Cluster {
         self.members.iter_mut().for_each(|member| member.disk.enroll(roster.clone()));
     }
 
-    /// True if a gateway has no key that the others know, and must be brought in first. Begins with that.
+    /// True if the others know no key of this gateway, so that it must join first. Starts the join.
     pub(super) fn must_enter(&mut self, m: usize) -> bool {
         let outside = self.plan.scenario.closed
             && !self.members[m].disk.store().roster.is_closed()
@@ -92,13 +92,13 @@ impl Cluster {
     fn ask_at_door(&mut self, entry: Entry, command: Command) {
         let id = self.request();
         let issuer = entry.issuer;
-        // What was asked before is not waited for any more.
+        // Abandon this member's earlier requests.
         self.entries.retain(|_, other| other.member != entry.member);
         self.entries.insert(id, entry);
         self.step(issuer, Event::Asked { request: RequestId(id), command });
     }
 
-    /// A gateway has answered somebody who wants to come in. Returns the answer if it is for somebody else.
+    /// Handles the reply to a join request. Returns the reply if it belongs to another request.
     pub(super) fn on_door(&mut self, id: u64, reply: Reply) -> Option<Reply> {
         let Some(entry) = self.entries.remove(&id) else { return Some(reply) };
         let admit = |key: Hash| Command::Admit {
@@ -118,7 +118,7 @@ impl Cluster {
                 let twice = Err(format!("a token for {} let in another key as well", self.members[member].id));
                 self.check("tokens", twice);
             }
-            // The machine has been set up anew since it asked.
+            // The machine has been reinstalled since the request.
             Reply::Admitted(_) | Reply::Refused { why: RefusedCommand::NotAdmitted(_) } => {}
             Reply::Refused { .. } => self.queue.after(TRY_AGAIN_US, SimEvent::Start { member }),
             Reply::Put { .. } | Reply::Latest { .. } | Reply::Probed { .. } | Reply::Redirect { .. } => {}
@@ -142,7 +142,7 @@ impl Cluster {
         self.ask_at_door(Entry { key: thief(), ..entry }, command);
     }
 
-    /// An operator removes a gateway, which goes on all the same until its machine is set up anew.
+    /// An operator removes a gateway, which keeps running until its machine is reinstalled.
     pub(super) fn expel_one(&mut self, m: usize, rng: &mut Rng) -> bool {
         let others: Vec<usize> =
             (0..self.members.len()).filter(|i| *i != m && self.members[*i].node.is_some()).collect();
@@ -159,10 +159,10 @@ impl Cluster {
         true
     }
 
-    /// The machine of a removed gateway is set up anew, with an empty disk and another key.
+    /// Reinstalls the machine of a removed gateway, with an empty disk and a new key.
     pub(super) fn set_up(&mut self, m: usize) {
         if self.expelled.remove(&m) {
-            // Nobody has copied what it measured after its removal.
+            // Readings measured after its removal were not replicated.
             self.oracles.history.disturbed(self.queue.now());
             self.crash(m, true);
             self.lose_disk(m);
@@ -170,9 +170,9 @@ impl Cluster {
         }
     }
 
-    /// Gives gateways a new key whom no chain of acquaintances leads to the newest checkpoint: those that were away while
-    /// all whom they knew got other keys, and those whom a gateway let in that told nobody before it lost its disk. Only an
-    /// operator can bring them back, since they and the others take each other for strangers.
+    /// Rekeys gateways that no chain of known keys connects to the newest checkpoint: those that were down while all
+    /// their peers changed keys, and those admitted by a gateway that lost its disk before spreading the admission.
+    /// Only an operator can bring them back, since they and the others reject each other's keys.
     pub(super) fn rekey_stranded(&mut self) {
         if !self.plan.scenario.closed {
             return;
@@ -205,7 +205,7 @@ impl Cluster {
         number.is_some_and(|number| number % 2 == 1)
     }
 
-    /// A stolen outpost tells its neighbours of a stranger, and of a gateway that was removed, and forges a reading.
+    /// A stolen outpost sends its neighbours a forged admission, removal and reading.
     pub(super) fn mutiny(&mut self, rng: &mut Rng) -> bool {
         let outposts = self.members.iter().enumerate().filter(|(m, _)| self.is_outpost(*m));
         let outposts: Vec<_> = outposts.filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
@@ -223,7 +223,7 @@ impl Cluster {
         true
     }
 
-    /// Somebody connects with a key that nobody knows, and says that it is a member.
+    /// A peer with an unknown key connects and claims to be a member.
     pub(super) fn send_stranger(&mut self, m: usize, rng: &mut Rng) -> bool {
         if !self.plan.scenario.closed || self.members[m].node.is_none() {
             return false;
@@ -277,7 +277,7 @@ impl Cluster {
     /// Why the gateways do not agree yet about who belongs to the cluster.
     pub(super) fn unlike_rosters(&self) -> Option<String> {
         let running = self.members.iter().filter_map(|member| Some((&member.id, member.node.as_ref()?.roster())));
-        // What an open cluster remembers of keys means nothing.
+        // The keys that an open cluster remembers are irrelevant.
         let print = |roster: &Roster| roster.is_closed().then(|| roster.fingerprint());
         let mut running = running.map(|(id, roster)| (id, print(roster)));
         let (first, print) = running.next()?;
@@ -285,7 +285,7 @@ impl Cluster {
     }
 }
 
-/// The key of somebody who has read a token that was meant for another.
+/// The key of an attacker who has stolen a token.
 fn thief() -> Hash {
     Hash::of(b"thief")
 }

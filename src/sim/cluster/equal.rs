@@ -1,5 +1,5 @@
-//! What must hold in the end, when everything works again: the gateways are equal, each group has one leader and
-//! commits, and no gateway holds more in memory than needed.
+//! Final checks after healing: the gateways have converged, each group has one leader and commits, and no gateway uses
+//! more memory than needed.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ use sensorctl_core::view::Liveness;
 
 /// Each group must commit this many checkpoints after everything works again.
 const COMMITS_AFTER: u64 = 2;
-/// Most gateways that are asked what they know of all others. To ask all would take too long in a large cluster.
+/// Maximum gateways whose membership view is checked. Checking all would take too long in a large cluster.
 const ASKED: usize = 128;
 /// Among more regions than these, observers fetch no global documents (H16).
 const FEW_REGIONS: usize = 8;
@@ -32,7 +32,7 @@ impl Cluster {
         *group == GroupId::Top || self.group_of(m) == *group
     }
 
-    /// The first thing in which the gateways are not equal yet, or in which the cluster does not work.
+    /// The first reason why the cluster has not converged or does not work.
     pub(super) fn unequal(&self) -> Option<String> {
         if !self.has_committed(COMMITS_AFTER) {
             return Some("commits do not go on".to_owned());
@@ -75,7 +75,7 @@ impl Cluster {
             if leaders != 1 {
                 return Some(format!("{leaders} nodes lead {group}"));
             }
-            // Of the top's ledger, metered gateways and the observers of many regions hold a part alone (H16).
+            // Metered gateways, and observers in a cluster of many regions, store only part of the top's ledger (H16).
             let follows = |(m, node): &&(usize, &Node)| group != GroupId::Top || self.follows_top(*m, node);
             let trails = nodes.iter().filter(follows).find(|(m, node)| {
                 let of = if group == GroupId::Top { node.top() } else { node.group() };
@@ -201,8 +201,7 @@ impl Cluster {
         })
     }
 
-    /// A gateway that takes another one of its region for suspect or dead, or does not know it, although all of them
-    /// run.
+    /// A gateway that considers another of its region suspect or dead, or does not know it, although all are running.
     fn takes_for_dead(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         for (m, node) in nodes.iter().take(ASKED) {
             let region = &self.members[*m].params.region;

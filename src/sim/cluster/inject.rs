@@ -367,7 +367,7 @@ impl Cluster {
         true
     }
 
-    /// A gateway has left the cluster in order. It comes back some time later.
+    /// A gateway has left gracefully. It returns some time later.
     pub(super) fn left(&mut self, m: usize) {
         let away = if self.plan.scenario.week { self.time_away(m) } else { 500_000 + exponential(&mut self.rng, 3e6) };
         self.queue.after(away, SimEvent::Start { member: m });
@@ -405,7 +405,7 @@ impl Cluster {
                     voters.regions().values().all(|all| 2 * all.iter().filter(|v| stays(v)).count() > all.len())
                 })
             });
-        // One loss at a time: the voter that replaces the last lost one may not be in office yet.
+        // One loss at a time: the replacement for the last lost voter may not vote yet.
         top_stays
             && known.peek().is_some()
             && known.all(|document| {
@@ -446,7 +446,7 @@ impl Cluster {
         enough
     }
 
-    /// An operator has a gateway forgotten that is down.
+    /// An operator runs `forget` for a gateway that is down.
     fn forget_one(&mut self, m: usize, rng: &mut Rng) -> bool {
         if self.members[m].node.is_some() {
             return false;

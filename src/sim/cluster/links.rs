@@ -47,7 +47,7 @@ impl Cluster {
         }
         let [dialer, other] = [from, to].map(|m| (m, self.members[m].life, self.next_link(m)));
         let conn = self.net.connect(&mut self.queue, dialer, other);
-        // Whoever knows a closed cluster connects by keys.
+        // A gateway that knows the cluster is closed authenticates with its key.
         let is_closed = self.members[from].node.as_ref().is_some_and(|node| node.roster().is_closed());
         if is_closed {
             self.proving.insert(conn);

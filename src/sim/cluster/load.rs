@@ -71,7 +71,7 @@ impl Cluster {
             }
         }
         if self.plan.scenario.history && self.rng.chance(LATE) {
-            // A device empties its buffer: of other days, which are then summed up anew.
+            // A device flushes buffered readings of other days, whose rollups are then recomputed.
             for (_, reading) in &mut readings {
                 let age = self.rng.below(LATE_MS_MAX) as u64;
                 reading.time = Wall::from_millis(reading.time.as_millis().saturating_sub(age));
@@ -169,7 +169,7 @@ impl Cluster {
                 self.check("stamps", answer);
                 if let Some(write) = self.oracles.acks.open(id).filter(|write| write.ack == Ack::Checkpoint).cloned() {
                     self.read_checkpoints(m, CHECKPOINTS_READ);
-                    // The answer also waits for the keepers of the history, so its checkpoint may be an older one.
+                    // The reply also waits for the history replicas, so its checkpoint may be an older one.
                     let keys = write.channels.into_iter().map(|channel| Key::new(write.node.clone(), channel));
                     if keys.zip(&stamps).any(|(key, stamp)| self.checkpointed.stamps.get(&key) < Some(stamp)) {
                         self.read_checkpoints(m, usize::MAX);

@@ -60,7 +60,7 @@ pub struct RunReport {
     pub elections: u64,
     /// Requests of clients and operators that were answered, refusals included.
     pub answered: u64,
-    /// SimEvent was measured of updates, traffic and deaths.
+    /// Measurements of updates, traffic and deaths.
     pub spread: Spread,
     /// The first broken rule.
     pub violation: Option<Violation>,

@@ -56,7 +56,7 @@ impl Cluster {
         self.queue.after(0, SimEvent::Output { member: m, life: member.life });
     }
 
-    /// A gateway stops in order, and publishes its final progress.
+    /// A gateway stops gracefully and publishes its final progress.
     pub(super) fn stop_delivery(&mut self, m: usize) {
         // An output that works is at most a second behind.
         self.deliver(m);
@@ -77,7 +77,7 @@ impl Cluster {
         self.deliver(m);
     }
 
-    /// A gateway looks at what it has to send, and sends it.
+    /// A gateway plans its pending output and sends it.
     fn deliver(&mut self, m: usize) {
         let at = self.queue.now();
         let member = &self.members[m];

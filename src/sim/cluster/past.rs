@@ -1,5 +1,4 @@
-//! Histories: what gateways keep of the past, what of it a death or a lost disk takes away, and whether all of it is
-//! where it must be in the end.
+//! Histories: what gateways store, what a crash or disk loss destroys, and whether everything is replicated in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +23,7 @@ pub(super) fn params() -> HistoryParams {
 }
 
 impl Cluster {
-    /// A disk has kept something of the past: this write, and all before it.
+    /// A disk has persisted this history write and all earlier ones.
     pub(super) fn on_kept(&mut self, m: usize, up_to: u64) {
         if self.members[m].disk.full_until > self.queue.now() {
             self.oracles.history.disturbed(self.members[m].disk.full_until);

@@ -1,5 +1,5 @@
-//! The parts of a run. First faults strike. Then a random quorum of each group works again while the other gateways
-//! stay broken, and must commit. In the end everything works again, and all gateways must become equal.
+//! The phases of a run. First faults are injected. Then a random quorum of each group is healed and must commit, while
+//! the other gateways stay broken. Finally everything is healed, and all gateways must converge.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use sensorctl_core::id::{GroupId, Index, Voter};
 const QUORUM_TIMEOUTS: u64 = 60;
 /// With several regions, this many election timeouts of the top are added.
 const TOP_TIMEOUTS: u64 = 20;
-/// Once everything works again, all gateways must be equal within this time, in microseconds.
+/// Time limit for convergence after healing, in microseconds.
 const EQUAL_WITHIN_US: u64 = 120_000_000;
 /// Time between two checks of the goal, in microseconds.
 const POLL_US: u64 = 100_000;
@@ -259,7 +259,7 @@ impl Cluster {
                     self.net.block(other, m);
                 }
             }
-            // The quorum hears the gateway, which hears nothing; or the other way round.
+            // A one-way partition between the quorum and the gateway, in either direction.
             way @ (2 | 3) => {
                 for other in healthy {
                     let path = if way == 2 { (m, *other) } else { (*other, m) };

@@ -1,5 +1,5 @@
-//! One processor for all gateways, if the scenario gives messages a cost. Messages and alarms then wait for it in turn, and
-//! gateways learn how late their alarms are, as they do in the runtime.
+//! One processor shared by all gateways, if the scenario gives messages a cost. Messages and timers then queue for it,
+//! and gateways learn how late their timers fire, as in the runtime.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ impl Cluster {
         None
     }
 
-    /// The alarm of a gateway rings that was set for `at`.
+    /// A gateway's timer that was set for `at` fires.
     pub(super) fn note_lateness(&mut self, m: usize, at: u64) {
         if self.plan.scenario.load.message_us == 0 {
             return;

@@ -1,4 +1,4 @@
-//! Gateways ask each other over the links, and the judge of those queries (Q1 to Q4).
+//! Queries between gateways over the links, and their oracle (Q1 to Q4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const SHARE: f64 = 0.3;
 /// All queries of a run.
 #[derive(Default)]
 pub(super) struct QueryLog {
-    /// By id: the asker, the gateway that is asked, and the role.
+    /// By id: the requester, the target and the role.
     sent: Vec<(usize, usize, Role)>,
     /// The first id after all faults were healed.
     healed_from: Option<u64>,
@@ -28,7 +28,7 @@ pub(super) struct QueryLog {
 }
 
 impl Cluster {
-    /// Lets a gateway ask a random other one, now and then.
+    /// Occasionally makes a gateway query a random other one.
     pub(super) fn maybe_query(&mut self, m: usize) {
         if self.plan.scenario.queries && self.rng.chance(SHARE) {
             let to = self.rng.below(self.members.len());
@@ -51,7 +51,7 @@ impl Cluster {
         self.step(m, Event::Query { message });
     }
 
-    /// Judges what has reached the driver of a gateway, and answers queries.
+    /// Checks a message that has reached a gateway's driver, and answers queries.
     pub(super) fn on_query(&mut self, m: usize, message: QueryMessage) {
         let me = self.members[m].params.node.clone();
         let verdict = match message {
@@ -83,7 +83,8 @@ impl Cluster {
         self.check("queries", verdict);
     }
 
-    /// Once all is well, every gateway must get an answer from each one that it knows to be alive. Asks those that are missing.
+    /// After healing, every gateway must get a response from each one that it considers alive. Sends the missing
+    /// queries.
     pub(super) fn unanswered_queries(&mut self) -> Option<(&'static str, String)> {
         if !self.plan.scenario.queries {
             return None;

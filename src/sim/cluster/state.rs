@@ -35,7 +35,7 @@ pub(super) enum Phase {
     Faults,
     /// A quorum of each group works without faults and must commit, while the other gateways stay broken.
     Quorum,
-    /// Everything works, and sensors and clients are silent: all gateways must come to hold the same.
+    /// Everything is healed, and sensors and clients are idle: all gateways must converge.
     Healed,
     /// The run has passed.
     Done,
@@ -53,7 +53,7 @@ impl Phase {
     }
 }
 
-/// SimEvent the present phase must reach, and by when.
+/// What the current phase must reach, and by when.
 #[derive(Debug, Default)]
 pub(super) struct Goal {
     /// When the phase began, in microseconds.
@@ -64,7 +64,7 @@ pub(super) struct Goal {
     pub committed_before: Vec<(GroupId, Option<Index>)>,
     /// Members that work without faults while the others stay broken.
     pub healthy: BTreeSet<usize>,
-    /// Entries written since all gateways are to become equal.
+    /// Entries written since the convergence phase began.
     pub written: Written,
 }
 
@@ -73,7 +73,7 @@ pub(super) struct Goal {
 pub(super) enum Undo {
     /// Open these paths.
     Open(Vec<(usize, usize)>),
-    /// Close or open the path between two members, and go on doing so in turns, this many more times.
+    /// Toggle the path between two members this many more times.
     Flap { pair: (usize, usize), turns: u32, blocked: bool },
     /// Give all paths of a member their usual latency.
     Fast(usize),
@@ -85,7 +85,7 @@ pub(super) enum Undo {
     Nothing,
 }
 
-/// SimEvent the newest committed checkpoints hold. Kept, so that the bodies are read only once.
+/// The contents of the newest committed checkpoints, cached so that the bodies are read only once.
 #[derive(Debug, Default)]
 pub(super) struct Checkpointed {
     pub documents: Vec<Hash>,
@@ -93,10 +93,10 @@ pub(super) struct Checkpointed {
     pub stamps: BTreeMap<Key, Hlc>,
 }
 
-/// Somebody who wants to come into a closed cluster, and waits for an answer.
+/// A pending request to join a closed cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
-    /// The member that is to come in.
+    /// The joining member.
     pub member: usize,
     /// The gateway that made the token.
     pub issuer: usize,
@@ -113,7 +113,7 @@ pub(super) struct Gateway {
     pub params: Params,
     /// The gateway's name with the identity of its present store.
     pub voter: Voter,
-    /// What the gateway proves. It is lost with the disk.
+    /// The gateway's key, which is lost with the disk.
     pub key: Hash,
     pub clock: NodeClock,
     pub disk: Disk,
@@ -130,7 +130,7 @@ pub(super) struct Gateway {
     pub wake_at: u64,
     /// The last instant at which the process was woken, and how often it was woken again at that instant.
     pub spins: (u64, u32),
-    /// How late the last alarms of the process were.
+    /// How late the process's last timers fired.
     pub lateness: Lateness,
     pub next_link: u64,
     /// Until then connections to the gateway time out.
@@ -148,7 +148,7 @@ pub(super) struct Gateway {
     pub unseen: BTreeSet<usize>,
 }
 
-/// A running simulation. Gateways are named by their place in `members`.
+/// A running simulation. Gateways are identified by their index in `members`.
 pub(super) struct Cluster {
     pub plan: Plan,
     pub queue: Queue,
@@ -180,21 +180,21 @@ pub(super) struct Cluster {
     pub elections: u64,
     /// Events that gateways have handled.
     pub steps: u64,
-    /// Room for the effects of one step, used again and again.
+    /// Reusable buffer for the effects of one step.
     pub fx: Vec<Effect>,
-    /// Room for one encoded message, used again and again.
+    /// Reusable buffer for one encoded message.
     pub frame: Vec<u8>,
     /// The first broken rule.
     pub violation: Option<Violation>,
     /// Commands of operators that are not answered yet, by request.
     pub operations: BTreeMap<u64, Command>,
-    /// Those who want to come into a closed cluster, by request.
+    /// Pending joins to a closed cluster, by request.
     pub entries: BTreeMap<u64, Entry>,
-    /// Removed gateways that go on.
+    /// Removed gateways that are still running.
     pub expelled: BTreeSet<usize>,
     /// Connections on which both ends prove their keys, until they are accepted.
     pub proving: BTreeSet<usize>,
-    /// Links of strangers, on which nothing may be said.
+    /// Links of unknown peers, on which nothing may be sent.
     pub strangers: BTreeSet<(usize, LinkId)>,
     pub checkpointed: Checkpointed,
     pub goal: Goal,

@@ -1,15 +1,15 @@
-//! Gateways that restart once it is their turn.
+//! Gateways that restart once they hold the restart lease.
 
 use crate::cluster::state::{Cluster, exponential};
 use crate::queue::SimEvent;
 use sensorctl_core::event::{Command, Event};
 use sensorctl_core::node::TURN_MAX;
 
-/// Mean time until a gateway that has the turn leaves, in microseconds.
+/// Mean time from getting the lease to leaving, in microseconds.
 const LEAVES_AFTER_US: f64 = 20_000.0;
 
 impl Cluster {
-    /// Somebody wants a gateway to restart.
+    /// An operator requests a restart.
     pub(super) fn want_restart(&mut self, m: usize) -> bool {
         let is_up = self.members[m].node.is_some();
         if is_up {
@@ -18,7 +18,7 @@ impl Cluster {
         is_up
     }
 
-    /// A gateway has the turn.
+    /// A gateway has acquired the restart lease.
     pub(super) fn take_turn(&mut self, m: usize) {
         let region = self.members[m].params.region.clone();
         // Nobody relies on a gateway that belongs to no cluster yet.
@@ -30,7 +30,7 @@ impl Cluster {
         self.queue.after(wait, SimEvent::Leave { member: m, life: self.members[m].life });
     }
 
-    /// It leaves, to come back soon.
+    /// The gateway leaves, and returns soon.
     pub(super) fn on_leave(&mut self, m: usize, incarnation: u32) {
         if self.members[m].life == incarnation {
             self.stop_delivery(m);

@@ -34,14 +34,14 @@ const TIMEOUT: Duration = Duration::from_micros(1);
 
 /// Longer than a relay waits for the remaining answers of its region.
 const RELAY_TIMEOUT: Duration = Duration::from_millis(250);
-/// All questions have the same number. An answer says itself what it answers.
+/// All requests have the same sequence number. A response identifies its request by content.
 const SEQ: u64 = 1;
 
 /// The part of the core that a gateway runs here.
 #[derive(Clone)]
 enum Machine {
     Region(Box<Group>),
-    /// Asked with who leads the region, as the gateway does.
+    /// Called with the region's leader, as in a real gateway.
     Top {
         hierarchy: Box<Hierarchy>,
         lead: Lead,
@@ -258,8 +258,8 @@ impl ModelNode {
         }
     }
 
-    /// Receives a question from another region through a relay. The first two gateways of a region relay it themselves,
-    /// all others get it through the first one. The relay of the program decides what to pass on.
+    /// Receives a request from another region through a relay. The first two gateways of a region relay it themselves;
+    /// the others get it through the first. The production relay code decides what to forward.
     fn hear_relayed(&self, registry: &mut Registry, asker: u8, message: AgreementMessage) -> StepResult {
         let all = registry.neighbours(self.place).map(|index| registry.voters[index as usize].node.clone()).collect();
         let asker = registry.voters[asker as usize].clone();
@@ -512,10 +512,9 @@ fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> 
     }
 }
 
-/// A question to another region: one message for each voter that is asked. The relay is chosen when the voter receives
-/// it.
+/// A request to another region: one message per addressed voter. The relay is chosen on receipt.
 fn ask(registry: &mut Registry, index: u8, relay: &Relay) -> Vec<u32> {
-    // The gateway only relays this question. Each voter that is asked has its own message already.
+    // The gateway only relays this request. Each addressed voter already has its own message.
     if relay.asker != registry.voters[index as usize].node {
         return Vec::new();
     }
@@ -561,8 +560,8 @@ fn facts_of(relay: &mut Hierarchy) -> Vec<hierarchy::Fact> {
     relay.take_facts(&mut cx, Lead { leads: false, term: Term(1) }, &|_| true)
 }
 
-/// What a relay sends back when a voter has answered. The relay passes the question on, collects the answers, and sends
-/// back those that it has.
+/// What a relay returns after a voter has responded. It forwards the request, collects responses, and returns those it
+/// has.
 fn brought_back(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answer: RelayAnswer) -> Vec<Carried> {
     let voter = &registry.voters[voter as usize];
     let asker = &registry.voters[asker as usize];

@@ -80,7 +80,7 @@ pub enum BoundsError {
         "voters change only in a model of one region: with several, additions and removals must be 0, without recovery"
     )]
     Changes,
-    /// A relay forgets a question after one step, so an answer that waits for a disk would be lost.
+    /// A relay forgets a request after one step, so a response that waits for a disk would be lost.
     #[error("with several regions every write is durable at once: late writes must be 0")]
     LateWrites,
 }

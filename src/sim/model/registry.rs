@@ -25,7 +25,7 @@ pub struct Parcel {
 pub enum Payload {
     /// A message.
     Message(AgreementMessage),
-    /// A question from another region, which a relay of the receiver's region passes on.
+    /// A request from another region, forwarded by a relay in the receiver's region.
     Relayed { asker: u8, message: AgreementMessage },
     /// An answer of a voter, unchanged, which a relay brings back.
     Answer { via: u8, message: AgreementMessage },
@@ -46,11 +46,11 @@ pub struct Registry {
     pub parcels: Vec<Parcel>,
     /// All renamings. Each one gives the new number of every gateway.
     renamings: Vec<Vec<u8>>,
-    /// The place of each document in `contents`.
+    /// The index of each document in `contents`.
     documents: BTreeMap<Hash, u32>,
-    /// Every document with its fingerprints. Other places name a document by its place here.
+    /// Every document with its fingerprints. Other code refers to a document by its index here.
     contents: Vec<(Document, Vec<u64>)>,
-    /// The place in `parcels` of each fingerprint.
+    /// The index in `parcels` of each fingerprint.
     parcel_numbers: BTreeMap<u128, u32>,
 }
 

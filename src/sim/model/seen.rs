@@ -1,6 +1,6 @@
 //! The states reached so far: a hash table of fingerprints, with 16 bytes for each and at least a quarter of it free.
 
-/// A set of fingerprints. They are random enough that their low bits serve as the place in the table.
+/// A set of fingerprints. They are random enough that their low bits serve as the slot index.
 pub struct Seen {
     /// Zero means free. The length is a power of two.
     slots: Vec<u128>,
@@ -26,7 +26,7 @@ impl Seen {
         new
     }
 
-    /// The place of a fingerprint, or the free place for it.
+    /// The slot of a fingerprint, or the free slot for it.
     fn slot_of(&self, print: u128) -> usize {
         let mask = self.slots.len() - 1;
         let mut slot = print as usize & mask;

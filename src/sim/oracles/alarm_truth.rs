@@ -92,7 +92,8 @@ impl AlarmTruth {
         Ok(())
     }
 
-    /// An excursion of a sensor, longer than `length`, that a receiver has not heard of. `running` is its gateway's process.
+    /// An excursion of a sensor, longer than `length`, of which a receiver was not notified. `running` is its gateway's
+    /// process.
     pub fn missed(&self, sensor: &str, receiver: &str, length: Duration, running: u32) -> Option<String> {
         let alarms = self.notified.get(&(sensor.to_owned(), receiver.to_owned()));
         for of_process in

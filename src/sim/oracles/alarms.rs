@@ -1,4 +1,4 @@
-//! Alarms: whoever is to be told of one is told, and not twice.
+//! Alarms: each receiver is notified, and not twice.
 //!
 //! A message may come twice if its gateway died after it had sent the first, or seemed dead to the others. Each region has
 //! numbers of its own.
@@ -14,26 +14,26 @@ use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
 
-/// A process: its gateway's place, and how many it has had before.
+/// A process: its gateway's index and its incarnation.
 pub type Process = (usize, u32);
 
 /// An alarm: its region and number.
 type Number = (RegionId, u64);
 
-/// What committed documents say of alarms, and who was told.
+/// The alarms in committed documents, and the notifications sent.
 #[derive(Debug, Default)]
 pub struct Alarms {
-    /// What each number stands for.
+    /// The rule and subject of each alarm number.
     named: BTreeMap<Number, (String, About)>,
-    /// The last message that documents take for sent, by alarm and reader, and the newest document that says so.
+    /// The last message recorded as sent, by alarm and receiver, and the newest document that records it.
     done: BTreeMap<(Number, String), (Index, u64)>,
     /// Who has sent each message first.
     sent: BTreeMap<(Number, String, u64), Process>,
-    /// Alarms and those who were told something of them.
+    /// Pairs of an alarm and a receiver that was notified of it.
     told: BTreeSet<(Number, String)>,
-    /// Rules with subjects, and the receivers whose last message about them was an unconfirmed alarm that rings.
+    /// Rules with subjects, and the receivers whose last message about them was an unconfirmed firing alarm.
     unconfirmed: BTreeSet<(RegionId, (String, About), String)>,
-    /// The agreed rules, which change while alarms ring.
+    /// The agreed rules, which change while alarms fire.
     pub rules: AgreedRules,
     pub(crate) truth: AlarmTruth,
 }
@@ -109,13 +109,13 @@ impl Alarms {
         self.done[due].1 == 1 && self.unconfirmed.contains(&(number.0.clone(), self.named[number].clone(), to.clone()))
     }
 
-    /// Somebody who has never been told of an alarm, although a committed document wants it.
+    /// A receiver that was never notified of an alarm, although a committed document requires it.
     pub fn untold(&self) -> Option<String> {
         let (number, to) = self.done.keys().find(|due| !self.told.contains(*due) && !self.is_resumed(due))?;
         Some(format!("{to} was never told of alarm {number:?}"))
     }
 
-    /// Number of alarms that rang.
+    /// Number of alarms that fired.
     pub fn rang(&self) -> usize {
         self.named.len()
     }

@@ -1,4 +1,4 @@
-//! History: what a gateway has measured is kept, by it or by others, and nobody changes it.
+//! History: a gateway's readings are retained, by it or by replicas, and never altered.
 //!
 //! A death or a lost disk may take a reading with it that was taken less than two seconds before. It may take more if
 //! another fault struck shortly before, since copies may then be missing. It never takes what others still hold.
@@ -6,7 +6,8 @@
 //! An acknowledged reading survives all faults that its level names, however new it is and whatever struck before. In the
 //! end its own gateway holds it, and the database of the outputs has it.
 //!
-//! No chain stores a reading more often than its sensor gave it, and a keeper confirms only what its disk has.
+//! No chain stores a reading more often than its sensor reported it, and a history replica confirms only what is on its
+//! disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,10 +24,10 @@ use sensorctl_core::time::Wall;
 /// Readings by channel and time.
 pub type Times = BTreeSet<(Source, Wall)>;
 
-/// Within this time a reading is with others, if nothing disturbs that, in microseconds.
+/// Time within which a reading is replicated in the absence of faults, in microseconds.
 const COPIED_WITHIN_US: u64 = 2_000_000;
-/// A fault disturbs for this long, in microseconds: it lasts for up to 8 s, and then links are made anew and what was
-/// missed is asked for.
+/// How long a fault affects replication, in microseconds: it lasts up to 8 s, then links reconnect and missed data is
+/// fetched.
 const DISTURBED_US: u64 = 16_000_000;
 
 /// A reading as its sensor gave it. If there were several at one time, each of their values.
@@ -63,7 +64,7 @@ impl Write {
     }
 }
 
-/// What sensors have said, and what has become of it.
+/// The readings that sensors have reported, and their fate.
 #[derive(Debug, Default)]
 pub struct History {
     given: BTreeMap<(Source, Wall), SensorReading>,
@@ -84,7 +85,7 @@ pub struct History {
 }
 
 impl History {
-    /// A gateway is told something. If it is readings, it must keep them.
+    /// A gateway receives an event. It must store any readings in it.
     pub fn told(&mut self, now: u64, node: &NodeId, event: &Event) {
         let (readings, request) = match event {
             Event::Sensed { readings } => (readings, None),
@@ -151,10 +152,10 @@ impl History {
         self.disturbed = self.disturbed.max(Some(now));
     }
 
-    /// A disk has kept these, beside the past that it holds.
+    /// A disk has persisted these items in addition to `past`.
     ///
     /// # Errors
-    /// If no sensor has said it, or a block does not fit into its chain.
+    /// If no sensor has reported it, or a block does not fit into its chain.
     pub fn kept(&mut self, past: &MemoryHistory, items: &[Keep]) -> OracleResult {
         let mut previous = None;
         for item in items {
@@ -188,7 +189,8 @@ impl History {
         }
     }
 
-    /// A keeper confirms pieces. Fails if it claims one for its disk that it has not written, and that is in no block.
+    /// A history replica confirms segments. Fails if it claims one as durable that it has not written and that is in no
+    /// block.
     pub(crate) fn confirmed(&self, keeper: &Voter, confirm: &HistoryConfirm) -> OracleResult {
         let HistoryConfirm { chain, places, medium } = confirm;
         if *medium == Medium::Memory || chain.node == keeper.node {
@@ -235,7 +237,8 @@ impl History {
         Ok(())
     }
 
-    /// A voter has accepted a document, which says how far chains go. Nobody may ever have another block there.
+    /// A voter has accepted a document that records the chain heads. No gateway may ever have a different block at
+    /// those positions.
     ///
     /// # Errors
     /// If there is another one, or none.
@@ -302,7 +305,7 @@ impl History {
     }
 }
 
-/// Judges rows by the samples of their chain.
+/// Checks rollups against the samples of their chain.
 fn adds_up(past: &MemoryHistory, header: &Header, kind: Kind, rows: &[u8]) -> OracleResult {
     let chain = Voter { node: header.node.clone(), store: header.store };
     let before = past.blocks.range((chain.clone(), 0)..(chain, header.number)).map(|(_, block)| block);

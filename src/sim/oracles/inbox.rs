@@ -22,7 +22,7 @@ struct Spell {
     is_warm: bool,
     from: u64,
     to: u64,
-    /// False once the receiver has heard of it, or a silence has applied to it.
+    /// False once the receiver has been notified of it, or a silence has applied to it.
     is_due: bool,
 }
 
@@ -97,7 +97,7 @@ impl Measured {
         (last.process == process && last.from + length <= last.to).then_some(last.is_warm)
     }
 
-    /// The start of an excursion of at least this length, of which the receiver has not heard.
+    /// The start of an excursion of at least this length, of which the receiver was not notified.
     pub fn missed(&self, member: usize, length: u64) -> Option<u64> {
         self.spells.get(&member)?.iter().find(|it| it.is_due && it.from + length <= it.to).map(|it| it.from)
     }

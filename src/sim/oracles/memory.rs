@@ -65,7 +65,7 @@ pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
         ("unanswered requests", footprint.requests, 0),
         ("unwritten entries", footprint.unwritten, channels + nodes),
         ("held messages", footprint.held, HELD * groups),
-        // For each gateway that asks, its newest question of each of four kinds, and the answer.
+        // For each requester, its newest request of each of four kinds, and the response.
         ("relayed questions", footprint.relayed, 8 * nodes),
     ];
     match bounds.iter().find(|(_, is, most)| is > most) {

@@ -79,7 +79,7 @@ pub struct Oracles {
     pub arrivals: arrivals::Arrivals,
     /// H1, H3, H4.
     pub hierarchy: hierarchy::Hierarchy,
-    /// What was measured is kept, and kept as it was.
+    /// Readings are retained unaltered.
     pub history: history::History,
     /// W3, W4.
     pub alarms: alarms::Alarms,
@@ -147,8 +147,8 @@ impl Oracles {
     pub fn sent(&mut self, actor: Actor<'_>, message: &Message) -> Result<(), Violation> {
         match message {
             Message::Agreement(message) => self.said(actor, message),
-            // Relays pass on questions and answers of others. The rules are for the gateway that asks, and for the
-            // voter that answers.
+            // Relays forward the requests and responses of others. The rules apply to the requester and the responding
+            // voter.
             Message::Relay(RelayMessage::Relay(relay)) => match &relay.message {
                 Carried::Agreement(message) if relay.asker == actor.voter.node => self.said(actor, message),
                 Carried::Agreement(_) | Carried::Content(_) => Ok(()),
@@ -178,7 +178,7 @@ impl Oracles {
         }
     }
 
-    /// A gateway sends a message of agreement in its own name.
+    /// A gateway sends a consensus message in its own name.
     fn said(&mut self, actor: Actor<'_>, message: &AgreementMessage) -> Result<(), Violation> {
         match message {
             AgreementMessage::Heartbeat(beat) => {

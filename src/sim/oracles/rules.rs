@@ -1,4 +1,5 @@
-//! Agreed rules: a number means one set, a checkpoint is made with the set that it names, and nobody goes back to an older one.
+//! Agreed rules: a number identifies one set, a checkpoint uses the set that it references, and no gateway reverts to
+//! an older one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl AgreedRules {
     /// A gateway uses this set.
     ///
     /// # Errors
-    /// If that is not committed, or its store has used a newer one, in this life or an earlier one.
+    /// If that is not committed, or its store has used a newer one, in this incarnation or an earlier one.
     pub fn in_use(&mut self, store: &Voter, set: &RuleSet) -> OracleResult {
         let highest = self.used.get(store).copied().unwrap_or_default();
         if set.number < highest {

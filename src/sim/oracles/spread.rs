@@ -62,7 +62,7 @@ pub struct Spread {
     pub near: Times,
     /// Times until global updates reached the gateways of other regions.
     pub far: Times,
-    /// Time from when everything worked again until all gateways were equal, in microseconds.
+    /// Time from healing until convergence, in microseconds.
     pub equal_us: Option<u64>,
 }
 

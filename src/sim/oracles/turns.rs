@@ -1,20 +1,20 @@
-//! Turns: of the gateways of a region that restart in turn, one is away at a time (U1).
+//! Restart leases: in a rolling restart, only one gateway of a region is down at a time (U1).
 
 use std::collections::BTreeMap;
 
 use crate::oracles::OracleResult;
 use sensorctl_core::id::RegionId;
 
-/// Who has taken a turn and is not back yet.
+/// The gateways that have taken a restart lease and are not back yet.
 #[derive(Debug, Default)]
 pub struct Turns {
-    /// Each such gateway, its region, and when it took the turn, in microseconds.
+    /// Each such gateway, its region, and when it took the lease, in microseconds.
     away: BTreeMap<usize, (RegionId, u64)>,
     taken: u64,
 }
 
 impl Turns {
-    /// A gateway may restart, `at` this time. A turn ends by itself after `longest`.
+    /// A gateway gets the lease `at` this time. It expires after `longest`.
     ///
     /// # Errors
     /// If another of its region is away by a turn of its own.
@@ -38,7 +38,7 @@ impl Turns {
         self.away.remove(&gateway);
     }
 
-    /// Number of turns that were taken.
+    /// Number of leases taken.
     pub fn count(&self) -> u64 {
         self.taken
     }

@@ -46,7 +46,7 @@ impl Configurations {
     ///
     /// # Errors
     /// If a quorum of its voters and a quorum of its parent's voters can have no voter in common, or if it gives a vote
-    /// to somebody whom an operator has removed.
+    /// to a gateway that an operator has removed.
     pub fn document(&mut self, document: &Document) -> OracleResult {
         if self.documents.insert(document.hash(), document.clone()).is_some() {
             return Ok(());

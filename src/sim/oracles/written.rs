@@ -1,5 +1,5 @@
-//! Entries written while all gateways are to become equal. Regions go on committing and publish that, so with many
-//! regions some entry is always on its way. Gateways that lack such a new entry count as equal all the same.
+//! Entries written during the convergence phase. Regions keep committing and publish that, so with many regions some
+//! entry is always in flight. Gateways that lack only such an entry count as converged.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -130,7 +130,7 @@ impl Cluster {
         let region = self.region_of(m);
         let hub_reports = self.region_of(0).into_iter().any(|hub| self.can_notify(hub, DUTY) && self.has_majority(hub));
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
-        // Nobody misses a replacement that has never reached its cluster.
+        // A replacement that has never reached its cluster is not reported as missing.
         let has_joined = self.members[m].disk.store().cluster.is_some();
         // The hub reports the voters of a lost site, and a replacement may have no vote yet.
         let is_founder = self.lost.iter().all(|voter| voter.node != self.members[m].id);
@@ -185,7 +185,8 @@ impl Cluster {
         let is_unheard = |other| self.must_fire_for(other, 0) && !self.is_open(DUTY, &self.sensor_subject(other));
         let mut reached = (0..self.members.len()).filter(|other| self.reaches(m, *other));
         let failing = reached.find(|other| is_unheard(*other) || self.target.is_down(*other, now));
-        // A checkpoint at the start of a round has the stamp of an earlier one, since the clock's mark is not on disk yet.
+        // A checkpoint at the start of a round has the stamp of an earlier one, since the clock's watermark is not on
+        // disk yet.
         let beats = node.keeps_guarantees(truth(now - 2 * CHECK_INTERVAL));
         if beats && let Some(other) = failing {
             return Err(format!(

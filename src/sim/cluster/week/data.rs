@@ -19,7 +19,7 @@ const QUERY_INTERVAL: u64 = 3 * HOUR;
 const COPIED_WITHIN: u64 = 7 * MINUTE;
 
 impl Cluster {
-    /// Asks a random gateway of a region of several for the past of that region.
+    /// Queries a random gateway of a multi-gateway region for that region's history.
     pub(super) fn check_answers(&mut self) {
         if !self.queue.now().is_multiple_of(QUERY_INTERVAL) {
             return;
@@ -37,7 +37,7 @@ impl Cluster {
         let own = self.stored_by(m);
         for origin in self.region_of(m).into_iter().filter(|origin| !self.week.removed.contains_key(origin)) {
             let member = &self.members[origin];
-            // Who has heard that it stops cannot know that it has started again where nobody reaches it.
+            // A gateway that saw the origin stop cannot know that it has restarted behind a partition.
             if member.node.is_some() && !self.reaches(m, origin) && self.week.announced.contains(&origin) {
                 continue;
             }
@@ -48,7 +48,7 @@ impl Cluster {
             };
             let others: Vec<Times> = requested.iter().filter(|it| **it != m).map(|it| self.stored_by(*it)).collect();
             let last_run = if member.node.is_some() { self.queue.now() } else { member.died };
-            // Nobody can know of a recording that a gateway has taken since it was last heard.
+            // No peer can know of a recording that a gateway has accepted since it was last seen.
             let last_heard = complete_until.as_millis().saturating_sub(EPOCH_MS) * 1000;
             let mut due =
                 self.oracles.history.acknowledged_before(&member.id, last_heard.min(last_run - COPIED_WITHIN));

@@ -116,7 +116,7 @@ impl Cluster {
         self.step(m, Event::Leave);
     }
 
-    /// For how long a gateway stays away that has just stopped in order.
+    /// The downtime of a gateway that has just stopped gracefully.
     pub(in crate::cluster) fn time_away(&mut self, m: usize) -> u64 {
         let away = self.week.stopped.get(&m).copied().unwrap_or(RESTART_TAKES);
         self.week.stopped.insert(m, away);
@@ -135,7 +135,7 @@ impl Cluster {
         self.note_change();
     }
 
-    /// An operator removes a gateway, which goes on until its machine is set up anew.
+    /// An operator removes a gateway, which keeps running until its machine is reinstalled.
     fn remove_for(&mut self, m: usize, span: u64) {
         self.lost.insert(self.members[m].voter.clone());
         self.expelled.insert(m);

@@ -74,7 +74,8 @@ impl Cluster {
         }
     }
 
-    /// A generator that depends only on the seed and the time, so that a seed keeps its story when the protocol changes.
+    /// A generator that depends only on the seed and the time, so that a seed gives the same events when the protocol
+    /// changes.
     pub(super) fn rng_for(&self, purpose: u64) -> Rng {
         Rng::new(Rng::new(self.plan.seed).bits() ^ (self.queue.now() + purpose))
     }

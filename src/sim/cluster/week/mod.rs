@@ -33,7 +33,7 @@ use receivers::RECEIVERS;
 const SECOND: u64 = 1_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
-/// Shorter than the silence that a link bears.
+/// Shorter than a link's idle timeout.
 const ROUND: u64 = 200 * SECOND;
 /// Timers are on time for this long in each round, and for this long after a fault.
 const ROUND_AWAKE: u64 = 800_000;
@@ -49,7 +49,7 @@ const CLOCK_ERROR_MAX: u64 = 6 * HOUR;
 
 const HUB: &str = "r1";
 
-/// The truth about a week.
+/// The ground truth of a week.
 #[derive(Debug, Default)]
 pub(super) struct Week {
     /// When a fault last began or ended.
@@ -57,15 +57,15 @@ pub(super) struct Week {
     /// The last time of a fault that excuses duplicates: any but an orderly restart.
     pub disturbed: u64,
     duty_down_until: u64,
-    /// For how long each gateway stays away that stops in order, until it starts again.
+    /// The downtime of each gracefully stopped gateway, until it restarts.
     stopped: BTreeMap<usize, u64>,
     /// The gateways that have announced their stop, and have not reached their whole region since.
     announced: BTreeSet<usize>,
     /// When each gateway was removed that still runs with its old key.
     removed: BTreeMap<usize, u64>,
-    /// What each gateway's process was last told about its database.
+    /// The database state last reported to each gateway's process.
     degraded: BTreeMap<usize, (u32, bool)>,
-    /// And about the hours of the office.
+    /// The office hours state last reported to each gateway's process.
     off_hours: BTreeMap<usize, (u32, bool)>,
     /// Since when each gateway of the hub has sent no heartbeat although all was well.
     without_heartbeat: BTreeMap<usize, u64>,
