@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Why a call failed. Its text has the cause and, where there is one, the way out.
+/// Why a call failed. Its text has the cause and, if known, a fix.
 #[derive(Clone, Debug)]
 pub struct Error {
     kind: ErrorKind,

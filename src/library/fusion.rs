@@ -21,7 +21,7 @@ pub struct Estimate {
     pub sigma: Option<f64>,
     /// The unit of `value` and `sigma`.
     pub unit: Option<String>,
-    /// Whether the value can be believed.
+    /// Whether the value is reliable.
     pub status: Status,
     /// The number of measurements that are part of the value.
     pub used: usize,
@@ -31,7 +31,7 @@ pub struct Estimate {
     pub outliers: Vec<usize>,
 }
 
-/// Whether an [`Estimate`] can be believed.
+/// Whether an [`Estimate`] is reliable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {

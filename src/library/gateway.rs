@@ -108,7 +108,7 @@ impl Gateway {
         Ok(rows.map_err(unavailable)?.into_iter().map(Reading::of).collect())
     }
 
-    /// Answers open requests, tells the other gateways that it goes, writes what is pending, and frees its data directory.
+    /// Finishes open requests, announces its departure, flushes pending writes and releases its data directory.
     ///
     /// # Errors
     /// If the gateway had stopped before, because its store failed or another gateway runs on a copy of its data.

@@ -1,4 +1,4 @@
-//! What gateways hold.
+//! Readings stored by gateways.
 
 use std::time::Duration;
 

@@ -12,7 +12,8 @@ use crate::program::Cli;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::values;
 
-/// Set by the script of `sensorctl completions` when it asks. It is no setting of a gateway, so it has another beginning.
+/// Set by the script of `sensorctl completions` to request completions. It is not a gateway setting, so it has a
+/// different prefix.
 const VARIABLE: &str = "_SENSORCTL_COMPLETE";
 
 #[derive(Args)]
@@ -25,7 +26,7 @@ pub struct CompletionsArgs {
 
 #[derive(Args)]
 pub struct ManArgs {
-    /// Write one page a verb into this directory instead of the main page to stdout
+    /// Write a page per verb into this directory instead of the main page to stdout
     #[arg(long, value_parser = values::path(), value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -34,12 +35,12 @@ pub fn completions(args: CompletionsArgs) -> Result<(), CliError> {
     Ok(io::Write::write_all(&mut io::stdout(), &script(&args.shell.to_string())?)?)
 }
 
-/// Answers the shell and ends the program, if it is the shell that asks.
+/// If the shell is requesting completions, prints them and exits.
 pub fn answer_completion() {
     CompleteEnv::with_factory(Cli::command).var(VARIABLE).complete();
 }
 
-/// The script that makes this shell ask.
+/// The completion script for this shell.
 ///
 /// # Errors
 /// If the shell is not known.
