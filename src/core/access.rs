@@ -1,12 +1,12 @@
-//! Access to a closed cluster: judges who may use a link, and lets newcomers in.
+//! Access control for a closed cluster: authorizes links and admits new gateways.
 //!
-//! Holds the roster. Members tell each other its changes, and compare the whole when a link comes up.
+//! Owns the roster. Members exchange its changes, and compare the full roster when a link comes up.
 //!
-//! An open cluster is closed while it runs: links that stood before stay in use until others, on which both ends prove
-//! their keys, have taken their place.
+//! An open cluster can be closed while running: existing links stay in use until mutually authenticated ones replace
+//! them.
 //!
-//! Invariants: nobody hears of a newcomer before the use of its token is on disk, so a crash gives no token a second use.
-//! A removal counts as soon as it is known.
+//! Invariants: a new gateway is announced only once the use of its token is on disk, so a crash cannot allow a token to
+//! be reused. A removal takes effect as soon as it is known.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::vec_map::VecMap;
 
 /// Lines in one message, so that it fits a frame many times over. A line counts once more for each use of its token.
 const LINES_SENT: usize = 2000;
-/// How long links that stood before the cluster was closed may stay in use.
+/// How long links that predate the closing of the cluster may stay in use.
 const REPLACED_WITHIN: Duration = Duration::from_secs(10);
 /// Most uses of one token.
 pub const USES_MAX: u32 = 1000;
@@ -40,12 +40,12 @@ pub struct Access {
     revoked: Vec<NodeId>,
     /// The key of this node.
     me: Option<Hash>,
-    /// All links, with what their peers have proved.
+    /// All links, with each peer's authenticated key.
     keys: VecMap<LinkId, Option<Hash>>,
-    /// Links that stood before the cluster was closed, and are still to be replaced, until `old_due`.
+    /// Links that predate the closing of the cluster and must be replaced by `old_due`.
     old: BTreeSet<LinkId>,
     old_due: Mono,
-    /// What an open cluster was told of a roster on which this node has not been found yet.
+    /// Roster lines received while the cluster is open and this node is not yet among them.
     offered: Roster,
     /// Own changes that are not on disk yet, with the request that waits for them.
     unsaid: Vec<Unsaid>,
@@ -63,23 +63,22 @@ struct Unsaid {
 /// Something that the node has to act on.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
-    /// All peers but this one are to hear this.
+    /// Send this to all peers but `except`.
     Tell { message: RosterMessage, except: Option<LinkId> },
     /// This gateway was removed from the cluster: its link ends.
     Removed { link: LinkId, node: NodeId },
-    /// This link stood before the cluster was closed: one that proves keys is to take its place.
+    /// This link predates the closing of the cluster: replace it with an authenticated one.
     Replace { link: LinkId },
     /// This link was not replaced in time: it ends.
     Unproved { link: LinkId },
-    /// A peer has closed the cluster. Those whom only this node knows are to be added.
+    /// A peer has closed the cluster. Add the members that only this node knows.
     Closed,
     /// A change that is on disk answers this request.
     Answer { request: RequestId, reply: Reply },
 }
 
 impl Access {
-    /// Begins with the roster that the driver has kept; an empty one is that of an open cluster. `me` is the key of this
-    /// node.
+    /// Starts with the persisted roster, which is empty for an open cluster. `me` is this node's key.
     pub fn new(roster: Roster, me: Option<Hash>) -> Self {
         let has_outposts = roster.outposts().next().is_some();
         Self {
@@ -126,7 +125,7 @@ impl Access {
         self.me.is_some_and(|me| self.roster.mentions(&me) && self.roster.line(&me).is_none())
     }
 
-    /// A connection stands, and the peer has proved this key. True if it may say HELLO.
+    /// A connection is established, and the peer has authenticated with this key. True if it may send HELLO.
     pub fn on_link_up(&mut self, link: LinkId, key: Option<Hash>) -> bool {
         self.keys.insert(link, key);
         self.knows(link)
@@ -151,7 +150,7 @@ impl Access {
         self.keys.get(&link).copied().flatten()
     }
 
-    /// The reason to refuse a member that says who it is, if there is one.
+    /// The reason to reject a member's HELLO, if any.
     pub fn objection(&self, link: LinkId, hello: &Hello) -> Option<String> {
         if !self.roster.is_closed() {
             return None;
@@ -187,10 +186,10 @@ impl Access {
         Some(AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint, lines: Vec::new() }))
     }
 
-    /// Takes over what a peer says, and returns what it lacks.
+    /// Merges a peer's roster message, and returns what the peer lacks.
     pub fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: RosterMessage) -> Vec<AccessMessage> {
         let was_closed = self.roster.is_closed();
-        // Whoever has stolen an outpost lets nobody in, and removes nobody.
+        // A stolen outpost must not be able to admit or remove members.
         let message = if self.is_outpost_on(link) { RosterMessage { lines: Vec::new(), ..message } } else { message };
         let lines = if was_closed { message.lines } else { self.wanted(message.lines) };
         self.take_over(cx, lines, Some(link));
@@ -203,7 +202,7 @@ impl Access {
         }
     }
 
-    /// Takes over changes, and tells the peers what they have changed.
+    /// Merges changes, and forwards those that had an effect to the peers.
     pub fn take_over(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
         let news = self.take(cx, changes);
         if !news.is_empty() {
@@ -212,7 +211,8 @@ impl Access {
         }
     }
 
-    /// What an open cluster takes over of a roster: nothing before this node is on it, or the others would shut it out.
+    /// The roster lines to accept while the cluster is open: none until this node is listed, or the others would lock
+    /// it out.
     fn wanted(&mut self, lines: Vec<Change>) -> Vec<Change> {
         self.offered.merge(lines);
         let mut after = self.roster.clone();
@@ -225,7 +225,7 @@ impl Access {
         }
     }
 
-    /// Lets in whoever has a token, writes a token down, or removes lines, and answers once that is on disk.
+    /// Admits a token holder, records a token, or removes lines. Replies once the change is on disk.
     ///
     /// # Errors
     /// If the cluster is open before and after, and nobody can be kept out; or if this node is an outpost.
@@ -249,7 +249,7 @@ impl Access {
         Ok(())
     }
 
-    /// Says what is on disk by now.
+    /// Publishes the changes that are now durable.
     pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
         let done = self.unsaid.extract_if(.., |unsaid| cx.writes.is_durable(unsaid.write)).collect::<Vec<_>>();
         for Unsaid { changes, request, reply, .. } in done {
@@ -325,7 +325,8 @@ impl Access {
     }
 }
 
-/// Divides lines among messages. What is closed comes first: without it the others mean that all is.
+/// Splits lines into messages. The line that specifies what is closed goes first: without it, the others imply that
+/// everything is.
 fn portions(mut lines: Vec<Change>) -> Vec<Vec<Change>> {
     lines.sort_by_key(|(_, line)| !matches!(line.grant, Grant::Closed(_)));
     let mut all: Vec<Vec<Change>> = Vec::new();

@@ -4,8 +4,8 @@
 //! [`gaps`] fetches the older part of a ledger, and [`adopt`] says what is written to disk and what is dropped from it.
 //! [`differences`] and [`proposals`] save bytes: a receiver that holds a similar document or body is sent what differs.
 //!
-//! What is committed is decided elsewhere (see `consensus`). The archive checks that bytes match their hash, and trusts
-//! nothing else. It keeps bodies by [`retention`]. Old documents are thinned by the store.
+//! `consensus` decides what is committed. The archive only verifies that bytes match their hash. It retains bodies
+//! according to [`retention`]. The store prunes old documents.
 
 mod adopt;
 mod cache;
@@ -40,14 +40,15 @@ use proposals::Proposals;
 use retention::Retention;
 use serve::Waiting;
 
-/// What the archive wants of the node around it.
+/// An action that the archive needs from the node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Fact {
     /// Send this message to that node.
     Send { to: NodeId, message: ContentMessage },
     /// A document or body that was being fetched is in memory now.
     Arrived { content: Content, hash: Hash, from: NodeId },
-    /// The older part of a ledger, up to `ours`, is not what the newer part follows. That begins with `theirs`.
+    /// The newer part of a ledger, which begins with `theirs`, does not descend from the older part, which ends at
+    /// `ours`.
     Forked { group: GroupId, ours: Position, theirs: Position },
 }
 
@@ -61,7 +62,7 @@ pub struct Archive {
     retention: Retention,
     /// Documents and bodies that peers have been asked for.
     fetches: VecMap<Key, Fetch>,
-    /// Peers that have asked us and are not answered yet.
+    /// Pending requests from peers.
     waiting: Waiting,
     differences: Differences,
     proposals: Proposals,
@@ -107,7 +108,7 @@ impl Archive {
         archive
     }
 
-    /// The same, for a store that thins documents older than this.
+    /// Sets the age after which the store prunes documents.
     #[must_use]
     pub fn thinned_after(self, documents_kept: Duration) -> Self {
         Self { documents_kept, ..self }
@@ -120,7 +121,7 @@ impl Archive {
         footprint.gaps = self.gaps.len();
     }
 
-    /// Takes what the archive has wanted since the last call, in order.
+    /// Takes the facts since the last call, in order.
     pub fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }

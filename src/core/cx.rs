@@ -12,8 +12,7 @@ use crate::writes::Writes;
 
 /// The context of one call.
 pub struct Cx<'a> {
-    /// The time. Its wall clock is the one that the node believes: its own, or that of its neighbours where its own is
-    /// off.
+    /// The time. The wall clock is the trusted one: the node's own, or its neighbours' if its own is wrong.
     pub now: Now,
     /// This machine's own wall clock, right or wrong. It is sent to peers, and compared with theirs.
     pub raw_wall: Wall,

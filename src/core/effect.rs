@@ -30,16 +30,16 @@ pub enum Effect {
     Persist { seq: PersistSeq, records: Vec<Record> },
     /// Read a document or body from disk; answered by `Loaded`.
     Load { content: Content, hash: Hash },
-    /// Keep these of the history, after all earlier ones; answered by `Kept`. Unlike a `Persist` that fails, one of these
-    /// stops nothing.
+    /// Store these history items, after all earlier ones; answered by `Kept`. Unlike with `Persist`, a failure is not
+    /// fatal.
     Keep { seq: u64, items: Vec<Keep> },
     /// Read a block of a chain; answered by `BlockRead`.
     ReadBlock { chain: Voter, number: u64 },
-    /// Sum up what is due of this store's own chain: see [`due`](crate::series::due). Answered by `SummedUp`.
+    /// Compute the due rollups of this store's own chain: see [`due`](crate::series::due). Answered by `SummedUp`.
     SumUp { now: Wall },
     /// Do this work on another thread; answered by `Computed`.
     Compute { work: Work },
-    /// Tell somebody of an alarm; answered by `Told`.
+    /// Send an alarm notification; answered by `Told`.
     Tell { letter: Box<Notification> },
     /// A query for this gateway has come, or the answer to one of its own.
     Query { message: Box<QueryMessage> },
@@ -47,7 +47,7 @@ pub enum Effect {
     Reply { request: RequestId, reply: Reply },
     /// Tell clients that watch the replica that an entry has changed.
     Changed { key: Key, entry: Entry },
-    /// Some lines of the roster are new, or have changed: judge the keys and tokens of strangers by them.
+    /// Roster lines were added or changed: use them to check the keys and tokens of unknown peers.
     Roster { changes: Vec<Change> },
     /// Write this to the log.
     Notice(Notice),
@@ -60,6 +60,6 @@ pub enum Effect {
 pub enum StopReason {
     /// It has left on purpose.
     Left,
-    /// Another living node has the same name or a copy of this data directory, and started first (T9).
+    /// Another live node has the same name or a copy of this data directory, and started first (T9).
     Clone(String),
 }

@@ -24,14 +24,14 @@ use crate::work::Done;
 pub enum Event {
     /// Nothing but time has passed.
     Wake,
-    /// The processor is so busy that the node is woken this much too late. Zero once that is over.
+    /// The node's scheduling lag under CPU load. Zero once that is over.
     Behind { by: Duration },
-    /// A connection stands. `dialed` names the address that a [`crate::effect::Effect::Dial`] asked for. The peer has
-    /// proved that it holds the key with this SHA-256; over a plain connection it proves nothing.
+    /// A connection is established. `dialed` is the address of a [`crate::effect::Effect::Dial`]. `key` is the SHA-256
+    /// of the peer's authenticated key; a plain connection has none.
     LinkUp { link: LinkId, dialed: Option<Addr>, key: Option<Hash> },
     /// A connection is gone.
     LinkDown { link: LinkId },
-    /// A dial failed; `refused` if the host answered that nobody listens there.
+    /// A dial failed; `refused` if the host refused the connection.
     DialFailed { addr: Addr, refused: bool },
     /// Everything sent on this link with `notify` has been handed to the network: there is room for more.
     LinkReady { link: LinkId },
@@ -41,7 +41,7 @@ pub enum Event {
     Persisted { seq: PersistSeq },
     /// What a [`crate::effect::Effect::Load`] asked for; `None` if it is not held.
     Loaded { content: Content, hash: Hash, bytes: Option<Vec<u8>> },
-    /// What a [`crate::effect::Effect::Keep`] asked for is durable, or could not be kept, and why.
+    /// A [`crate::effect::Effect::Keep`] is durable, or has failed with this reason.
     Kept { seq: u64, outcome: Result<(), String> },
     /// What a [`crate::effect::Effect::ReadBlock`] asked for; `None` if it is not held.
     BlockRead { chain: Voter, number: u64, block: Option<Arc<Block>> },
@@ -55,9 +55,9 @@ pub enum Event {
     Told { letter: Box<Notification>, outcome: Result<(), String> },
     /// Readings of the local sensors.
     Sensed { readings: Vec<(Channel, Reading)> },
-    /// What is wrong with this node, as its driver sees it: sources, disk and the like. Nothing if it is well.
+    /// This node's problems as the driver sees them, such as sources and disk. Empty if healthy.
     Ailing { reasons: Vec<String> },
-    /// What this node does for a target that is told what the cluster knows; `channel` is that of the target.
+    /// This node's progress for an output target; `channel` is the target's.
     Serving { channel: Channel, serving: OutputProgress },
     /// A command of a local client.
     Asked { request: RequestId, command: Command },
@@ -86,11 +86,11 @@ pub enum Command {
     Forget { node: NodeId },
     /// Hide the entry of one channel on all nodes, until its node writes it again.
     ForgetChannel { key: Key },
-    /// Answer when this node may restart: when it is its turn in its region.
+    /// Reply once this node has its region's restart lease.
     TakeTurn,
-    /// Tell all nodes that none goes back to an older version.
+    /// Announce to all nodes that there will be no rollback to an older version.
     FinishUpgrade,
-    /// Take a node's vote away, and give it none until it is asked back (leader only).
+    /// Remove a node's vote until it is allowed again (leader only).
     RemoveVoter { node: NodeId },
     /// Let a node vote again whose vote was taken away (leader only).
     AllowVoter { node: NodeId },
@@ -108,13 +108,13 @@ pub enum Command {
     SetReceivers { names: BTreeSet<String> },
     /// Let in a new gateway that has a token. `me` is the key of this node.
     Admit { newcomer: Newcomer, me: Hash },
-    /// Write down what the holder of a token may do. `token` is the SHA-256 of its secret.
+    /// Record a token's permissions. `token` is the SHA-256 of its secret.
     Grant { token: Hash, grant: Grant },
     /// Remove keys and tokens for good.
     Revoke { about: Vec<Hash> },
     /// Close the cluster to all that are not on the roster, or open it again.
     Close { closed: Closed },
-    /// Somebody has seen the alarm with this number (leader only).
+    /// Acknowledge the alarm with this number (leader only).
     SeeAlarm { number: u64 },
     /// Agree on the rules that follow the newest ones (leader of the top, or of a flat cluster, only).
     ApplyRules { set: Arc<RuleSet> },
@@ -142,8 +142,8 @@ pub enum Ack {
     Peers(u32),
     /// When a committed checkpoint contains it. It survives the loss of any minority of voters.
     Checkpoint,
-    /// When it is on this node's disk, and in the history on the disk of one keeper. The history survives the loss of any one
-    /// disk, and no leader is needed.
+    /// When it is on this node's disk, and in the history on the disk of one replica. The history survives the loss of
+    /// any one disk, and no leader is needed.
     Mirrored,
 }
 
@@ -242,11 +242,11 @@ pub enum RefusedCommand {
     #[doc(hidden)]
     #[error("most voters of region {0} are running, so it needs no recovery")]
     HasMajority(RegionId),
-    /// Nobody could be the region's new voter.
+    /// There is no candidate for the region's new voter.
     #[doc(hidden)]
     #[error("no gateway of region {0} is running that may vote")]
     NoCandidate(RegionId),
-    /// Others restart, or are missing, or nobody leads.
+    /// Other gateways are restarting or missing, or there is no leader.
     #[error("no gateway of this region got its turn to restart for five minutes: too few run, or nobody leads them")]
     NoTurn,
     /// The cluster is open.
@@ -257,7 +257,7 @@ pub enum RefusedCommand {
     /// Some gateways have no key, and would be shut out.
     #[error("these gateways run a version that has no keys, and would be shut out; update them first: {0}")]
     NoKey(String),
-    /// Some gateways still run the version to which nobody could go back.
+    /// Some gateways still run the old version, to which rollback would become impossible.
     #[error("these gateways run the version before; upgrade them first, or remove them: {0}")]
     NotUpgraded(String),
     /// Some voters have not been heard of since this node started, and would be shut out.
@@ -265,7 +265,7 @@ pub enum RefusedCommand {
         "nothing has been heard yet of these gateways, which would be shut out; start them first, or remove them: {0}"
     )]
     Unheard(String),
-    /// Nobody would listen to this node.
+    /// This node is an outpost, so its peers would ignore the change.
     #[error("this gateway is an outpost, which cannot change who belongs to the cluster: ask another")]
     OutpostAsked,
     /// Outposts never vote.
@@ -280,7 +280,7 @@ pub enum RefusedCommand {
     /// There is no such token.
     #[error("{0}")]
     Token(String),
-    /// No alarm rings with this number.
+    /// No alarm with this number is firing.
     #[error("no alarm rings with the number {0}")]
     UnknownAlarm(u64),
     /// The rules that were changed are not the newest.

@@ -14,13 +14,13 @@ use crate::state::entry::KeyedEntry;
 use crate::system::Addr;
 use crate::time::Wall;
 
-/// The newest layout of what stands on disk. A store of an older one gets it once an upgrade is finished.
+/// The newest on-disk layout. An older store migrates to it once an upgrade is finished.
 pub const LAYOUT: u32 = 3;
 
-/// A document as a place in a ledger: where it stands and what it is.
+/// A document's index in a ledger, and its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Position {
-    /// Place in the ledger.
+    /// Index in the ledger.
     pub index: Index,
     /// Identity of the document there.
     pub hash: Hash,
@@ -31,7 +31,7 @@ pub struct Position {
 pub struct Accepted {
     /// Term under which the document was last proposed; 0 for a genesis nobody has proposed yet.
     pub ballot: Term,
-    /// Its place in the ledger.
+    /// Its index in the ledger.
     pub index: Index,
     /// Its identity.
     pub hash: Hash,
@@ -99,7 +99,7 @@ pub enum Record {
     Document(Document),
     /// A snapshot body, by its hash.
     Body(Body),
-    /// A committed document's place in its group's ledger.
+    /// A committed document's position in its group's ledger.
     Committed(GroupId, Position),
     /// The hybrid clock's new high-water mark.
     ClockMark(Hlc),
@@ -115,20 +115,20 @@ pub enum Record {
     LastSeen(BTreeMap<NodeId, Addr>),
     /// A line of the roster, replacing the one about the same key or token.
     Roster(Hash, Line),
-    /// Nobody goes back to an older version: the store may take the newest layout.
+    /// There will be no rollback: the store may migrate to the newest layout.
     UpgradeFinished,
 }
 
 /// A body on disk and the newest committed checkpoint that names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct HeldBody {
-    /// The checkpoint's place in its ledger.
+    /// The checkpoint's index in its ledger.
     pub index: Index,
     /// When it was taken, by its proposer's clock.
     pub taken_at: Wall,
     /// The body.
     pub hash: Hash,
-    /// When the newest committed global document that names the checkpoint was taken, and its place.
+    /// Time and index of the newest committed global document that references the checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub global: Option<(Wall, Index)>,
 }
@@ -150,7 +150,7 @@ pub struct Recovered {
     pub bodies_held: Vec<HeldBody>,
     /// Committed positions of every group's ledger, ascending by index; documents are loaded on demand.
     pub ledger: Vec<(GroupId, Position)>,
-    /// The index up to which ledgers are thinned: what is missing below it is missing on purpose.
+    /// The index up to which each ledger is pruned. Gaps below it are intentional.
     pub thinned: BTreeMap<GroupId, Index>,
     /// This node's own entries.
     pub own: Vec<KeyedEntry>,
@@ -158,7 +158,7 @@ pub struct Recovered {
     pub last_seen: BTreeMap<NodeId, Addr>,
     /// Who belongs to the cluster, if it is closed.
     pub roster: Roster,
-    /// What is kept of the past; `None` if the driver keeps none.
+    /// The stored history; `None` if the driver has none.
     pub history: Option<RecoveredHistory>,
 }
 

@@ -1,8 +1,8 @@
 //! The hybrid logical clock that stamps every write (Kulkarni et al., OPODIS 2014).
 //!
-//! Invariant: each stamp of a clock is above all earlier ones, also after a restart. For that the clock writes a mark
-//! to disk, issues no stamp above it, and starts above it after a restart. If the clock was far ahead and is reset, it
-//! stays above all stamps that other nodes accept (T5).
+//! Invariant: each stamp of a clock is above all earlier ones, also after a restart. For that the clock writes a
+//! watermark to disk, issues no stamp above it, and starts above it after a restart. If the clock was far ahead and is
+//! reset, it stays above all stamps that other nodes accept (T5).
 
 use std::fmt;
 use std::time::Duration;
@@ -106,18 +106,19 @@ pub struct Clock {
     issued: Issued,
 }
 
-/// How far ahead of the wall clock the mark is written. After a crash, stamps are ahead of it by at most this much.
+/// How far ahead of the wall clock the watermark is written. After a crash, stamps are ahead of it by at most this
+/// much.
 pub const MARK_STEP: Duration = Duration::from_secs(3);
 
 impl Clock {
-    /// Starts above all stamps that were issued before a restart, by the mark on disk.
+    /// Starts above all stamps that were issued before a restart, by the watermark on disk.
     ///
-    /// Nothing can be issued before a new mark is durable.
+    /// Nothing can be issued before a new watermark is durable.
     pub fn recover(mark: Hlc) -> Self {
         Self { last: mark, mark, requested: mark, issued: Issued::all_up_to(mark) }
     }
 
-    /// Issues a stamp above all earlier ones; `None` if it would be above the mark on disk.
+    /// Issues a stamp above all earlier ones; `None` if it would be above the watermark on disk.
     pub fn issue(&mut self, wall: Wall) -> Option<Hlc> {
         let physical = Some(Hlc::new(wall, 0)).filter(|physical| *physical <= self.mark).unwrap_or(Hlc::ZERO);
         let next = physical.max(self.last.next());
@@ -129,7 +130,7 @@ impl Clock {
         Some(next)
     }
 
-    /// True if the mark on disk has reached `wall`. Until then, stamps are issued that may be much older.
+    /// True if the watermark on disk has reached `wall`. Until then, stamps are issued that may be much older.
     pub fn is_current(&self, wall: Wall) -> bool {
         Hlc::new(wall, 0) <= self.mark
     }
@@ -145,7 +146,7 @@ impl Clock {
         self.issued.insert(own);
     }
 
-    /// The next mark to write to disk, if the present one is half used up. Returns it once.
+    /// The next watermark to write to disk, if the present one is half used up. Returns it once.
     pub fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
         let base = Hlc::new(wall, 0).max(self.last);
         if Hlc::new(base.wall() + MARK_STEP / 2, 0) <= self.requested {
@@ -155,13 +156,13 @@ impl Clock {
         Some(self.requested)
     }
 
-    /// Takes note that `mark` is durable.
+    /// Records that `mark` is durable.
     pub fn on_durable(&mut self, mark: Hlc) {
         self.mark = self.mark.max(mark);
     }
 
     /// Resets a clock that was ahead. It goes on at `wall`, above all its stamps up to `bound`. Later ones do not
-    /// count, since everybody refuses them. A new mark has to be written first.
+    /// count, since everybody refuses them. A new watermark has to be written first.
     pub fn reset(&mut self, wall: Wall, bound: Hlc) {
         let floor = self.issued.last_up_to(bound).unwrap_or(Hlc::ZERO).max(Hlc::new(wall, 0));
         self.last = floor;
@@ -183,7 +184,7 @@ const RUN_GAP: Duration = Duration::from_secs(1);
 const RUNS_MAX: usize = 16;
 
 impl Issued {
-    /// All stamps up to a mark, which may have been issued before a restart.
+    /// All stamps up to a watermark, which may have been issued before a restart.
     fn all_up_to(mark: Hlc) -> Self {
         Self(Vec::from_iter((mark > Hlc::ZERO).then_some((Hlc::ZERO, mark))))
     }

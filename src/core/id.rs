@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use crate::id::text::Text;
 use crate::spelling::{spelled, written};
 
-/// Why a name was refused. Nothing was changed; whoever wrote the name must correct it.
+/// Why a name is invalid. Nothing was changed; the name must be corrected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// Empty, or longer than its kind allows.
@@ -158,8 +158,8 @@ impl Channel {
     }
 }
 
-/// The largest number taken from wire or disk: whole in every JSON reader, and with room to go on counting for ever. A
-/// stranger that names a larger term or index is talking garbage.
+/// The largest number accepted from wire or disk: exact in every JSON parser, and with ample room to keep counting. A
+/// larger term or index is invalid.
 pub const COUNTED_MAX: u64 = (1 << 53) - 1;
 
 macro_rules! number_type {
@@ -207,7 +207,7 @@ number_type!(
     Term, ""
 );
 number_type!(
-    /// Place of a checkpoint in its ledger; the genesis is 0.
+    /// Position of a checkpoint in its ledger; the genesis is 0.
     Index, ""
 );
 number_type!(
@@ -219,11 +219,11 @@ number_type!(
     LinkId, "link-"
 );
 number_type!(
-    /// A question of a local client that waits for its answer.
+    /// A pending request of a local client.
     RequestId, "request-"
 );
 number_type!(
-    /// Place of a write in the order in which this node asked for them.
+    /// Sequence number of a write requested by this node.
     PersistSeq, ""
 );
 
@@ -376,7 +376,7 @@ impl<'de> Deserialize<'de> for GroupId {
     }
 }
 
-/// A voter's full identity: a node that lost its disk has forgotten its votes and is somebody else.
+/// A voter's full identity. A node that lost its disk has lost its votes, and is a different voter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// The gateway's name.

@@ -1,7 +1,7 @@
-//! What of a history is kept: what the driver writes, and what it gives back when a node starts.
+//! The persistent part of a history: what the driver writes, and what it returns when a node starts.
 //!
-//! A gateway's newest readings are its *tail*, in numbered [`Piece`]s. Each hour they are sealed into a [`Block`], the
-//! next one of the *chain* of its store.
+//! A gateway's newest readings are its *tail*, in numbered segments ([`Piece`]). Each hour they are sealed into a
+//! [`Block`], the next in its store's *chain*.
 
 mod identity;
 
@@ -19,8 +19,8 @@ use crate::{base64_bytes, series};
 #[doc(hidden)]
 pub use identity::Inventory;
 
-/// A place in a tail: in which life of its gateway, and how many pieces of that life came before. A gateway that
-/// crashed may have forgotten its last pieces, and begins a new life after each start.
+/// A position in a tail: the gateway's incarnation, and the segment number within it. Each start begins a new
+/// incarnation, since a crash may have lost the last segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TailPosition {
     /// The first stamp after the start.
@@ -30,7 +30,7 @@ pub struct TailPosition {
 }
 
 impl TailPosition {
-    /// The place after this one.
+    /// The next position.
     pub const fn next(self) -> Self {
         Self { life: self.life, number: self.number + 1 }
     }
@@ -39,7 +39,7 @@ impl TailPosition {
 /// About a second of a tail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// Its place in the tail.
+    /// Its position in the tail.
     pub place: TailPosition,
     /// The samples: see [`unpack`](crate::series::unpack).
     #[serde(with = "base64_bytes")]
@@ -51,9 +51,9 @@ pub struct Piece {
 pub struct Block {
     /// Its header.
     pub header: Header,
-    /// The last piece of the tail that is in it or in an earlier one.
+    /// The last segment of the tail that is in it or in an earlier one.
     pub covers: TailPosition,
-    /// Its payload; absent once it was thinned.
+    /// Its payload; absent once pruned.
     #[serde(skip)]
     pub payload: Option<Vec<u8>>,
 }
@@ -64,7 +64,7 @@ impl Block {
         Voter { node: self.header.node.clone(), store: self.header.store }
     }
 
-    /// Its place in the chain.
+    /// Its position in the chain.
     pub fn head(&self) -> Head {
         Head { number: self.header.number, id: self.header.id(), covers: self.covers }
     }
@@ -77,34 +77,34 @@ pub struct Head {
     pub number: u64,
     /// That block's id.
     pub id: Hash,
-    /// The last piece of the tail that is in a block.
+    /// The last segment of the tail that is in a block.
     pub covers: TailPosition,
 }
 
-/// Something to keep. What can't be kept stops nothing.
+/// An item to store. A failure to store it is not fatal.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Keep {
     /// More of this store's own tail.
     Tail(Vec<Arc<Piece>>),
-    /// A block, of its own or of another chain. Pieces of the own tail that an own block covers may go.
+    /// A block, of its own or of another chain. Segments of the own tail that an own block covers may go.
     Block(Arc<Block>),
     /// More of the tail of another store.
     Copy { chain: Voter, pieces: Vec<Arc<Piece>> },
-    /// These pieces of another store's tail may go.
+    /// These segments of another store's tail may go.
     Release { chain: Voter, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
     #[doc(hidden)]
     Inventory(Inventory),
 }
 
-/// What a history gives back when a node starts on it.
+/// The history recovered when a node starts.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveredHistory {
     /// The head of each chain.
     pub heads: BTreeMap<Voter, Head>,
-    /// Pieces of the own tail that no block covers.
+    /// Segments of the own tail that no block covers.
     pub tail: Vec<Arc<Piece>>,
-    /// Pieces of the tails of other stores.
+    /// Segments of the tails of other stores.
     pub copies: BTreeMap<Voter, Vec<Arc<Piece>>>,
     #[doc(hidden)]
     pub inventory: Inventory,
@@ -121,7 +121,7 @@ pub struct MemoryHistory {
 }
 
 impl MemoryHistory {
-    /// Keeps what the store `me` was asked to keep.
+    /// Stores these items for the store `me`.
     pub fn keep(&mut self, me: &Voter, items: Vec<Keep>) {
         for item in items {
             match item {
@@ -147,7 +147,7 @@ impl MemoryHistory {
         }
     }
 
-    /// Sums up what is due of the chain of `me`.
+    /// Computes the due rollup of the chain of `me`.
     pub fn sum_up(&self, me: &Voter, now: Wall) -> Option<Sealed> {
         let own: Vec<&Block> =
             self.blocks.values().filter(|block| block.chain() == *me).map(|block| &**block).collect();

@@ -1,13 +1,13 @@
-//! Tells from a node's timers whether its processor keeps up.
+//! Detects CPU overload from the lateness of a node's timers.
 
 use std::time::Duration;
 
-/// Alarms may be this late without the node being behind: a short burst of work is over sooner than a pause would be.
+/// Timers may fire this late before the node counts as lagging: a short burst of work ends sooner than a pause would.
 const PUNCTUAL: Duration = Duration::from_millis(20);
-/// One alarm counts as this part of the mean (a quarter).
+/// Inverse weight of one timer in the moving average.
 const WEIGHT: u32 = 4;
 
-/// How late the last alarms were.
+/// How late recent timers fired.
 #[derive(Default)]
 pub struct Lateness {
     last: Duration,
@@ -15,7 +15,7 @@ pub struct Lateness {
 }
 
 impl Lateness {
-    /// An alarm was this late. Returns how far the node is behind, if that has changed. A single late alarm does not count.
+    /// Records a timer's lateness. Returns the node's lag if it has changed. A single late timer is ignored.
     pub fn note(&mut self, late: Duration) -> Option<Duration> {
         let before = self.behind();
         let late = late.min(std::mem::replace(&mut self.last, late));
@@ -32,7 +32,7 @@ impl Lateness {
 mod tests {
     use super::*;
 
-    /// What is told after each of these alarms, in milliseconds.
+    /// The lag reported after each of these timers, in milliseconds.
     fn told<const N: usize>(late: [u64; N]) -> [Option<u128>; N] {
         let mut lateness = Lateness::default();
         late.map(|late| lateness.note(Duration::from_millis(late)).map(|by| by.as_millis()))

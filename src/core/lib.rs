@@ -1,4 +1,4 @@
-//! The core decides: pure, seeded, without I/O.
+//! The core logic: pure, seeded, without I/O.
 //!
 //! Reading order is layer by layer; imports point down only.
 
@@ -43,7 +43,7 @@ pub mod params;
 pub mod cx;
 pub mod view;
 pub mod writes;
-// Layer 3: machines, which never know each other.
+// Layer 3: state machines, independent of each other.
 pub mod consensus;
 pub mod archive;
 pub mod access;
@@ -57,7 +57,7 @@ pub mod queries;
 pub mod probes;
 // Layer 4: what spans regions.
 pub mod hierarchy;
-// Layer 5: the whole.
+// Layer 5: the node.
 pub mod node;
 // Above all layers: the paths of released versions.
 pub mod released;

@@ -1,8 +1,8 @@
 //! Liveness: which nodes are alive, suspect or dead (rules L1 to L10 of the protocol page).
 //!
-//! A node watches its neighbours. If one is silent or cannot be reached, it publishes a suspicion, the entry
-//! `@suspect/<node>`. The suspect objects by publishing a newer `@node` entry. If it does not in time, it is dead. Of
-//! all other nodes it learns from the suspicions that their neighbours publish.
+//! A node monitors its neighbours. If one is silent or unreachable, it publishes a suspicion, the entry
+//! `@suspect/<node>`. The suspect refutes it by publishing a newer `@node` entry, or is declared dead after a timeout.
+//! The state of all other nodes comes from the suspicions that their neighbours publish.
 //!
 //! Invariant: nothing here goes through all members. Suspects are kept in the order of their deadlines.
 
@@ -38,13 +38,13 @@ pub enum Fact {
     Changed { node: NodeId, state: Life, why: SuspicionCause },
     /// Write this entry under our own name.
     Publish { channel: Channel, value: Value },
-    /// Somebody suspects us: publish a newer `@node` entry.
+    /// This node is suspected: publish a newer `@node` entry.
     Refute,
-    /// Half of the time in which a suspect may object is over: ask it directly (L3).
+    /// Half of the suspicion timeout has passed: contact the suspect directly (L3).
     Seek { node: NodeId },
 }
 
-/// A neighbour whose link broke is suspected if no new link stands after this time.
+/// A neighbour whose link broke is suspected unless it is reconnected within this time.
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
 /// Longest wait before a suspicion, for a node that was wrong several times (L7).
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(60);
@@ -71,7 +71,7 @@ struct MemberState {
     /// Stamp of its newest `@node` entry, and when that came.
     known: Hlc,
     announced_at: Mono,
-    /// Milliseconds of silence that it bears on a link to another region; 0 if it has not said.
+    /// Silence that it tolerates on a cross-region link, in milliseconds; 0 if not announced.
     bears_ms: u32,
     /// True if it is of another region.
     is_foreign: bool,
@@ -88,11 +88,11 @@ struct Trouble {
     suspicions: VecMap<NodeId, Suspicion>,
     /// When our link to it broke, or a dial failed; `None` after we have acted on that.
     broken: Option<Mono>,
-    /// How many times in a row it has objected to our suspicion.
+    /// How many times in a row it has refuted our suspicion.
     refuted: u32,
-    /// True once we have asked the suspect directly, since its objection may have been lost on its way.
+    /// True once we have contacted the suspect directly, in case its refutation was lost.
     sought: bool,
-    /// When somebody last suspected it while we had a link to it (L5).
+    /// When another node last suspected it while we had a link to it (L5).
     kept: Option<Mono>,
     /// Its deadline, as it stands in [`Liveness::due`].
     due: Mono,
@@ -210,7 +210,7 @@ impl Liveness {
         self.schedule(node);
     }
 
-    /// Gives a member its place in the order of deadlines.
+    /// Updates a member's position in the deadline queue.
     fn schedule(&mut self, node: &NodeId) {
         let due = self.members.get(node).map_or(Mono::NEVER, |member| self.overdue(member));
         let Some(member) = self.members.get_mut(node) else { return };
@@ -266,7 +266,7 @@ impl Liveness {
         }
     }
 
-    /// The peer has greeted again: it has met another gateway of our name, and wants to see that we live (T9).
+    /// The peer has repeated HELLO: it has met another gateway with our name, and checks that we are alive (T9).
     pub(crate) fn hurry(&mut self, now: Mono, link: LinkId) {
         if let Some(watched) = self.links.get_mut(&link) {
             watched.hurried_until = now + HURRIED_FOR;
@@ -333,7 +333,7 @@ impl Liveness {
         }
     }
 
-    /// A dial to a member failed that began at `since`. With `refused`, its machine answered that nobody listens there.
+    /// A dial to a member, begun at `since`, failed. `refused` means that its host refused the connection.
     ///
     /// The dial does not count if the member has published something since then (L8).
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
@@ -350,7 +350,8 @@ impl Liveness {
         }
     }
 
-    /// The same for a member whose own neighbours are to speak first (L10). It is suspected later, unless they have done so.
+    /// Handles a failed dial to a member whose own neighbours should suspect it first (L10). We suspect it later if
+    /// they have not.
     pub(crate) fn on_remote_dial_failed(&mut self, now: Mono, node: &NodeId, since: Mono) {
         if !self.is_linked(node) && self.member(now, node).announced_at <= since {
             self.trouble(now, node).broken.get_or_insert(now);
@@ -367,7 +368,7 @@ impl Liveness {
         let known = member.known;
         let refused = why == SuspicionCause::Refused;
         let problem = self.trouble(now, node);
-        // The machine of a living process does not refuse connections, so there is no need to wait.
+        // The machine of a live process does not refuse connections, so there is no need to wait.
         let wait = if refused || problem.refuted == 0 { Duration::ZERO } else { suspicion_delay(problem.refuted) };
         let waited = problem.broken.is_none_or(|at| at + wait <= now);
         let news = problem.suspicions.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
@@ -379,8 +380,8 @@ impl Liveness {
         self.take_doubt(now, own, node, suspicion, (why, true));
     }
 
-    /// Takes note of a suspicion. With `at_once`, the member is dead if two neighbours suspect it and its machine
-    /// refused one of them (L4).
+    /// Records a suspicion. With `at_once`, the member is dead if two neighbours suspect it and its machine refused one
+    /// of them (L4).
     fn take_doubt(
         &mut self,
         now: Mono,
@@ -402,7 +403,7 @@ impl Liveness {
 
     /// Another node suspects a member. `own` is our name, and the stamp of our newest `@node` entry.
     ///
-    /// If the suspicion is an old one and not `is_news`, the suspect's objection may still be on its way to us (L6).
+    /// For an old suspicion (not `is_news`), the refutation may still be in flight (L6).
     pub fn on_suspicion(
         &mut self,
         cx: &mut Cx<'_>,
@@ -478,7 +479,7 @@ impl Liveness {
         member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
         if let Some(problem) = &mut member.trouble {
             if newborn {
-                // It was dead and has started again, so nobody was wrong (L8).
+                // It was dead and has restarted, so the suspicion was correct (L8).
                 problem.refuted = 0;
             } else if problem.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
                 problem.refuted += 1;
@@ -516,7 +517,7 @@ impl Liveness {
         match member.state {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
-                // A site may be changing its hub just when the objection comes, and has no link to another site (M7).
+                // A site may be switching hubs just when the refutation arrives, and has no link to another site (M7).
                 let is_indirect = member.is_metered || !problem.suspicions.contains_key(&self.params.node);
                 let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
@@ -527,7 +528,7 @@ impl Liveness {
         }
     }
 
-    /// True if the link to a member broke, and no new one stood in time.
+    /// True if the link to a member broke and was not re-established in time.
     fn is_overdue(&self, now: Mono, node: &NodeId) -> bool {
         let problem = self.members.get(node).and_then(|member| member.trouble.as_ref());
         problem.is_some_and(|problem| problem.broken_at() <= now)
@@ -546,7 +547,7 @@ impl Liveness {
         }
     }
 
-    /// When liveness next wants attention.
+    /// The next liveness deadline.
     pub fn deadline(&self) -> Mono {
         let idle = |w: &Watched| w.keepalive_due(&self.params).min(w.last_seen + w.timers.silence);
         let first = || self.links.iter().map(|(link, watched)| (idle(watched), *link)).min();
@@ -578,7 +579,8 @@ impl Liveness {
         }
     }
 
-    /// A suspect has not objected: asks it directly after half of the time (L3), and takes it for dead at the end (L4).
+    /// Handles an unrefuted suspicion: contacts the suspect directly at half the timeout (L3), and declares it dead at
+    /// the end (L4).
     fn seek_or_bury(&mut self, now: Mono, node: &NodeId) {
         let problem = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
         match problem.filter(|problem| !problem.sought) {
@@ -606,14 +608,14 @@ impl Liveness {
             }
         }
         for (link, node) in silent {
-            // The link may be half open, or the process stands still. Closing it makes the overlay dial again.
+            // The link may be half open, or the process stalled. Closing it makes the overlay redial.
             cx.fx.push(Effect::Hangup { link });
             self.raise_suspicion(now, own, &node, SuspicionCause::Silent);
         }
     }
 }
 
-/// Time before the next suspicion of a member that has objected `refuted` times in a row (L7).
+/// Delay before the next suspicion of a member that has refuted `refuted` in a row (L7).
 fn suspicion_delay(refuted: u32) -> Duration {
     (REDIAL_GRACE * 2u32.saturating_pow(refuted.min(16))).min(SUSPICION_DELAY_MAX)
 }

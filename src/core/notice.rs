@@ -40,7 +40,7 @@ pub enum Notice {
     RevokedDropped { origin: NodeId },
     /// A node is suspected to be dead.
     Suspected { node: NodeId, why: SuspicionCause },
-    /// A node is dead: it has not objected to a suspicion in time.
+    /// A node is dead: it did not refute a suspicion in time.
     Died { node: NodeId },
     /// A node has left on purpose.
     Left { node: NodeId },
@@ -72,7 +72,7 @@ pub enum Notice {
     VotersChanging { group: GroupId, added: Option<Voter>, removed: Option<Voter> },
     /// A peer did not send a document or body.
     FetchFailed { hash: Hash, peer: NodeId },
-    /// Two living nodes have the same name.
+    /// Two live nodes have the same name.
     DuplicateNode { node: NodeId, ours: StoreId, theirs: StoreId },
 }
 

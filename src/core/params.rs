@@ -17,7 +17,7 @@ pub const CROWD: usize = 100;
 
 /// Factor for the timeouts and intervals of each node where this many share one machine.
 ///
-/// Beyond a [`CROWD`] the machine gets to each node later, and nodes must not take each other for dead because of that.
+/// Above [`CROWD`] nodes, each is scheduled later, which must not be mistaken for a failure.
 pub const fn crowd_factor(nodes: usize) -> u32 {
     if nodes < CROWD { 1 } else { (nodes / CROWD) as u32 }
 }
@@ -29,7 +29,7 @@ pub struct Params {
     pub node: NodeId,
     /// The region it belongs to.
     pub region: RegionId,
-    /// What people call that region.
+    /// The region's display label.
     pub region_label: Option<String>,
     /// The cluster's name; part of its genesis.
     pub cluster: String,
@@ -59,7 +59,7 @@ pub struct Params {
     pub frame_bytes_max: usize,
     /// Spreading and repair.
     pub gossip: GossipParams,
-    /// Who is alive.
+    /// Failure detection.
     pub liveness: LivenessParams,
     /// Agreement in the region.
     pub consensus: ConsensusParams,
@@ -74,7 +74,7 @@ pub struct Params {
     pub uplink: UplinkParams,
     /// How a history of readings is kept.
     pub history: HistoryParams,
-    /// What rings, and who is told.
+    /// Alarm rules and receivers.
     pub alarms: AlarmParams,
 }
 
@@ -104,7 +104,7 @@ pub struct GossipParams {
     pub swap_interval: Duration,
 }
 
-/// When a neighbour is doubted.
+/// Failure detector timings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LivenessParams {
     /// Keepalive on an idle link.
@@ -149,9 +149,9 @@ pub struct ConsensusParams {
     pub election_timeout: Duration,
     /// By how much an election timeout may exceed its shortest, in parts per thousand of that.
     pub election_spread: u32,
-    /// Time between checkpoints, if nobody needs them sooner.
+    /// Time between checkpoints, unless they are needed sooner.
     pub checkpoint_interval: Duration,
-    /// The same if somebody does: a writer waits for one, or there are other regions, which learn from them.
+    /// Time between checkpoints while a writer waits for one, or other regions depend on them.
     pub checkpoint_wait: Duration,
     /// At most this many nodes of a region vote.
     pub voters_max: usize,
@@ -163,12 +163,12 @@ pub struct ConsensusParams {
     pub documents_kept: Duration,
 }
 
-/// What a node's own configuration says of alarms.
+/// A node's own alarm configuration.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlarmParams {
-    /// Its rules, which it tells all others.
+    /// Its rules, which it publishes to all nodes.
     pub rules: Vec<Rule>,
-    /// The names of those whom it can tell of alarms.
+    /// The names of its receivers.
     pub sends: BTreeSet<String>,
 }
 
@@ -179,7 +179,7 @@ pub struct HistoryParams {
     pub keep_interval: Duration,
     /// A tail of this many bytes is sealed before its hour is over.
     pub tail_bytes_max: usize,
-    /// After this time the driver is asked again to keep what it could not.
+    /// Delay before a failed history write is retried.
     pub try_again: Duration,
 }
 
@@ -217,7 +217,7 @@ impl Default for LivenessParams {
 }
 
 impl LivenessParams {
-    /// The defaults of one among so many nodes on one machine.
+    /// The defaults for one of `nodes` nodes on one machine.
     pub fn of_crowd(nodes: usize) -> Self {
         let times = crowd_factor(nodes);
         let Self { keepalive_interval, silence_max, suspicion_timeout } = Self::default();
@@ -257,7 +257,7 @@ impl ConsensusParams {
         }
     }
 
-    /// Time between checkpoints if somebody needs them.
+    /// Time between checkpoints while they are in demand.
     pub fn checkpoint_interval_min(&self) -> Duration {
         self.checkpoint_interval.min(self.checkpoint_wait)
     }

@@ -65,7 +65,7 @@ impl Queries {
         }
     }
 
-    /// Drops what waits for a link. The askers time out.
+    /// Drops what waits for a link. The requesters time out.
     pub fn on_link_down(&mut self, link: LinkId) {
         self.0.remove(&link);
     }

@@ -1,4 +1,4 @@
-//! A reading: what a sensor said, how sure it is, and when it said it.
+//! A reading: a sensor's value, uncertainty and time.
 
 pub mod json;
 #[doc(hidden)]
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::time::Wall;
 
-/// The latest word of one channel.
+/// The latest reading of one channel.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reading {
     /// The measured value in `unit`; finite. Absent when the source failed (quality `bad`).
@@ -23,7 +23,7 @@ pub struct Reading {
     /// Standard uncertainty (one sigma) in `unit`; finite and not negative. Absent when the source states none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
-    /// Whether the source stands behind the value.
+    /// Whether the source considers the value valid.
     #[serde(default, skip_serializing_if = "Quality::is_good")]
     pub quality: Quality,
     /// Why the quality is not good, for people; at most [`NOTE_BYTES_MAX`] bytes.
@@ -35,7 +35,7 @@ pub struct Reading {
     /// until its gateway knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<f64>,
-    /// The device that measured, if several gateways may hear the same one; at most [`DEVICE_BYTES_MAX`] bytes.
+    /// The measuring device, if several gateways may receive it; at most [`DEVICE_BYTES_MAX`] bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<Arc<str>>,
     /// True of what a gateway's machine measures of itself, as the temperature of its processor.
@@ -58,7 +58,7 @@ pub const UNIT_BYTES_MAX: usize = 32;
 /// Longest name of a device, in bytes.
 pub const DEVICE_BYTES_MAX: usize = 64;
 
-/// Whether a source stands behind a value.
+/// Whether a source considers a value valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Quality {

@@ -1,4 +1,4 @@
-//! Chance: one seeded generator, named by its algorithm (xoshiro256++), handed to whoever draws.
+//! Randomness: one seeded generator with a fixed algorithm (xoshiro256++), passed to all code that needs it.
 //!
 //! The same seed gives the same draws on every platform and release; nothing else in the core is random.
 

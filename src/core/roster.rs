@@ -1,11 +1,10 @@
 //! The roster: which keys belong to a closed cluster, and what each may do.
 //!
-//! A gateway is its key, and a client is its token. Every gateway holds the whole roster and tells its peers what changes,
-//! so that no leader is needed to let somebody in or to keep somebody out. A token for newcomers is counted by the one
-//! gateway that made it, which is why it lets in no more than it says.
+//! A gateway is identified by its key, and a client by its token. Every gateway has the whole roster and sends changes
+//! to its peers, so admission and removal need no leader. Only the issuing gateway counts a join token's uses, which
+//! enforces its limit.
 //!
-//! Invariants: rosters that have heard the same changes are equal, in whatever order those came. What was removed stays
-//! removed.
+//! Invariants: rosters that have received the same changes are equal, regardless of order. Removals are permanent.
 
 mod fleet;
 mod moves;
@@ -31,13 +30,13 @@ pub const LINES_MAX: usize = 100_000;
 /// Longest name of a client's token, in characters.
 pub const TOKEN_NAME_MAX: usize = 64;
 
-/// The lines by what they are about: the SHA-256 of a public key, or of a token's secret.
+/// The lines by subject: the SHA-256 of a public key or of a token's secret.
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     lines: BTreeMap<Hash, Line>,
     /// The newest line about what is closed: when, by whom, and what it says.
     closed: Option<(Wall, NodeId, Closed)>,
-    /// Its fingerprint, once somebody has asked: each new link does, and a thousand lines take a millisecond.
+    /// Its fingerprint, cached on first use: each new link needs it, and a thousand lines take a millisecond.
     fingerprint: OnceLock<Hash>,
 }
 
@@ -62,17 +61,17 @@ pub struct Line {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grant {
-    /// The key of a gateway that may be stolen: it never votes, and nobody listens to it about the roster.
+    /// The key of a gateway that may be stolen: it never votes, and its roster changes are ignored.
     Outpost(Assignment),
     /// The key of a gateway.
     Gateway(Assignment),
     /// A token with which clients use the API.
     Client {
-        /// What people call it.
+        /// Its display name.
         name: String,
         /// What it may do.
         role: Role,
-        /// Until when, if not for good.
+        /// Its expiry, if any.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
@@ -84,7 +83,7 @@ pub enum Grant {
         uses: u32,
         /// Until when, by the issuer's clock.
         until: Wall,
-        /// The name that the newcomer has to take. Whoever had it before is removed.
+        /// The name that the new gateway must take. Its previous owner is removed.
         node: Option<NodeId>,
         /// The region that it has to belong to.
         region: Option<RegionId>,
@@ -105,7 +104,7 @@ pub struct Closed {
     pub api: bool,
 }
 
-/// The place of a gateway.
+/// A gateway's name and region.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Assignment {
     /// Its name.
@@ -127,7 +126,7 @@ pub enum Role {
     Admin,
 }
 
-/// A line with what it is about: what gateways tell each other, and what a store keeps.
+/// A line with its subject, as gateways exchange and store it.
 pub type Change = (Hash, Line);
 
 /// Why a newcomer was not let in.
@@ -137,10 +136,10 @@ pub enum NotAdmitted {
     /// No such token, or it was removed.
     #[error("this token is not valid here")]
     Unknown,
-    /// As many as may have used it.
+    /// The token is used up.
     #[error("{node} has used this token")]
     Used { node: NodeId, at: Wall },
-    /// Its time is over.
+    /// The token has expired.
     #[error("this token is too old")]
     TooOld { until: Wall },
     /// Another gateway has that name.
@@ -154,7 +153,7 @@ pub enum NotAdmitted {
     Removed,
 }
 
-/// Who wants to come in.
+/// A gateway that requests admission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newcomer {
     /// Its key.
@@ -167,7 +166,7 @@ pub struct Newcomer {
     pub region: Option<RegionId>,
 }
 
-/// What a newcomer is told once it is let in: all that it needs to run.
+/// The reply to an admitted gateway: everything that it needs to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     /// The cluster's name.
@@ -207,7 +206,7 @@ impl Line {
         }
     }
 
-    /// Takes over what another version of the same line says.
+    /// Merges another version of the same line.
     fn merge(&mut self, other: &Self) {
         let written = |line: &Self| (line.grant.clone(), line.at, line.by.clone());
         if written(other) < written(self) {
@@ -233,7 +232,7 @@ impl PartialEq for Roster {
 impl Eq for Roster {}
 
 impl Roster {
-    /// What is closed: nothing while nobody is on it.
+    /// What is closed: nothing while the roster is empty.
     pub fn closed(&self) -> Closed {
         let all = !self.lines.is_empty();
         self.closed.as_ref().map_or(Closed { links: all, api: all }, |(_, _, closed)| *closed)
@@ -244,7 +243,7 @@ impl Roster {
         self.closed().links
     }
 
-    /// The change that closes or opens the cluster, whatever was said before it.
+    /// The change that closes or opens the cluster, overriding earlier ones.
     pub fn closing(&self, closed: Closed, by: &NodeId, now: Wall) -> Change {
         let last = self.closed.as_ref().map(|(at, ..)| Wall::from_millis(at.as_millis() + 1));
         let at = last.map_or(now, |last| last.max(now));
@@ -317,7 +316,7 @@ impl Roster {
             .collect()
     }
 
-    /// Tells two rosters apart.
+    /// A fingerprint for comparing rosters.
     ///
     /// # Panics
     /// If a line cannot be written as JSON, which no value of it can cause.
@@ -331,7 +330,7 @@ impl Roster {
         for (about, line) in changes {
             let has_room = self.lines.len() < LINES_MAX;
             match self.lines.get_mut(&about) {
-                // What several peers tell is new once.
+                // A change received from several peers is new only once.
                 Some(current) if *current == line => {}
                 Some(current) => {
                     let before = current.clone();
@@ -367,7 +366,7 @@ impl Roster {
     /// The name of a newcomer, and the changes that let it in. `me` is the key of this gateway, which is called `by`.
     /// `is_taken` knows names that are in use without being on the roster.
     ///
-    /// Whoever is in already gets the same answer again: the first one may not have reached it.
+    /// An admitted gateway gets the same reply again, in case the first was lost.
     ///
     /// # Errors
     /// [`NotAdmitted`] if the token does not allow it.

@@ -3,8 +3,8 @@
 //! Decides from the HELLO messages of both ends. It also tells when all first voters have met, so that they can found
 //! the cluster (T7).
 //!
-//! Invariants: at most one link to each peer is in use. A link to a node of another cluster never is. Of two living
-//! nodes with the same name, the one that started later is refused (T9).
+//! Invariants: at most one link to each peer is in use. A link to a node of another cluster never is. Of two live nodes
+//! with the same name, the one that started later is refused (T9).
 
 mod breaks;
 mod refusals;
@@ -67,7 +67,7 @@ pub enum Fact {
     SelfDialed(Addr),
 }
 
-/// What a peer of another cluster is to a node that belongs to none.
+/// How a node without a cluster relates to a peer that has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     /// It has dialed us, and our configuration names neither it nor its address.
@@ -84,7 +84,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 const GREET_AGAIN: Duration = Duration::from_secs(2);
 /// If such a link is silent for this long, it is half open and is closed.
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
-/// A frame on the older link proves that it lives only if it comes this long after the rival's HELLO.
+/// A frame proves the older link alive only if it arrives this long after the competing link's HELLO.
 const TRIAL_GRACE: Duration = Duration::from_millis(600);
 /// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link lives.
 const TRIAL_APART: Duration = Duration::from_millis(400);
@@ -105,7 +105,7 @@ pub struct Sessions {
     /// True if something is committed in it.
     committed: bool,
     links: VecMap<LinkId, Link>,
-    /// Links that are neither in use nor closing, by a time before which they need no attention.
+    /// Links that are neither in use nor closing, ordered by their earliest possible deadline.
     dues: BTreeSet<(Mono, LinkId)>,
     /// Links in [`State::Trial`].
     trials: BTreeSet<LinkId>,
@@ -126,7 +126,7 @@ struct Link {
     dialed: Option<Addr>,
     opened: Mono,
     last_seen: Mono,
-    /// When we last said HELLO.
+    /// When we last sent HELLO.
     greeted: Mono,
     /// True if one of the two ends belonged to no cluster when they met.
     founding: bool,
@@ -134,7 +134,7 @@ struct Link {
     /// A HELLO that came before we could send ours. It is handled right after that.
     early: Option<Hello>,
     state: State,
-    /// When it first won a trial against a peer that may be its own after a restart.
+    /// When the link first won a trial against what may be the same peer after a restart.
     contested: Option<Mono>,
     /// Its time in [`Sessions::dues`]; `NEVER` if it is not there.
     queued: Mono,
@@ -148,8 +148,8 @@ enum State {
     Known,
     /// In use.
     Ready,
-    /// There is an older link to a node of the same name, `rival`. Waits for two frames on that one, which prove that
-    /// two living nodes share the name. The first frame came at `heard`.
+    /// There is an older link, `rival`, to a node of the same name. Waits for two frames on it, which prove that two
+    /// live nodes share the name. The first arrived at `last_seen`.
     Trial { rival: LinkId, since: Mono, last_seen: Option<Mono> },
     /// It is being closed.
     Closing,
@@ -279,7 +279,7 @@ impl Sessions {
         self.links.values().filter(usable).filter_map(|link| link.peer.as_ref())
     }
 
-    /// The node may issue stamps from now on: sends HELLO on the links that already stand.
+    /// The node may now issue stamps: sends HELLO on the established links.
     pub fn begin(&mut self, cx: &mut Cx<'_>, start: Hlc) {
         self.start = Some(start);
         self.greet_all(cx);
@@ -291,7 +291,7 @@ impl Sessions {
         self.find_founders(None);
     }
 
-    /// A connection stands.
+    /// A connection is established.
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>) {
         let now = cx.now.mono;
         let state = State::Greeting;
@@ -355,7 +355,7 @@ impl Sessions {
                 self.breaks.note(cx.now.mono, &peer.node);
             }
         }
-        // A rival of the closed link takes its place.
+        // A link that competed with the closed one replaces it.
         let won = |l: &Link| matches!(l.state, State::Trial { rival, .. } if rival == link);
         let winners = self.on_trial(won);
         for winner in winners {
@@ -392,8 +392,8 @@ impl Sessions {
         ready
     }
 
-    /// A frame came on the older link of a trial. The second one proves that two living nodes share a name, and the
-    /// newer is refused.
+    /// A frame came on the older link of a trial. The second one proves that two live nodes share a name, and the newer
+    /// is refused.
     fn evaluate_trials(&mut self, cx: &mut Cx<'_>, older: LinkId) {
         let now = cx.now.mono;
         let mut losers = Vec::new();
@@ -690,7 +690,7 @@ impl Sessions {
         self.queue(link);
     }
 
-    /// Gives a link its place in the order of deadlines.
+    /// Updates a link's position in the deadline queue.
     fn queue(&mut self, link: LinkId) {
         let Some(current) = self.links.get_mut(&link) else { return };
         self.dues.remove(&(current.queued, link));
@@ -730,7 +730,7 @@ impl Sessions {
     }
 }
 
-/// When this link needs attention.
+/// This link's next deadline.
 fn due(link: &Link) -> Mono {
     match link.state {
         State::Greeting => link.opened + GREETING_TIMEOUT,

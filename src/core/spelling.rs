@@ -11,7 +11,7 @@ pub fn encode(text: &str) -> String {
     text.bytes().map(|byte| if plain(&byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
-/// A name as it is stored and sent. Characters that are no letters stay as they are, for whoever checks the name.
+/// A name as it is stored and sent. Non-letters are left unchanged, for the caller to validate.
 pub fn spelled(name: &str) -> Cow<'_, str> {
     if name.is_ascii() {
         return name.into();
@@ -57,13 +57,13 @@ fn byte(three: &[u8]) -> Option<u8> {
     Some(digit(*high) << 4 | digit(*low))
 }
 
-/// True for letters, digits and accents outside ASCII: what one can read, and tell from nothing.
+/// True for visible non-ASCII letters, digits and accents.
 pub fn is_letter(c: char) -> bool {
     let selects_a_variant = matches!(c, '\u{FE00}'..='\u{FE0F}' | '\u{E0100}'..='\u{E01EF}');
     !c.is_ascii() && !selects_a_variant && (c.is_alphanumeric() || is_accent(c))
 }
 
-/// True for a character that stands on the one before it. The standard library escapes these only where they stand alone.
+/// True for a combining character. The standard library escapes these only if they stand alone.
 fn is_accent(c: char) -> bool {
     c.escape_debug().len() > 1 && format!("a{c}").escape_debug().count() == 2
 }
@@ -71,7 +71,7 @@ fn is_accent(c: char) -> bool {
 /// Most characters of a label.
 const LABEL_MAX: usize = 100;
 
-/// Checks what people call something whose name has fewer letters than they need: `Kühlhaus Nord`.
+/// Validates a display label, which allows more characters than a name: `Kühlhaus Nord`.
 ///
 /// # Errors
 /// What is wrong with it, for people.

@@ -29,7 +29,7 @@ pub use output::{OutputSettings, ProgressStep, SenderState};
 /// An address, `host:port`. Cheap to clone.
 pub type Addr = Arc<str>;
 
-/// `@node`: a node's addresses and start. It publishes this when something changes, and to object to a suspicion.
+/// `@node`: a node's addresses and start. Published on change, and to refute a suspicion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
     /// Address for peers.
@@ -45,13 +45,13 @@ pub struct NodeInfo {
     pub start: Hlc,
     /// Software version, for people.
     pub version: String,
-    /// Milliseconds between two checkpoints of its region by which it is content. An older version does not say.
+    /// The longest checkpoint interval that it accepts for its region, in milliseconds. Older versions omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint_ms: Option<u64>,
     /// The key by which others know it on the roster of a closed cluster. An older version has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Hash>,
-    /// What people call its region, if its configuration says so. Most have none, so it lies behind a pointer.
+    /// Its region's display label, if configured. Behind a pointer, since most have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region_label: Option<Arc<String>>,
     /// True if it answers and passes on `QUERY`. An older version does not.
@@ -68,14 +68,14 @@ pub struct NodeInfo {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shares_tree: bool,
-    /// True if it keeps a history, and confirms the pieces of others. An older version does not.
+    /// True if it keeps a history, and confirms the segments of others. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
     /// True if its readings stay in its region. An older version does not say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
-    /// Milliseconds between its keepalives on a link to another region, and the silence that it bears there. An older version
-    /// has one pair of timers for all links.
+    /// Its keepalive interval and tolerated silence on cross-region links, in milliseconds. An older version has one
+    /// pair of timers for all links.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub cross_ms: Option<(u32, u32)>,
@@ -164,7 +164,7 @@ pub struct CheckpointRef {
     /// Number of nodes and readings in it.
     #[serde(default)]
     pub counts: Counts,
-    /// Number of living observers in the region. If readings stay in their region, other regions cannot count them.
+    /// Number of live observers in the region. If readings stay in their region, other regions cannot count them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observers: Option<u64>,
 }
@@ -270,7 +270,7 @@ pub struct ForgetChannel {
     pub time: Option<Wall>,
 }
 
-/// `@health`: what is wrong with a node, as it says itself. A healthy node that has never been otherwise has none.
+/// `@health`: a node's self-reported problems. Absent if it has always been healthy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// One sentence for each thing that is wrong.
@@ -284,18 +284,18 @@ pub struct Chains {
     pub chains: Vec<Chain>,
 }
 
-/// `@turn`: who may restart. Those of a region do it one after another.
+/// `@turn`: the restart lease, by which a region's gateways restart one at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Turn {
-    /// The writer wants to restart, and asks under this number.
+    /// The number of the writer's request to restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub asks: Option<u32>,
-    /// The writer leads its region, and lets this gateway restart, which has asked under this number.
+    /// As region leader, the writer grants the lease to this gateway's request with this number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub given: Option<(NodeId, u32)>,
 }
 
-/// `@upgrade`: somebody has finished an upgrade, and no gateway goes back to an older version.
+/// `@upgrade`: an upgrade is finished, and no gateway will roll back to an older version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
     /// The newest layout of stores that all gateways may take.

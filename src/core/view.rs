@@ -41,13 +41,13 @@ pub struct View {
     /// Share of peers with which the last repair found no difference older than `settle_after`; `None` before the
     /// first.
     pub converged: Option<f64>,
-    /// How it is doing itself.
+    /// Its own health.
     pub condition: Condition,
     /// The number of the newest agreed rules that it knows of.
     pub rules: u64,
     /// What each gateway reports of its rules (`@rules`).
     pub rules_reports: BTreeMap<NodeId, Value>,
-    /// True if regions tell of their checkpoints through global ones alone, which are rare while nothing changes (H12).
+    /// True if regions announce their checkpoints only through global ones, which are rare while nothing changes (H12).
     #[doc(hidden)]
     pub quiet: bool,
     /// True if it holds every global document (H16).
@@ -58,7 +58,7 @@ pub struct View {
     pub metered: bool,
 }
 
-/// How a node is doing itself, whatever the others do.
+/// A node's own health, independent of the others.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Condition {
     /// True if it votes in its region, with its present data directory.
@@ -98,17 +98,17 @@ pub struct Footprint {
     pub origins: usize,
     /// Members that the overlay could link, and those that are watched.
     pub members: usize,
-    /// Members that somebody suspects.
+    /// Suspected members.
     pub doubted: usize,
-    /// Dials under way, waits for another, addresses last seen and not told of yet.
+    /// Dials in progress, pending retries, and last-seen addresses that no peer has mentioned yet.
     pub dials: usize,
     /// Connections, in use or not.
     pub links: usize,
     /// Repairs under way: opened, and answers that peers are still to be sent.
     pub repairs: usize,
-    /// Documents and bodies at hand, in memory.
+    /// Documents and bodies cached in memory.
     pub documents: usize,
-    /// Bodies at hand, in memory.
+    /// Bodies cached in memory.
     pub bodies: usize,
     /// Documents and bodies on their way: fetched, loaded from disk, or awaited by peers.
     pub fetches: usize,
@@ -120,7 +120,7 @@ pub struct Footprint {
     pub unwritten: usize,
     /// Things that groups do as soon as a write is durable.
     pub held: usize,
-    /// Questions that this node relays between regions, and ways back that it remembers.
+    /// Requests that this node relays between regions, and stored return paths.
     pub relayed: usize,
 }
 
@@ -146,7 +146,7 @@ pub struct GroupView {
 pub struct RegionView {
     /// Its name.
     pub id: RegionId,
-    /// What people call it, by the word of that one of its nodes that started last and says so.
+    /// Its display label, from the most recently started of its nodes that has one.
     pub label: Option<String>,
     /// Its leader by the newest claim.
     pub leader: Option<NodeId>,
@@ -158,8 +158,8 @@ pub struct RegionView {
     pub voters: Vec<Voter>,
     /// Who votes for it at the top.
     pub top_voters: Vec<Voter>,
-    /// Live observers by its leader's word, at its newest checkpoint; of the own region, and of one that has said
-    /// nothing, `None`.
+    /// Live observers as its leader reported them at its newest checkpoint. `None` for the own region, and without a
+    /// report.
     pub observers: Option<u64>,
     /// True if the newest global checkpoint marks it as stale, or lacks it.
     #[doc(hidden)]
@@ -175,7 +175,7 @@ pub struct RegionView {
 /// A committed checkpoint in short.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CheckpointView {
-    /// Place and identity.
+    /// Index and hash.
     pub position: Position,
     /// When it was taken, by its proposer's clock.
     pub taken_at: Wall,
@@ -208,14 +208,14 @@ impl Role {
     }
 }
 
-/// Whether a node is there.
+/// A node's liveness state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Liveness {
     /// It works.
     Alive,
-    /// Somebody suspects that it is dead, and it has not objected yet.
+    /// It is suspected, and has not refuted that yet.
     Suspect,
-    /// It has not objected to a suspicion in time.
+    /// It did not refute a suspicion in time.
     Dead,
     /// It has left on purpose.
     Left,
@@ -255,9 +255,9 @@ pub struct MemberView {
     /// Whether its settings ask for a metered uplink.
     #[doc(hidden)]
     pub wants_metered: bool,
-    /// Its key, if it has said one.
+    /// Its key, if announced.
     pub key: Option<Hash>,
-    /// Whether it is there.
+    /// Its liveness state.
     pub liveness: Liveness,
     /// Whether it votes by the viewer's accepted document.
     pub voter: bool,

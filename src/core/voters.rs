@@ -72,8 +72,7 @@ impl Voters {
         2 * counted > self.regions().len()
     }
 
-    /// True if the region of `voter` counts by those for whom `agrees` holds. A quorum that lacked this voter's word
-    /// comes about with it only then.
+    /// True if `agrees` holds for a majority in the region of `voter`. Only then can this voter complete a quorum.
     pub fn counts_region_of(&self, voter: &Voter, agrees: impl Fn(&Voter) -> bool) -> bool {
         let home = self.region_of(&voter.node).and_then(|region| self.regions().get(region));
         home.is_some_and(|voters| is_majority(voters, &agrees))

@@ -33,12 +33,12 @@ pub enum Work {
     Compare { base: Body, body: Body },
     /// Find the entries of one node in a body.
     Find { body: Body, origin: NodeId },
-    /// Make the payloads of new blocks from these pieces of a tail.
+    /// Make the payloads of new blocks from these segments of a tail.
     Seal { pieces: Vec<Arc<Piece>> },
     /// The same, with separate blocks for the channels that these rules retain in this region.
     #[doc(hidden)]
     SealRetained { pieces: Vec<Arc<Piece>>, rules: Arc<Rules>, region: RegionId },
-    /// See what alarms are about.
+    /// Evaluate the alarm rules.
     Look(Box<Sights>),
 }
 
@@ -61,12 +61,12 @@ pub struct Readings {
     pub summarized: bool,
 }
 
-/// Everything that the rules of alarms look at.
+/// The input of an alarm evaluation.
 #[derive(Clone, PartialEq)]
 pub struct Sights {
     /// The rules.
     pub rules: Arc<[Checked]>,
-    /// When everything was as it stands here.
+    /// The time of this snapshot.
     pub at: Wall,
     /// The region.
     pub region: RegionId,
@@ -78,7 +78,7 @@ pub struct Sights {
     pub gateways: BTreeMap<NodeId, bool>,
     /// All regions, and whether each one is lost.
     pub regions: BTreeMap<RegionId, bool>,
-    /// The readings of the last look, if a rule needs them, and those that have come since, in order.
+    /// The readings of the last evaluation, if a rule needs them, and those that have arrived since, in order.
     pub before: Vec<(Key, Entry)>,
     pub changes: Vec<(Key, Entry)>,
     /// Readings that have left the replica for their age.
@@ -94,7 +94,7 @@ pub struct Looked {
     pub at: Wall,
     /// What they found.
     pub found: Findings,
-    /// What was beyond a limit since the last look.
+    /// Limit violations since the last evaluation.
     pub excursions: Findings,
 }
 
@@ -120,7 +120,7 @@ pub enum Done {
     Found { held: Result<Vec<(Channel, Hlc)>, BodyError> },
     /// Payloads, one for each day (UTC) that has samples.
     Sealed { sealed: Vec<Sealed> },
-    /// What alarms are about.
+    /// The result of an alarm evaluation.
     Looked(Looked),
 }
 

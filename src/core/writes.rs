@@ -1,6 +1,6 @@
-//! The order of this node's own writes: what was asked for, and how far it is durable.
+//! Tracks this node's writes: which were requested, and up to which they are durable.
 //!
-//! Invariant: nobody says that a write is durable before the driver has said so.
+//! Invariant: no write counts as durable before the driver has confirmed it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Writes {
         self.last
     }
 
-    /// Takes note that everything up to `seq` is durable.
+    /// Records that everything up to `seq` is durable.
     pub fn on_persisted(&mut self, seq: PersistSeq) {
         assert!(seq <= self.last, "the driver confirms only what was asked for");
         self.durable = self.durable.max(seq);

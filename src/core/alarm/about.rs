@@ -1,4 +1,4 @@
-//! What an alarm is about, and what is known of that.
+//! The subject of an alarm, and the observation of it.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::spelling::written;
 
-/// What an alarm is about. One of `group`, `sensor`, `gateway` and `other_region` is there.
+/// The subject of an alarm. One of `group`, `sensor`, `gateway` and `other_region` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -23,14 +23,13 @@ pub struct About {
     /// A gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
-    /// A region, which another one watches: the alarm is that one's.
+    /// A region monitored by another, which owns the alarm.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_region: Option<String>,
 }
 
 impl About {
-    /// The same with the region that has the alarm: `hamburg cold-store temp`. Of a region that another one watches, its
-    /// own name alone.
+    /// The subject prefixed with the alarm's region: `hamburg cold-store temp`. For a monitored region, only its name.
     pub fn within(&self, region: &str) -> String {
         match self.other_region {
             Some(_) => self.to_string(),
@@ -56,19 +55,19 @@ pub enum Cause {
     Above,
     /// The value is below the limit.
     Below,
-    /// The sensor says nothing.
+    /// The sensor sends no readings.
     Silent,
     /// Sensors contradict each other.
     Disagree,
-    /// The gateway does not answer, or most voters of the region.
+    /// The gateway, or a majority of the region's voters, does not respond.
     Lost,
-    /// There is no value that one could believe.
+    /// There is no trustworthy value.
     CannotTell,
-    /// More things are wrong by this rule than the list has room for. The value is their number.
+    /// The rule has more violations than the list can hold. The value is their number.
     Overflow,
     /// The gateway reports a problem of its own.
     Unhealthy,
-    /// Something that a newer version knows.
+    /// A cause added by a newer version.
     #[serde(other)]
     Unknown,
 }
@@ -90,7 +89,7 @@ impl Cause {
     }
 }
 
-/// What is known of the thing that a rule watches.
+/// An observation of a rule's subject.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -1,4 +1,5 @@
-//! Incidents: what a receiver has last heard about a rule and subject, and how a region resumes one that it does not know (W13).
+//! Incidents: the last notification that a receiver got about a rule and subject, and how a region resumes one that it
+//! does not know (W13).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Alarms while time goes on: they wait, ring, and are over.
+//! The alarm state machine: pending, firing, resolved.
 //!
 //! Invariant: only evidence that is newer than an alarm resolves it. An alarm that ends for another reason has an [`Ending`],
 //! and is no all-clear.
@@ -15,28 +15,29 @@ use crate::alarm::rule::{Checked, Rule, Severity};
 use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
-/// Most alarms that wait or ring at a time. Beyond that each rule has a few of its own, and one that counts the others.
+/// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved ones and one that counts the
+/// rest.
 pub const ALARMS_MAX: usize = 512;
 /// Alarms that a rule can always have, however many the others have.
 const RESERVED_PER_RULE: usize = 4;
-/// An alarm that is over waits this long for a receiver that no gateway has. For others it waits without a limit.
+/// How long a resolved alarm waits for a receiver that no gateway has. For other receivers there is no limit.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
-/// One that has ended without a good value is kept this long in any case, so that the events of all gateways say how.
+/// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
 const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
 
 /// All alarms of a region, as its gateways have agreed on them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Alarms {
-    /// The number of the last one that rang.
+    /// The number of the last alarm that fired.
     pub last: u64,
-    /// Those that wait or ring, and those whose end is still to be told.
+    /// Pending and firing alarms, and ended ones with outstanding notifications.
     pub alarms: Vec<Alarm>,
-    /// What gateways say of alarms. Their rules count as long as they are not forgotten.
+    /// Each gateway's alarm configuration. Its rules apply until the gateway is forgotten.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub said: BTreeMap<NodeId, AlarmConfig>,
-    /// Things that are wrong beside these, and have no room.
+    /// Number of further violations that did not fit.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted: u64,
     /// The alarms of the agreed rules that apply in this region. Documents have them among the rules.
@@ -51,7 +52,7 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub members: BTreeSet<NodeId>,
-    /// The watched gateways of any region that were stopped in order.
+    /// The monitored gateways of any region that shut down cleanly.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub stopped: BTreeSet<NodeId>,
@@ -78,45 +79,46 @@ fn is_zero(value: &u64) -> bool {
 pub struct Alarm {
     /// The name of its rule.
     pub rule: String,
-    /// What it is about.
+    /// Its subject.
     pub about: About,
-    /// Whether it waits, rings or is over.
+    /// Whether it is pending, firing or resolved.
     pub state: State,
-    /// Since when something is wrong.
+    /// When the condition began.
     pub since: Wall,
-    /// What was last known.
+    /// The latest observation.
     pub sight: Sight,
-    /// Its number, from when it rings.
+    /// Its number, assigned when it fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
-    /// When it began to ring.
+    /// When it fired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rang: Option<Wall>,
-    /// When it was over.
+    /// When it ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub over: Option<Wall>,
-    /// When somebody said that he has seen it.
+    /// When it was acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Wall>,
-    /// Number of its newest message. It has one when it begins to ring, for each repetition, and when it is over.
+    /// Revision of its latest notification. Incremented when it fires, repeats and ends.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub news: u64,
     /// When that message became due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub news_at: Option<Wall>,
-    /// Who is told, by the names of `[[send]]`.
+    /// Delivery state per receiver, by `[[send]]` name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub told: BTreeMap<String, Delivery>,
-    /// As its rule says.
+    /// The rule's severity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
-    /// While a ringing alarm has lost its value and nobody is told of that yet: the cause before, and since when.
+    /// While a firing alarm has lost its value and that is not yet notified: the previous cause, and the time of the
+    /// loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsure: Option<(Cause, Wall)>,
-    /// Once it is over: what was wrong last, for receivers that have not had that message yet.
+    /// After it ends: the last violating observation, for receivers not yet notified of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_wrong: Option<Sight>,
-    /// Why it is over, if not because all is well.
+    /// Why it ended, if not by a good value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<Ending>,
     /// Whether a silence holds back its messages.
@@ -128,7 +130,7 @@ pub struct Alarm {
     /// Since when nothing is known of its subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Wall>,
-    /// When it escalates unless somebody acknowledges it.
+    /// When it escalates unless it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates: Option<Wall>,
 }
@@ -140,25 +142,25 @@ pub struct Alarm {
 pub enum Ending {
     /// Its rule was removed or renamed.
     RuleRemoved,
-    /// What it was about was removed, or somebody has acknowledged that it is missing.
+    /// Its subject was removed, or was acknowledged as missing.
     Gone,
     /// The group that was missing is there, and has an alarm of its own.
     Replaced,
     /// It was found afterwards, in readings that came late. It says nothing about the present.
     Past,
-    /// Something that a newer version knows.
+    /// A reason added by a newer version.
     #[serde(other)]
     Unknown,
 }
 
-/// What somebody was told of an alarm.
+/// The delivery state of an alarm for one receiver.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delivery {
     /// The gateway that sends the message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<NodeId>,
-    /// The last message that is done with.
+    /// The revision of the last completed notification.
     #[serde(skip_serializing_if = "is_zero")]
     pub news: u64,
     /// When it was sent.
@@ -179,19 +181,19 @@ impl Delivery {
     }
 }
 
-/// The state of an alarm. One that is quiet is not there.
+/// The state of an alarm. Inactive alarms are not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Something is wrong, and not for long enough.
+    /// Pending: the condition has not lasted long enough yet.
     #[default]
     Waiting,
-    /// It rings.
+    /// Firing.
     Ringing,
-    /// All is well again, and somebody is still to be told.
+    /// Resolved, with notifications still to send.
     Over,
-    /// Something that a newer version knows.
+    /// A state added by a newer version.
     #[serde(other)]
     Unknown,
 }
@@ -208,12 +210,12 @@ impl Alarm {
         }
     }
 
-    /// Whether something is wrong: it waits or rings.
+    /// Whether it is pending or firing.
     pub fn is_on(&self) -> bool {
         matches!(self.state, State::Waiting | State::Ringing)
     }
 
-    /// Whether it stands for the things of its rule that have no room.
+    /// Whether it represents its rule's violations that did not fit.
     pub(crate) fn is_overflow(&self) -> bool {
         self.is_on() && self.sight.cause == Some(Cause::Overflow)
     }
@@ -245,7 +247,7 @@ impl Alarm {
 }
 
 impl Alarms {
-    /// Goes on to `now`, when the rules have found this.
+    /// Advances the alarms to `now`, given the rules' findings.
     pub fn judge(&mut self, rules: &[Checked], mut found: Findings, now: Wall) {
         let indices: BTreeMap<&str, usize> =
             rules.iter().enumerate().map(|(at, rule)| (rule.rule().name.as_str(), at)).collect();
@@ -253,7 +255,7 @@ impl Alarms {
         let on = self.alarms.iter().filter(|alarm| alarm.is_on());
         let ringing: BTreeSet<usize> = on.filter_map(|alarm| indices.get(alarm.rule.as_str()).copied()).collect();
         for (at, rule) in rules.iter().enumerate().filter(|(at, _)| !finding.contains(at) && !ringing.contains(at)) {
-            // It names one thing, and there is no such thing.
+            // The rule names a single subject, which does not exist.
             if rule.is_expected {
                 found.extend(rule.one().map(|about| ((at, about), Finding::missing(&Sight::default()))));
             }
@@ -279,7 +281,7 @@ impl Alarms {
                     alarm.missing = None;
                     step(alarm, &rules[at], finding, now, last)
                 }
-                // What was missing is there, and has a finding of its own.
+                // The missing subject is present, and has its own finding.
                 None if is_found && wrong.contains(&at) => end(alarm, Some(Ending::Replaced), now),
                 None if is_found => {
                     let is_kept = end(alarm, None, now);
@@ -308,7 +310,7 @@ impl Alarms {
         });
     }
 
-    /// Begins an alarm for each thing that is wrong and has room. Returns how many have none, for each rule.
+    /// Opens an alarm for each violation that fits. Returns the number omitted per rule.
     fn admit(&mut self, rules: &[Checked], found: Findings, now: Wall) -> Vec<u64> {
         let mut of_rule: BTreeMap<String, usize> = BTreeMap::new();
         for alarm in self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow()) {
@@ -331,7 +333,7 @@ impl Alarms {
         omitted
     }
 
-    /// Keeps one alarm for each rule that has things without room. It waits and rings as they would.
+    /// Maintains one overflow alarm for each rule with omitted violations. It is pending and fires as they would.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
         for (rule, count) in rules.iter().zip(omitted) {
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
@@ -386,12 +388,12 @@ impl Alarms {
         }
     }
 
-    /// The rule and subject of each alarm that waits or fires.
+    /// The rule and subject of each pending or firing alarm.
     pub(crate) fn active(&self) -> BTreeSet<(&str, &About)> {
         self.alarms.iter().filter(|alarm| alarm.is_on()).map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect()
     }
 
-    /// Adds to `found` what was beyond a limit between two looks and is right again. An alarm that is on goes by `found`.
+    /// Adds to `found` the excursions that began and ended between two evaluations. An active alarm follows `found`.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
         let active = self.active();
@@ -404,7 +406,7 @@ impl Alarms {
         }
     }
 
-    /// Somebody has seen the alarm with this number. Returns false if none rings with it.
+    /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub fn see(&mut self, number: u64, now: Wall) -> bool {
         let ringing = self.alarms.iter_mut().find(|alarm| alarm.number == Some(number) && alarm.is_on());
         let Some(alarm) = ringing else { return false };
@@ -415,7 +417,7 @@ impl Alarms {
     }
 }
 
-/// Takes an alarm that is on one step further. Returns false if nothing is left of it.
+/// Advances an active alarm by one step. Returns false if it is to be dropped.
 fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &mut u64) -> bool {
     let is_ringing = alarm.state == State::Ringing;
     let cause_told = alarm.unsure.map(|(cause, _)| cause).or(alarm.sight.cause);
@@ -435,7 +437,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         }
         Verdict::Between if !is_ringing => return false,
         Verdict::Between => {
-            // It still rings for what was wrong.
+            // It still fires for the earlier cause.
             let cause = alarm.sight.cause;
             let limit = alarm.sight.limit;
             alarm.sight = Sight { cause, limit, ..finding.sight };
@@ -475,8 +477,8 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     true
 }
 
-/// Makes a message of a new cause, which nobody has seen yet. A value that is lost counts after the rule's delay, so that a
-/// sensor with gaps does not wake people again and again.
+/// Creates an unacknowledged notification for a new cause. A lost value counts only after the rule's delay, so that a
+/// sensor with gaps does not page repeatedly.
 fn note_cause(alarm: &mut Alarm, notified_cause: Option<Cause>, rule: &Checked, now: Wall) {
     let since = alarm.unsure.take().map_or(now, |(_, since)| since);
     let Some(notified_cause) = notified_cause.filter(|notified_cause| Some(*notified_cause) != alarm.sight.cause)
@@ -491,7 +493,7 @@ fn note_cause(alarm: &mut Alarm, notified_cause: Option<Cause>, rule: &Checked, 
     alarm.notify(now);
 }
 
-/// Ends an alarm. One that has never rung leaves nothing.
+/// Ends an alarm. One that never fired is dropped.
 fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     if alarm.state == State::Waiting {
         return false;
@@ -501,7 +503,7 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     alarm.ended = ending;
     alarm.unsure = None;
     if alarm.silenced {
-        // Who has not heard of it need not hear of its end.
+        // Receivers that were not notified of the alarm need no resolution.
         alarm.told.retain(|_, delivery| delivery.is_known())
     } else {
         alarm.last_wrong = Some(alarm.sight.clone());

@@ -1,4 +1,4 @@
-//! What rules see at one moment: of each group, sensor and gateway whether it is as it should be.
+//! Evaluates rules against groups, sensors and gateways at one instant.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -17,10 +17,10 @@ use crate::reading::{Quality, Reading};
 use crate::state::entry::Key;
 use crate::time::Wall;
 
-/// Everything that rules look at, as of one moment.
+/// The input of one rule evaluation.
 #[derive(Clone, Debug)]
 pub struct Scene<'a> {
-    /// When that is.
+    /// The evaluation time.
     pub at: Wall,
     /// The region.
     pub region: &'a RegionId,
@@ -34,27 +34,27 @@ pub struct Scene<'a> {
     pub regions: &'a BTreeMap<RegionId, bool>,
 }
 
-/// Whether a thing is as it should be.
+/// Whether a subject satisfies a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// It is.
+    /// The subject is fine.
     Right,
-    /// Nothing begins, and what rings goes on.
+    /// No alarm begins, and a firing one continues.
     Between,
-    /// It is not, or a value that it needs is missing.
+    /// The rule is violated, or a required value is missing.
     Wrong,
     /// There is no evidence either way. An alarm stays as it is.
     Unknown,
 }
 
-/// What one rule says of one thing.
+/// The result of one rule for one subject.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Finding {
-    /// Whether it is as it should be.
+    /// Whether the subject satisfies the rule.
     pub verdict: Verdict,
-    /// What is known of it.
+    /// The observation of the subject.
     pub sight: Sight,
-    /// Since when it is wrong, if that is known.
+    /// When the violation began, if known.
     pub since: Option<Wall>,
     /// The time of the readings that show this. Older ones than those of an alarm do not resolve it.
     pub evidence: Option<Wall>,
@@ -82,10 +82,10 @@ impl Finding {
     }
 }
 
-/// What all rules say, by the place of the rule and what it is about.
+/// All findings, by rule index and subject.
 pub type Findings = BTreeMap<(usize, About), Finding>;
 
-/// Looks at everything that the rules name.
+/// Evaluates the rules for all their subjects.
 pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     let mut found = Findings::new();
     let mut unitless = Vec::new();
@@ -122,7 +122,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
                     });
                     finding.contradicted_until = contradicted_until(&rules[at], &estimate, expired, scene);
                 }
-                // A sensor that has failed says no unit, and so stands apart from the others of its group.
+                // A failed sensor reports no unit, so it is grouped apart from the others.
                 if key.measures.is_none() && estimate.status == Status::Insufficient {
                     unitless.push(((at, about.clone()), finding))
                 } else {
@@ -212,7 +212,8 @@ fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
     newest
 }
 
-/// Adds the subjects whose last readings have `expired`. They begin to wait, so documents remember them from then on.
+/// Adds the subjects whose last readings have `expired`. Their alarms become pending, so documents record them from
+/// then on.
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
     for ((at, about), last) in look(rules, expired) {
         let finding = match rules[at].wrong {
@@ -228,7 +229,7 @@ pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Fi
     }
 }
 
-/// Estimates that are computed for the changes between two looks, at most.
+/// Maximum number of estimates computed for the changes between two evaluations.
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
 /// What went beyond a limit of a rule without delay, while the readings of `before` were replaced by `changes`, in order.
@@ -254,7 +255,7 @@ pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Readin
     found
 }
 
-/// What the selected rules on sensors say of one reading.
+/// Evaluates the selected sensor rules for one reading.
 pub(crate) fn of_reading(
     rules: &[Checked],
     is_selected: fn(&Checked) -> bool,
@@ -272,7 +273,7 @@ pub(crate) fn of_reading(
     found
 }
 
-/// What the selected rules say of the groups that a sensor is in.
+/// Evaluates the selected rules for a sensor's groups.
 pub(crate) fn of_groups_with(
     rules: &[Checked],
     is_selected: fn(&Checked) -> bool,
@@ -292,7 +293,7 @@ pub(crate) fn of_groups_with(
     found
 }
 
-/// A group as the subject of an alarm, and the places of the rules that watch it.
+/// A group as an alarm subject, and the indexes of the rules that watch it.
 fn naming(rules: &[Checked], key: &GroupKey, region: &RegionId) -> (About, Vec<usize>) {
     let name = key.rule.clone().unwrap_or_else(|| region.to_string());
     let naming = (0..rules.len()).filter(|at| rules[*at].watches_group(&name, key.rule.is_some(), &key.quantity));
@@ -307,7 +308,7 @@ impl Scene<'_> {
         groups
     }
 
-    /// Whether alarms about regions begin here: in the first region that is not lost. The others would say the same.
+    /// Whether this region raises alarms about regions. Only the first one that is not lost does, to avoid duplicates.
     fn begins_for_regions(&self) -> bool {
         let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
         first.is_none_or(|(first, _)| first == self.region)
@@ -325,7 +326,7 @@ fn of_group(rule: &Checked, estimate: &Estimate) -> Finding {
     match (rule.wrong, estimate.status) {
         (Wrong::Disagree, Status::Inconsistent) => blamed(observation, Cause::Disagree, None),
         (Wrong::Disagree, Status::Ok) => Finding::new(Verdict::Right, observation),
-        // Nobody is left to contradict anybody.
+        // No sensors are left to disagree.
         (Wrong::Disagree, Status::Insufficient) => Finding::new(Verdict::Between, observation),
         _ => measured(rule, observation),
     }
@@ -352,7 +353,7 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
 }
 
-/// Compares a value with limits. Without a value nobody can tell.
+/// Compares a value with the limits. Without a value the cause is `CannotTell`.
 fn measured(rule: &Checked, observation: Sight) -> Finding {
     let Wrong::Beyond { above, below, until } = rule.wrong else {
         return Finding::new(Verdict::Between, observation);

@@ -1,12 +1,12 @@
-//! Alarms: what rules say, and what follows from them while time goes on.
+//! Alarm rules, and the alarm states that result over time.
 //!
-//! Everything here is a function of what it is given. A region's leader, `sensorctl alarms try` and tests share it.
+//! All functions are pure. A region's leader, `sensorctl alarms try` and tests share them.
 //!
-//! - [`about`]: what an alarm is about.
-//! - [`rule`]: what an operator asks for, and what is wrong with it.
-//! - [`look`]: what each rule sees at one moment.
-//! - [`judge`]: which alarms wait, ring or are over after that.
-//! - [`post`]: who is told, and by which gateway.
+//! - [`about`]: the subject of an alarm.
+//! - [`rule`]: rules and their validation.
+//! - [`look`]: evaluates the rules at one instant.
+//! - [`judge`]: the state machine of pending, firing and resolved alarms.
+//! - [`post`]: notifications, their senders and receipts.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `carried`: alarms that go on in a restored cluster.
 //! - `incident`: resumes an alarm that only its receiver knows.

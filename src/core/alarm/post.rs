@@ -1,8 +1,8 @@
-//! Who is told of alarms, and by which gateway.
+//! Alarm notifications: their receivers, and the gateway that sends each.
 //!
-//! The region's leader names a gateway for each message, one of another region if none of its own can send it. That one
-//! sends it once a committed document says so, and then says that it has. So a message comes twice only if its gateway
-//! dies, or seems dead, between the two; it has the same number then.
+//! The region's leader assigns each notification to a gateway, in another region if no local one can send it. The
+//! gateway sends it once the assignment is committed, then publishes a receipt. So a notification is duplicated only if
+//! its gateway dies, or appears dead, between the two steps. The duplicate has the same number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ pub(crate) const FAILED_CHARS_MAX: usize = 300;
 #[serde(default)]
 #[doc(hidden)]
 pub struct ReceiverStates {
-    /// Those that it has tried several times in vain, by name.
+    /// Receivers that have failed repeatedly, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failing: BTreeMap<String, SendFailure>,
     /// Those that get no new alarms at this time of day.
@@ -42,7 +42,7 @@ pub struct SendFailure {
     pub why: String,
 }
 
-/// `@alarms`: what a gateway's configuration says of alarms.
+/// `@alarms`: a gateway's alarm configuration.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AlarmConfig {
@@ -51,24 +51,24 @@ pub struct AlarmConfig {
     /// Its rules.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub rules: Vec<Rule>,
-    /// The names of those whom it can tell.
+    /// The names of its receivers.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub sends: BTreeSet<String>,
 }
 
-/// `@told`: the messages that a gateway has sent.
+/// `@told`: receipts for the notifications that a gateway has sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Marks {
-    /// Those that documents may not know yet.
+    /// Receipts that documents may not have yet.
     pub marks: Vec<Mark>,
-    /// Those of other regions that have no leader. Older versions must not take them for agreed ones.
+    /// Receipts for other regions that have no leader. Older versions must not mistake them for agreed ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<Mark>,
 }
 
 impl Marks {
-    /// As many of these, from the first on, as fit into a value.
+    /// The longest prefix of `marks` that fits into a value.
     pub fn first(marks: &[Mark]) -> Self {
         let mut room = VALUE_BYTES_MAX - r#"{"marks":[],"unconfirmed":[]}"#.len();
         let fits = |mark: &&Mark| {
@@ -80,7 +80,7 @@ impl Marks {
     }
 }
 
-/// A message that is done with: it was sent, or given up.
+/// A receipt for a notification that was sent or given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Mark {
     /// The region of its alarm, if that is not the one of the gateway that was to send it.
@@ -90,9 +90,9 @@ pub struct Mark {
     pub number: u64,
     /// The number of the message among those of the alarm.
     pub news: u64,
-    /// Who was told.
+    /// The receiver.
     pub to: String,
-    /// When.
+    /// When it was sent or given up.
     pub at: Wall,
     /// Why it could not be sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -121,19 +121,19 @@ pub struct Notification {
     /// The region of the alarm, if that is not the gateway's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
-    /// What people call the alarm: its number, and before it the region if there are several.
+    /// The alarm's display id: its number, prefixed with the region if there are several.
     pub id: String,
-    /// Who is told.
+    /// The receiver.
     pub to: String,
-    /// Nobody leads the region, and no document says this.
+    /// The region has no leader, so no document has this notification.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unconfirmed: bool,
-    /// The alarm as it was agreed on, without those who are told.
+    /// The alarm as agreed, without its delivery states.
     pub alarm: Alarm,
 }
 
 impl Notification {
-    /// Says that it was sent, or why not.
+    /// Creates the receipt for this outcome.
     pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Mark {
         let Alarm { number, news, .. } = self.alarm;
         let region = self.region.clone();
@@ -142,7 +142,7 @@ impl Notification {
         Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
     }
 
-    /// Whether this tells the same reader of the same alarm.
+    /// Whether both have the same alarm and receiver.
     pub fn is_like(&self, other: &Self) -> bool {
         let about = |notification: &Self| {
             (notification.alarm.number, notification.region.clone(), notification.to.clone(), notification.unconfirmed)
@@ -152,7 +152,7 @@ impl Notification {
 }
 
 impl Mark {
-    /// Whether this was about the letter, or a later one to the same reader.
+    /// Whether this receipt is for `notification`, or for a later one to the same receiver.
     pub fn covers(&self, notification: &Notification) -> bool {
         let is_same = Some(self.number) == notification.alarm.number
             && self.region == notification.region
@@ -176,7 +176,7 @@ impl Mark {
 }
 
 impl Alarms {
-    /// The rules that count: the agreed ones, and of two others with one name that of the file which was changed last.
+    /// The effective rules: the agreed ones and those of files. If two files use one name, the one changed last wins.
     pub fn rules(&self) -> Vec<Checked> {
         let with_units = |(name, rule): (&str, &Rule)| {
             let mut checked = rule.clone().check().ok()?;
@@ -200,7 +200,7 @@ impl Alarms {
         of_files.chain(&self.agreed).map(|rule| (rule.name.as_str(), rule)).collect()
     }
 
-    /// A gateway says that it has sent a message.
+    /// Applies a gateway's receipt.
     pub fn mark(&mut self, mark: &Mark) {
         self.mark_all(std::slice::from_ref(mark));
     }
@@ -214,14 +214,14 @@ impl Alarms {
         }
     }
 
-    /// The messages that are to be sent. `before` stands before the number of an alarm where people read it.
+    /// The notifications to send. `before` prefixes the alarm number in display ids.
     ///
-    /// A receiver gets one message about a thing at a time: that an alarm rang before its end, and its end before the next
-    /// alarm of the same rule about the same thing.
+    /// A receiver gets one notification per subject at a time: firing before resolution, and resolution before the next
+    /// alarm of the same rule and subject.
     pub fn letters<'a>(&'a self, before: &'a str) -> impl Iterator<Item = Notification> + 'a {
         let rung = self.alarms.iter().filter(|alarm| !(alarm.silenced && alarm.is_on()));
         let rung = rung.filter_map(|alarm| Some((alarm, alarm.number?)));
-        // Alarms stand in the order in which they began.
+        // Alarms are ordered by start.
         let mut busy: BTreeMap<_, BTreeSet<&String>> = BTreeMap::new();
         let unsent = rung.filter(|(alarm, _)| alarm.told.values().any(|delivery| delivery.news < alarm.news));
         unsent.flat_map(move |(alarm, number)| {
@@ -249,7 +249,7 @@ impl Alarms {
         })
     }
 
-    /// Whether a document that says this lacks something for which others wait: who is to be told what, or was.
+    /// Whether `document` lacks changes that others wait for: assigned or completed notifications.
     pub fn is_news_to(&self, document: &Self) -> bool {
         let [ours, theirs] = [self, document].map(|alarms| {
             let fired = alarms.alarms.iter().filter(|alarm| alarm.number.is_some());
@@ -258,7 +258,7 @@ impl Alarms {
         ours.ne(theirs)
     }
 
-    /// Whether something waits of which a document that says this knows nothing.
+    /// Whether there is a pending alarm that `document` lacks.
     pub fn waits_unlike(&self, document: &Self) -> bool {
         let waiting = |alarms: &Self| {
             let waiting = alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
@@ -267,7 +267,7 @@ impl Alarms {
         !waiting(self).is_subset(&waiting(document))
     }
 
-    /// Whether a document that says this lacks something else that a new leader could not find out.
+    /// Whether `document` lacks other state that a new leader could not reconstruct.
     pub(crate) fn remembers_more_than(&self, document: &Self) -> bool {
         self.said != document.said
             || self.units != document.units

@@ -17,8 +17,7 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(60);
 const ALARM_ERROR_CHARS_MAX: usize = 100;
 
 impl Alarms {
-    /// Names a gateway for each message that is to be sent. Only those that are `alive` can send, the first of them that
-    /// knows how.
+    /// Assigns each due notification to the first gateway in `alive` that has the receiver.
     pub fn address(&mut self, alive: &[NodeId]) {
         let newest = self.alarms.iter().filter_map(|alarm| alarm.news_at).max();
         self.route(alive, &BTreeMap::new(), newest.unwrap_or_default());
@@ -91,7 +90,7 @@ fn update_escalation(alarm: &mut Alarm, rule: &Rule, now: Wall) -> bool {
     is_nobody_on_duty || alarm.escalates.is_some_and(|at| at <= now) || undelivered(alarm, now).next().is_some()
 }
 
-/// For each receiver the living gateways that have it, in the order of preference.
+/// For each receiver the live gateways that have it, in the order of preference.
 struct Senders<'a>(BTreeMap<&'a str, Vec<Sender<'a>>>);
 
 struct Sender<'a> {

@@ -1,4 +1,4 @@
-//! What `[[alarm]]` says: whose values are watched, what is wrong with them, and who is told.
+//! An `[[alarm]]` rule: its subjects, condition and receivers.
 
 use std::time::Duration;
 
@@ -13,16 +13,16 @@ use crate::pattern::{OPTIONS, Pattern};
 use crate::spelling::written;
 use crate::state::entry::Key;
 
-/// Longest name of a rule or of somebody who is told, and longest pattern, in bytes.
+/// Maximum length of a rule name, receiver name or pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;
 /// Most names in `send`.
 pub const SEND_MAX: usize = 8;
 
-/// A rule as gateways tell it each other. Fields of newer versions are skipped.
+/// A rule in wire format. Fields of newer versions are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rule {
-    /// What people call it. Of two rules with one name, one counts.
+    /// The rule's name. Of two rules with the same name, only one applies.
     pub name: String,
     /// The groups whose estimates it watches, as a glob.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,24 +39,24 @@ pub struct Rule {
     /// Only this quantity of a group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<String>,
-    /// Higher values are wrong.
+    /// Upper limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub above: Option<f64>,
-    /// Lower values are wrong.
+    /// Lower limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub below: Option<f64>,
-    /// The alarm is over when the value has come back to this.
+    /// The alarm resolves when the value returns to this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<f64>,
-    /// What else is wrong.
+    /// A condition other than a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when: Option<When>,
-    /// It rings after this time, in milliseconds.
+    /// Delay before it fires, in milliseconds.
     pub for_ms: u64,
-    /// Who is told; everybody if empty.
+    /// The receivers; all if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub send: Vec<String>,
-    /// They are told again this often, in milliseconds, until somebody has seen it.
+    /// Repeat interval until it is acknowledged, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repeat_ms: Option<u64>,
     /// How urgent it is; a warning if absent.
@@ -83,10 +83,10 @@ pub struct Rule {
 pub enum Severity {
     /// Good to know.
     Info,
-    /// Somebody should look at it.
+    /// Needs attention.
     #[default]
     Warning,
-    /// Somebody must act now.
+    /// Needs immediate action.
     Critical,
 }
 
@@ -101,19 +101,19 @@ impl Severity {
     }
 }
 
-/// What is wrong without any limit.
+/// A condition that needs no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum When {
-    /// A sensor says nothing.
+    /// A sensor sends no readings.
     Silent,
     /// The sensors of a group contradict each other.
     Disagree,
-    /// A gateway does not answer, or most voters of a region.
+    /// A gateway, or a majority of a region's voters, does not respond.
     Lost,
     /// A gateway reports a problem with its disk, sources, outputs or receivers.
     Unhealthy,
-    /// Something that a newer version knows.
+    /// A condition added by a newer version.
     #[serde(other)]
     Unknown,
 }
@@ -134,7 +134,7 @@ pub struct Checked {
     rule: Rule,
     pub(super) of: Of,
     pub(super) wrong: Wrong,
-    /// Whether what it names must exist in the region that judges. In one region of several it may be in another.
+    /// Whether its subject must exist in the evaluating region. With several regions it may be in another.
     pub(super) is_expected: bool,
     /// The units in which its limits count if it states none: one for each dimension.
     pub(crate) units: Vec<String>,
@@ -155,10 +155,10 @@ pub(super) enum Of {
     Regions(Names),
 }
 
-/// What is wrong.
+/// A rule's condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Wrong {
-    /// A value beyond one of these. `until` is where it is right again after that.
+    /// A value beyond one of the limits. `until` is the threshold at which it resolves.
     Beyond {
         above: Option<f64>,
         below: Option<f64>,
@@ -174,7 +174,7 @@ pub(super) enum Wrong {
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     glob: Glob,
-    /// The name, if it is one and not many.
+    /// The literal name, if the glob matches only one.
     pub one: Option<String>,
 }
 
@@ -331,17 +331,17 @@ impl Rule {
 }
 
 impl Checked {
-    /// What it was made of.
+    /// The source rule.
     pub fn rule(&self) -> &Rule {
         &self.rule
     }
 
-    /// How long something must be wrong until the alarm rings.
+    /// How long the condition must last before the alarm fires.
     pub fn delay(&self) -> Duration {
         Duration::from_millis(self.rule.for_ms)
     }
 
-    /// What it is about if it names one thing, which may not be there.
+    /// The rule's subject if it names exactly one, which may not exist.
     pub fn one(&self) -> Option<About> {
         let Rule { sensor, quantity, .. } = &self.rule;
         match &self.of {
@@ -349,7 +349,7 @@ impl Checked {
                 Some(About { group: Some(names.one.clone()?), quantity: quantity.clone(), ..About::default() })
             }
             Of::Gateways(names) => Some(About { gateway: Some(names.one.clone()?), ..About::default() }),
-            // Who looks at regions also says which of those that are named are not there.
+            // The evaluation of regions reports missing ones itself.
             Of::Regions(_) => None,
             Of::Sensors(_) => {
                 let is_one = |text: &&String| text.contains(':') && !text.contains(['*', '?', '[']);
@@ -370,7 +370,7 @@ impl Checked {
         self
     }
 
-    /// Whether a single reading beyond a limit makes it ring.
+    /// Whether a single reading beyond a limit makes it fire.
     #[doc(hidden)]
     pub fn is_instant(&self) -> bool {
         self.rule.for_ms == 0 && self.has_limit()
@@ -426,7 +426,7 @@ impl Checked {
         is_named && self.rule.quantity.as_deref().is_none_or(|wanted| is_meant(wanted, quantity))
     }
 
-    /// Whether it looks at gateways or regions, and needs no readings.
+    /// Whether it watches gateways or regions, and needs no readings.
     pub fn watches_gateways(&self) -> bool {
         matches!(self.of, Of::Gateways(_) | Of::Regions(_))
     }

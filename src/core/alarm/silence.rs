@@ -1,6 +1,6 @@
-//! Silences: times in which some alarms ring and nobody is notified, as during maintenance.
+//! Silences: periods in which matching alarms fire without notifications, as during maintenance.
 //!
-//! What still rings when its silence ends is sent then.
+//! An alarm that still fires when its silence ends is sent then.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ pub struct Silence {
     pub region: Option<RegionId>,
     pub from: Wall,
     pub until: Wall,
-    /// Why, for people.
+    /// The reason, as free text.
     pub comment: String,
     /// Who has asked for it.
     pub by: String,

@@ -34,7 +34,8 @@ const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
 /// Recent own readings that may wait for a tick.
 const SKIPPED_MAX: usize = 20_000;
-/// Late readings are evaluated together once none has come for the first time, or the oldest has waited for the second.
+/// Late readings are evaluated together after this pause in their arrival, or once the oldest has waited for the limit
+/// below.
 const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 const UPLOAD_MAX: Duration = Duration::from_secs(60);
 /// An excursion in skipped readings belongs to an alarm that has fired within this time of it.
@@ -65,7 +66,7 @@ pub(super) struct Backfill {
     index: Option<Option<Index>>,
     /// The readings of the last seconds, with their times of arrival.
     recent: VecDeque<(Mono, Key, Entry)>,
-    /// The leader, and since when it has been that without doubt.
+    /// The leader, and since when its leadership has been certain.
     leader: Option<(NodeId, Mono)>,
     /// Follows the readings since the leader was lost.
     gap: Option<Tracker>,
@@ -197,7 +198,7 @@ impl Backfill {
         self.listed.episodes.dedup_by_key(|(id, _)| *id);
         let excess = self.listed.episodes.split_off(LISTED_MAX.min(self.listed.episodes.len()));
         self.waiting.extend(excess.into_iter().map(|(_, episode)| episode));
-        // Nobody knows how they went on, so they end here.
+        // Their further course is unknown, so they end here.
         for episode in earlier.open {
             let mut known = self.listed.episodes.iter().map(|(_, known)| known).chain(&self.waiting);
             if !known.any(|known| known.is_same(&episode)) {

@@ -34,7 +34,7 @@ pub(super) struct Dispatcher {
     /// Those of them whose receiver was reported as failing.
     retried: BTreeSet<DeliveryId>,
     receipts: BTreeMap<DeliveryId, Receipt>,
-    /// The receipts that the alarm's region has not noted yet.
+    /// The receipts that the alarm's region has not recorded yet.
     unnoted: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
     /// Whether a firing alarm of another region waits for a receiver that fails. That region may be dead, and cannot say so.
@@ -319,7 +319,8 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
     requested
 }
 
-/// The highest term in which a gateway has claimed to lead a region. Against a living `claimant`, only living gateways count.
+/// The highest term in which a gateway has claimed to lead a region. Against a live `claimant`, only live gateways
+/// count.
 fn newest_term(inputs: &Inputs<'_>, region: &RegionId, claimant: &NodeId) -> Option<Term> {
     let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(claimant);
     let claims = inputs.read_all::<LeaderClaim>(system::LEADER);

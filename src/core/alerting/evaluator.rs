@@ -235,7 +235,7 @@ impl Evaluator {
         }
     }
 
-    /// Each gateway with a receiver evaluates, and so does the first living one for the receivers of other regions.
+    /// Each gateway with a receiver evaluates, and so does the first live one for the receivers of other regions.
     fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
         let requests_remote =
             inputs.has_other_regions && inputs.local_members().find(|node| inputs.is_alive(node)) == Some(inputs.me());
@@ -256,7 +256,7 @@ impl Evaluator {
         }
     }
 
-    /// Hands out everything that the rules look at.
+    /// Starts an evaluation with a snapshot of the rules' inputs.
     fn start(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, rules: Vec<Checked>) {
         let is_local = |(key, _): &(Key, Entry)| !inputs.cluster.is_remote(&key.origin);
         let mut entries = Vec::new();
@@ -289,7 +289,7 @@ impl Evaluator {
         cx.fx.push(Effect::Compute { work: Work::Look(Box::new(observations)) });
     }
 
-    /// Takes the alarms one step further. The leader asks for a document: at once if somebody is to be notified (W3).
+    /// Advances the alarms by one step. The leader requests a document, immediately if a notification is due (W3).
     pub fn on_evaluated(
         &mut self,
         now: Now,
@@ -340,7 +340,7 @@ fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
     }
 }
 
-/// Resumes the incidents of this region that living senders list (W13).
+/// Resumes the incidents of this region that live senders list (W13).
 fn resume_incidents(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Now, resumable_since: &mut Mono) {
     let mut requests = Vec::new();
     for sender in senders(inputs, alarms) {
@@ -485,7 +485,7 @@ fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Wall) {
     alarms.route(&senders, &reports.collect(), now);
 }
 
-/// The living gateways that have receivers, those of this region first.
+/// The live gateways that have receivers, those of this region first.
 fn senders(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<NodeId> {
     let living = alarms.said.iter().filter(|(node, config)| !config.sends.is_empty() && inputs.is_alive(node));
     let mut senders: Vec<NodeId> = living.map(|(node, _)| node.clone()).collect();
@@ -507,7 +507,7 @@ fn receipts(inputs: &Inputs<'_>) -> Marks {
     all
 }
 
-/// The rules that match nothing, and those with a receiver that no living gateway has.
+/// The rules that match nothing, and those with a receiver that no live gateway has.
 fn warnings(inputs: &Inputs<'_>, alarms: &Alarms, evaluation: &Looked) -> RuleWarnings {
     let matched: BTreeSet<usize> = evaluation.found.keys().map(|(at, _)| *at).collect();
     let reached: BTreeSet<&String> = senders(inputs, alarms).iter().flat_map(|node| &alarms.said[node].sends).collect();

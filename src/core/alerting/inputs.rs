@@ -72,7 +72,7 @@ pub(crate) struct RegionState {
     pub voters: BTreeSet<Voter>,
     /// Whether it is one of the first regions, to which the others connect.
     pub is_hub: bool,
-    /// Whether its news are overdue. `None` if there is no recent global document.
+    /// Whether its report is overdue. `None` if there is no recent global document.
     pub is_overdue: Option<bool>,
 }
 

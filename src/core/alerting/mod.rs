@@ -46,7 +46,7 @@ pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
 pub(crate) enum Fact {
     /// Write this entry under our own name.
     Publish { channel: &'static str, value: Value },
-    /// Somebody is to be notified, or was: the next document is due at once.
+    /// A notification is due or was sent: the next document is due immediately.
     CheckpointNow,
     /// A new leader should know what has changed.
     CheckpointSoon,
@@ -63,7 +63,7 @@ pub(crate) struct Alerting {
     backfill: Backfill,
     dispatcher: Dispatcher,
     incidents: Incidents,
-    /// Whether this gateway cannot store or deliver something, as the driver has said.
+    /// Whether the driver reports that this gateway cannot store or deliver something.
     pub is_degraded: bool,
     facts: Vec<Fact>,
 }

@@ -1,7 +1,7 @@
-//! Which gateways and regions should exist, and whether each is present, lost or unhealthy (W6, W10).
+//! Which gateways and regions are expected, and whether each is present, lost or unhealthy (W6, W10).
 //!
-//! Who should exist comes from documents and the roster, which do not expire. That nobody suspects a gateway is no sign of
-//! life: where that matters it is challenged, and then either answers or counts as dead.
+//! The expected set comes from documents and the roster, which do not expire. The absence of suspicions does not prove
+//! a gateway alive: where that matters it is challenged, and either responds or counts as dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::view::Liveness;
 const CONNECT_WITHIN: Duration = Duration::from_secs(45);
 /// A metered site has this long to notice that its hub gateway is silent, and to dial another.
 const REDIAL_WITHIN: Duration = Duration::from_secs(120);
-/// A region whose gateways answer is lost all the same once its news have been overdue for this long.
+/// A region counts as lost once its report is this long overdue, even if its gateways respond.
 const OVERDUE_MAX: Duration = Duration::from_secs(120);
 /// A gateway is challenged after this time without a sign of life that is needed.
 const CHALLENGE_AFTER: Duration = Duration::from_secs(10);
 /// A stamp may be this far ahead of our clock, above all just after its gateway has started.
 const STAMP_AHEAD_MAX: Duration = Duration::from_secs(10);
-/// Without news of its region, a gateway's last entry counts as a sign of life for this long.
+/// Without a report from its region, a gateway's last entry proves it alive for this long.
 const SIGN_VALID: Duration = Duration::from_secs(60);
 /// A region that is no hub reports others only after this time, in which a hub may say that it does.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ const DETAIL_CHARS_MAX: usize = 200;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Status {
     Present,
-    /// Stopped in order.
+    /// Shut down cleanly.
     Stopped,
     /// Its site is closed for a season.
     Closed,
@@ -167,7 +167,7 @@ struct Survey<'a> {
     now: Now,
     inputs: &'a Inputs<'a>,
     peers: BTreeMap<NodeId, Mono>,
-    /// Gateways that documents know as stopped in order.
+    /// Gateways that documents record as shut down cleanly.
     stopped: BTreeSet<NodeId>,
     /// When the alarm about each lost subject began.
     lost_since: BTreeMap<About, Wall>,
@@ -193,7 +193,7 @@ impl Survey<'_> {
         let inputs = self.inputs;
         let home = &inputs.params.region;
         for node in self.lost_since.keys().filter_map(gateway_of) {
-            // Once its entry has expired, its alarm remembers it, until somebody acknowledges that it is gone.
+            // After its entry expires, the alarm tracks the gateway until its absence is acknowledged.
             if inputs.info(&node).is_some() {
                 members.insert(node);
             } else {

@@ -1,4 +1,4 @@
-//! How this gateway's receivers are doing: when one that fails is tried again, and when the others learn of it (W8).
+//! The health of this gateway's receivers: when a failing one is retried, and when that is published (W8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) struct Receivers {
     failing: BTreeMap<String, Failing>,
     /// When each receiver that was reported has worked again.
     recovered: BTreeMap<String, Mono>,
-    /// Those outside their hours, as the driver has said.
+    /// Receivers outside their hours, as reported by the driver.
     pub off_hours: BTreeSet<String>,
 }
 
@@ -60,7 +60,7 @@ impl Receivers {
         self.failing.get(name).is_some_and(|failing| now < failing.retry_due)
     }
 
-    /// Whether the other gateways are told that it fails.
+    /// Whether its failure is published to the other gateways.
     pub fn is_reported(&self, name: &str) -> bool {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
     }
@@ -70,7 +70,7 @@ impl Receivers {
         self.is_reported(name) || self.recovered.get(name).is_some_and(|at| now < *at + RECOVERY)
     }
 
-    /// What the other gateways are to know.
+    /// The receiver states to publish.
     pub fn states(&mut self, now: Mono) -> ReceiverStates {
         self.failing.retain(|_, failing| now < failing.retry_due + FORGOTTEN_AFTER);
         let lasting = self.failing.iter().filter(|(_, failing)| failing.attempts >= REPORTED_AFTER).take(REPORTED_MAX);

@@ -1,8 +1,8 @@
 //! Sending a document or body as what differs from a similar one that the receiver holds.
 //!
-//! A global document names a new checkpoint of nearly every region. Where gossip tells every node of those
-//! checkpoints anyway (H12), the difference only says how many checkpoints each region has moved on, and the receiver fills in their
-//! details from what gossip has told it.
+//! A global document references a new checkpoint of nearly every region. If gossip announces those checkpoints to every
+//! node anyway (H12), the difference only has the number of checkpoints by which each region has advanced. The receiver
+//! fills in the details from gossip.
 //!
 //! Invariant: a document made from a difference has the hash that was asked for, or is not returned.
 
@@ -25,7 +25,7 @@ const YOUNG_MS: i64 = 500;
 /// What is needed to make differences and to apply them.
 #[derive(Debug, Default)]
 pub(super) struct Differences {
-    /// The newest checkpoints of each region that gossip has told of, the newest last.
+    /// The latest checkpoints of each region announced by gossip, newest last.
     announced: VecMap<RegionId, VecDeque<CheckpointRef>>,
     /// The last difference between two documents and the last between two bodies, with the hashes of both. Most peers
     /// ask for the same one.
@@ -33,7 +33,7 @@ pub(super) struct Differences {
 }
 
 impl Differences {
-    /// Remembers a region's checkpoint that gossip has told of.
+    /// Records a region's checkpoint announced by gossip.
     pub(super) fn hear(&mut self, checkpoint: &CheckpointRef) {
         let announced = self.announced.entry(checkpoint.region.clone()).or_default();
         if announced.back().is_none_or(|newest| newest.index < checkpoint.index) {
@@ -61,8 +61,8 @@ impl Differences {
         difference
     }
 
-    /// How many checkpoints a region has moved on since the base; 0 if the difference spells its new checkpoint out. It does so
-    /// unless gossip has told us of that one in time, and so most probably the receiver as well.
+    /// How many checkpoints a region has advanced since the base; 0 if the difference includes the new checkpoint in
+    /// full. It is included unless gossip announced it in time to this node, and so probably to the receiver.
     fn step(&self, document: &Document, region: &RegionId, before: &RegionCheckpoint) -> u64 {
         let header = document.header();
         let Some(now) = header.regions.get(region).filter(|now| now.index > before.index) else { return 0 };

@@ -16,10 +16,9 @@ use crate::work::{Source, Work};
 
 /// How long a peer may take to answer before another one is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
-/// A fetch ends after this many peers have been asked in vain. Whoever still needs the document or body starts a new
-/// fetch.
+/// A fetch ends after this many failed requests. A caller that still needs the content starts a new fetch.
 pub(super) const FETCH_ATTEMPTS: u32 = 20;
-/// How often a peer is asked that is about to get the document itself.
+/// Number of requests to a peer that is about to receive the document itself.
 const SOURCE_ATTEMPTS: u32 = 3;
 
 /// A document or body that a peer has been asked for.
@@ -36,7 +35,7 @@ pub(super) struct Fetch {
     due: Mono,
     /// How many peers have been asked in vain.
     attempts: u32,
-    /// If the peer is about to get the document itself: who is asked after [`SOURCE_ATTEMPTS`], and not before.
+    /// If the peer is about to receive the document itself: the node to try only after [`SOURCE_ATTEMPTS`].
     fallback: Option<NodeId>,
     /// Set while a complete answer is being checked.
     checking: Option<Answer>,
@@ -154,7 +153,7 @@ impl Archive {
         let is_asked = |fetch: &&mut Fetch| fetch.is_from(from) && fetch.checking.is_none();
         let Some(fetch) = self.fetches.get_mut(&key).filter(is_asked) else { return };
         if let Some(base) = chunk.base {
-            // Taken only if it differs from the very base that we named.
+            // Accepted only if the difference is against the base that we requested.
             if fetch.base.take_if(|requested| *requested == base).is_some() {
                 self.apply_difference(cx, chunk, base, from);
             }

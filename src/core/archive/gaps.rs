@@ -9,7 +9,7 @@ use crate::id::{GroupId, Hash, Index, NodeId};
 use crate::ledger::document::{Anchor, Document};
 use crate::message::content::Content;
 
-/// The shortest time after which a gateway may thin its documents.
+/// Minimum age at which a gateway may prune documents.
 pub const THINNED_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// A part of a ledger that this node knows to be committed and does not hold.
@@ -20,7 +20,7 @@ pub(super) struct Gap {
     next: Position,
     /// The highest position below the gap that is held.
     floor: Option<Position>,
-    /// Where to go on if nobody has the next document any more.
+    /// Where to continue if no peer has the next document any more.
     detour: Option<Position>,
 }
 
@@ -98,7 +98,7 @@ impl Archive {
             let parent = below.zip(header.parent).map(|(index, hash)| Position { index, hash });
             let anchor = if header.group == gap.group { header.anchor } else { None };
             let anchor = anchor.map(|Anchor { index, hash, .. }| Position { index, hash });
-            // What we would not keep ourselves is not fetched, and others may have thinned it sooner.
+            // Skip documents that we would prune anyway. Peers may have pruned them sooner.
             let age_ms = cx.now.wall.millis_after(header.taken_at.time.wall()).max(0);
             let age = Duration::from_millis(age_ms as u64);
             let shortcut = if age > self.documents_kept { anchor } else { None };
@@ -130,8 +130,8 @@ impl Archive {
         }
     }
 
-    /// Nobody has given us this document. If it is old, others may have thinned it: goes on with the last one that all
-    /// keep. Otherwise it may be lost for good, so the other gaps are filled first.
+    /// No peer has supplied this document. If it is old, it may have been pruned: continues with the last one that all
+    /// nodes retain. Otherwise it may be lost permanently, so the other gaps are filled first.
     pub(super) fn go_round(&mut self, cx: &Cx<'_>, hash: Hash, from: &NodeId) {
         let Some(gap) = self.gaps.last_mut().filter(|gap| gap.next.hash == hash) else { return };
         let detour = gap.detour.take();

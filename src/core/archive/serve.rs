@@ -1,4 +1,4 @@
-//! Answering peers that ask for documents and bodies: from memory at once, else after a look on the disk.
+//! Serves requests for documents and bodies, from memory or else from disk.
 
 use crate::archive::{Archive, Fact, Key};
 use crate::cx::Cx;
@@ -17,7 +17,7 @@ const WAITING_MAX: usize = 64;
 /// Most documents and bodies that are read from disk for peers at a time.
 const LOADS_MAX: usize = 64;
 
-/// Peers that have asked and are not answered yet, by what they wait for.
+/// Pending requests from peers, grouped by what they wait for.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     /// For our disk.
@@ -155,7 +155,7 @@ impl Archive {
         }
     }
 
-    /// The disk has answered. A body is checked against its hash before anybody gets it.
+    /// A disk read has completed. A body is verified against its hash before it is served.
     pub fn on_loaded(&mut self, cx: &mut Cx<'_>, content: Content, hash: Hash, bytes: Option<Vec<u8>>) {
         match (content, bytes) {
             (Content::Body, Some(bytes)) => {

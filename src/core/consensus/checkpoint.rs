@@ -301,7 +301,7 @@ impl Group {
         }
     }
 
-    /// Writes down that a document is committed, and then tells the node.
+    /// Persists that a document is committed, then notifies the node.
     pub(super) fn commit(&mut self, cx: &mut Cx<'_>, position: Position, document: Document, mut records: Vec<Record>) {
         if self.hard.committed == Some(position) {
             return;

@@ -68,7 +68,7 @@ impl Group {
         })
     }
 
-    /// True if the question of this campaign may be repeated: after a pre-vote, only once our own vote is on disk.
+    /// True if the vote request may be resent: after the pre-vote phase, only once our own vote is on disk.
     pub(super) fn is_own_vote_announced(&self, campaign: &Campaign) -> bool {
         campaign.pre || campaign.granted.contains(&self.me)
     }
@@ -264,7 +264,7 @@ impl Group {
         }
     }
 
-    /// Returns a document if its body is at hand too. Otherwise fetches what is missing.
+    /// Returns a document if its body is available too. Otherwise fetches what is missing.
     pub(super) fn complete(&mut self, documents: &impl Documents, hash: Hash, from: &NodeId) -> Option<Document> {
         let missing = match documents.document(&hash) {
             None => (Content::Document, hash),
@@ -360,7 +360,8 @@ impl Group {
         }
     }
 
-    /// True if a quorum has answered within an election timeout. At the start of its term a leader counts everybody.
+    /// True if a quorum has responded within an election timeout. At the start of a term, all voters count as
+    /// responsive.
     fn hears_quorum(&self, now: Mono) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
         let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
@@ -407,7 +408,7 @@ impl Group {
         committed.into_iter().filter(|voters| *voters != accepted).chain([accepted.clone()]).collect()
     }
 
-    /// Everybody to whom a leader sends heartbeats: the voters, and nodes that are to become voters.
+    /// The recipients of a leader's heartbeats: voters and learners.
     pub(super) fn recipients(&self, leading: &Leading) -> BTreeSet<Voter> {
         let voters = self.in_force();
         let all = voters.iter().flat_map(Voters::iter).chain(&leading.learners);

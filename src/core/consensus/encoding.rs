@@ -198,7 +198,7 @@ impl Group {
                 let mut item = Encoder::new(encoder.names);
                 item.number(ahead(*write));
                 item.held(deferred_action);
-                // What is sent twice is sent.
+                // Duplicate messages count once.
                 if !encoder.unordered.contains(&item.tokens) {
                     encoder.unordered.push(item.tokens);
                 }

@@ -48,7 +48,7 @@ impl Group {
         self.rearm_election(cx);
     }
 
-    /// Indexes are checked too, since a version without epochs takes any term that it hears.
+    /// Indexes are checked too, since a version without epochs adopts any term that it receives.
     pub(super) fn is_of_another_epoch(&self, message: &AgreementMessage) -> bool {
         let (term, index) = match message {
             AgreementMessage::Heartbeat(m) => (m.term, m.committed.map(|at| at.index)),

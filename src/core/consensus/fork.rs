@@ -1,8 +1,8 @@
-//! Two histories: something that this node knows to be committed is not what its group has committed there.
+//! Fork detection: this node and its group have committed different documents at the same index.
 //!
-//! That never happens while disks keep what was written to them. It does if most voters are set back to older copies of
-//! their disks: they decide again, and differently. Whoever notices takes part in no decision of the group any more, until
-//! an operator has chosen one of the histories (C9).
+//! This cannot happen while disks retain their writes. It can if a majority of voters is restored from older copies,
+//! and then decides differently. A node that detects a fork stops participating in the group until an operator has
+//! chosen one history (C9).
 
 use crate::consensus::{Group, Part};
 use crate::cx::Cx;
@@ -22,8 +22,8 @@ impl Group {
         self.hard.committed.filter(|ours| ours.index == position.index && ours.hash != position.hash)
     }
 
-    /// Our committed document, if `document` has the index after it and does not follow it. Whoever proposes or commits
-    /// a document has had its parent committed before.
+    /// Our committed document, if `document` has the next index but another parent. A document is only proposed or
+    /// committed after its parent is committed.
     pub(super) fn passed_over_by(&self, document: &Document) -> Option<Position> {
         let is_next = |ours: &Position| document.index_in(&self.id) == Some(ours.index.next());
         self.hard.committed.filter(|ours| is_next(ours) && document.header().parent != Some(ours.hash))

@@ -1,7 +1,8 @@
 //! Rare heartbeats for a group whose links are costly (H14).
 //!
-//! The leader begins a round every `idle_interval`, and in between repeats it for voters that have not answered. A follower
-//! waits that much longer, until the node tells it of a reason to doubt the leader. No rule of safety depends on these times.
+//! The leader starts a round every `idle_interval`, and in between resends to voters that have not responded. A
+//! follower extends its timeout accordingly, until the node reports a reason to suspect the leader. Safety does not
+//! depend on these timings.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ impl Group {
         }
     }
 
-    /// Says how long the leader that this node follows may be silent between two rounds. Zero if it is in doubt.
+    /// Sets how long the current leader may be silent between rounds. Zero if it is suspected.
     pub(crate) fn set_leader_interval(&mut self, cx: &mut Cx<'_>, interval: Duration) {
         if interval < std::mem::replace(&mut self.leader_interval, interval) && self.election_due != Mono::NEVER {
             let due = self.election_due;
@@ -29,7 +30,7 @@ impl Group {
         }
     }
 
-    /// A voter has started, or is heard again: it gets each heartbeat until it answers.
+    /// A voter has started or is reachable again: it gets every heartbeat until it responds.
     pub(crate) fn on_voter_returned(&mut self, now: Mono, node: &NodeId) {
         let until = now + self.leader_timeout();
         let votes = self.voters().of_node(node).is_some();

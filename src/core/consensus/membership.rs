@@ -39,7 +39,7 @@ impl Member {
 }
 
 impl Group {
-    /// Plans the next change of voters, which the next checkpoint makes. The aim is an odd number of living voters, at
+    /// Plans the next change of voters, which the next checkpoint makes. The aim is an odd number of live voters, at
     /// most `voters_max`. An operator has removed the `unwanted` nodes.
     pub fn plan_voters(&mut self, cx: &mut Cx<'_>, members: &[Member], unwanted: &BTreeSet<NodeId>) {
         let now = cx.now.mono;

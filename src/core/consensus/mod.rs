@@ -48,7 +48,7 @@ use crate::voters::Voters;
 pub enum Fact {
     /// Send this answer to that node.
     Send { to: NodeId, message: AgreementMessage },
-    /// Ask these nodes the same question.
+    /// Send the same request to these nodes.
     Ask { to: Vec<NodeId>, message: AgreementMessage },
     /// Fetch this document or body, if possible from that node, and call [`Group::on_content`] when it is there.
     Fetch { content: Content, hash: Hash, from: NodeId },
@@ -66,11 +66,11 @@ pub enum Fact {
 
 /// The documents and bodies that the node holds, as far as a group needs them.
 pub trait Documents {
-    /// The document of this hash, if it is at hand.
+    /// The document of this hash, if it is available.
     fn document(&self, hash: &Hash) -> Option<Document>;
-    /// True if the body of this hash is at hand: on disk, or in memory, to be written with its document.
+    /// True if the body of this hash is available: on disk, or in memory, to be written with its document.
     fn has_body(&self, hash: &Hash) -> bool;
-    /// Keeps a document whose body is at hand. Returns the records that must be written for both; none if they are on
+    /// Keeps a document whose body is available. Returns the records that must be written for both; none if they are on
     /// disk or on their way there.
     fn adopt(&mut self, document: &Document) -> Vec<Record>;
 }
@@ -84,7 +84,7 @@ pub struct Group {
     hard: HardState,
     accepted: Document,
     committed: Option<Document>,
-    /// The newest committed document of which this node knows on disk that it is committed.
+    /// The newest document whose commit this node has persisted.
     durable_commit: Option<Position>,
     part: Part,
     leader: Option<NodeId>,
@@ -98,7 +98,7 @@ pub struct Group {
     deferred: VecMap<PersistSeq, Vec<AfterWrite>>,
     /// A proposal whose body is being fetched.
     bodyless: Option<CheckpointPropose>,
-    /// The document that a voter has accepted which refused us. We fetch it (C3).
+    /// The accepted document of a voter that refused its vote. We fetch it (C3).
     raise_to: Option<Accepted>,
     /// A committed document that is being fetched.
     learning: Option<Position>,
@@ -108,7 +108,7 @@ pub struct Group {
     election_delay: Duration,
     /// Time between this node's heartbeats to voters that answer; zero if it is `heartbeat_interval` (H14).
     idle_interval: Duration,
-    /// The same of the leader that it follows, as long as nothing casts doubt on that one.
+    /// The idle interval of the current leader, unless it is suspected.
     leader_interval: Duration,
     facts: Vec<Fact>,
 }
@@ -157,7 +157,7 @@ struct Campaign {
     granted: BTreeSet<Voter>,
 }
 
-/// What only a leader knows.
+/// Leader-only state.
 #[derive(Clone, Debug)]
 struct Leading {
     /// Voters that have acknowledged the accepted document in this term (C6).
@@ -314,7 +314,7 @@ impl Group {
         self.deferred.values().map(Vec::len).sum()
     }
 
-    /// The newest committed document of which `node` has told this leader.
+    /// The newest committed document that `node` has reported to this leader.
     pub fn holds(&self, node: &NodeId) -> Option<Position> {
         let Part::Leader(leading) = &self.part else { return None };
         leading
@@ -349,7 +349,7 @@ impl Group {
         self.voters().contains(&self.me)
     }
 
-    /// When the group next wants attention.
+    /// The group's next deadline.
     pub fn deadline(&self) -> Mono {
         match &self.part {
             Part::Leader(leading) => {
@@ -420,8 +420,7 @@ impl Group {
         self.remind(|voter| voter.node == *peer);
     }
 
-    /// Sends some voters at once what they may have missed: a leader its heartbeat and proposal, a candidate its
-    /// question.
+    /// Resends what some voters may have missed: a leader's heartbeat and proposal, or a candidate's vote request.
     pub fn remind(&mut self, wanted: impl Fn(&Voter) -> bool) {
         match &self.part {
             Part::Leader(leading) => {
@@ -445,7 +444,7 @@ impl Group {
         }
     }
 
-    /// Says whether this node may campaign (H1). If it may not, it stops leading and campaigning.
+    /// Sets whether this node may campaign (H1). If not, it stops leading and campaigning.
     pub fn set_eligible(&mut self, cx: &mut Cx<'_>, eligible: bool) {
         if self.eligible == eligible {
             return;
@@ -519,7 +518,7 @@ impl Group {
         document.voters_in(&self.id).expect("a group holds only documents that have a place in its ledger")
     }
 
-    /// Asks as soon as `write` is durable.
+    /// Sends a request once `write` is durable.
     fn ask_after(&mut self, cx: &Cx<'_>, write: PersistSeq, to: Vec<NodeId>, message: AgreementMessage) {
         if to.is_empty() {
             return;
@@ -566,8 +565,8 @@ impl Group {
     }
 
     fn become_follower(&mut self, cx: &mut Cx<'_>, why: StepDown) {
-        // Drops the questions that it was about to ask as leader or candidate. Only a leader that was removed still
-        // tells the others of the commit that removed it.
+        // Drop the requests queued as leader or candidate. Only a removed leader still announces the commit that
+        // removed it.
         if why != StepDown::Removed && !matches!(self.part, Part::Follower) {
             self.facts.retain(|fact| !matches!(fact, Fact::Ask { .. }));
         }

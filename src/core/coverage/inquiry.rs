@@ -1,4 +1,4 @@
-//! Whom to ask for the past of one gateway, and what may be missing afterwards. The driver makes the requests.
+//! Which gateways to query for one gateway's history, and what may still be missing. The driver makes the requests.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
@@ -23,14 +23,14 @@ pub struct Source {
     synced: Option<Wall>,
     /// The time of its newest entry here.
     last_seen: Option<Wall>,
-    /// True if it has left in order, or no longer belongs to the cluster.
+    /// True if it shut down cleanly or no longer belongs to the cluster.
     has_stopped: bool,
     /// False while this gateway belongs to no cluster.
     has_joined: bool,
     /// True if this gateway holds its history, as far as it knows.
     is_held: bool,
     is_alive: bool,
-    /// True if this gateway is one of its keepers.
+    /// True if this gateway is one of its history replicas.
     is_kept: bool,
 }
 
@@ -42,7 +42,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let is_near = |origin: &NodeId| coverage::is_near(node, origin);
     let members = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone());
     let mut members: BTreeSet<NodeId> = members.filter(is_near).collect();
-    // Of a voter that was not heard since this gateway started, it is not known that it keeps no history.
+    // A voter not seen since this gateway started may have a history.
     let voters = node
         .group()
         .into_iter()
@@ -158,7 +158,7 @@ impl<'a> Inquiry<'a> {
             return;
         }
         self.answered.insert(from.clone(), synced);
-        // The last readings of a dead gateway may have reached any one of its keepers, so all are asked.
+        // A dead gateway's last readings may have reached any one of its replicas, so all are queried.
         if !is_origin && self.running().is_some() && self.has_blocks(&self.answered) {
             self.unasked.clear();
         }
@@ -197,7 +197,7 @@ impl<'a> Inquiry<'a> {
         if self.answered.contains_key(&self.source.origin) { self.source.info.as_ref() } else { None }
     }
 
-    /// The end of what is still needed. What a gateway has lost in a crash before its start, only its keepers have.
+    /// The end of the range still needed. Only its replicas have what a gateway lost in a crash before its start.
     fn until(&self) -> Wall {
         self.running().map_or(self.times.end, |info| info.start.wall().min(self.times.end))
     }

@@ -1,4 +1,4 @@
-//! Decides whether the gateways that have answered hold all of one gateway's past.
+//! Decides whether the responding gateways cover all of one gateway's history.
 //!
 //! Invariant: an answer counts only for what its gateway is known to hold. An empty one proves nothing.
 
@@ -15,7 +15,7 @@ use crate::time::Wall;
 
 pub use inquiry::{Coverage, Inquiry, Source, sources};
 
-/// Where the past of one gateway is.
+/// Where one gateway's history is stored.
 #[derive(Debug, Default)]
 pub struct Holders {
     /// For each of its chains, the gateways that have the newest block.
@@ -46,7 +46,8 @@ impl Holders {
             .all(|(store, holders)| Some(*store) == except || holders.iter().any(|it| answered.contains_key(it)))
     }
 
-    /// True if these have the tail as far as it has left its gateway. A keeper that has restarted since may lack a part.
+    /// True if these have all of the tail that its gateway has sent. A replica that has restarted since may lack a
+    /// part.
     pub fn has_tail(&self, answered: &Answered) -> bool {
         let answers = || self.keepers.iter().map(|keeper| answered.get(keeper));
         answers().all(|answer| answer.is_some()) || answers().flatten().any(Option::is_some)
@@ -58,7 +59,7 @@ impl Holders {
     }
 }
 
-/// Who of this region holds which chains, as they say.
+/// The chains that each gateway of this region reports storing.
 pub fn held(node: &Node) -> Vec<(NodeId, Chain)> {
     let announced = node.replica().of_channel(system::HISTORY);
     let here = announced.filter(|(holder, _)| is_near(node, holder));

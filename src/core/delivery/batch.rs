@@ -1,4 +1,4 @@
-//! Reads the next readings of a chain that a target lacks, from blocks or from pieces.
+//! Reads the next readings of a chain that a target lacks, from blocks or from segments.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use crate::series;
 use crate::series::{Sample, Series, SeriesError};
 use crate::time::Wall;
 
-/// A batch takes no further block or piece once it has this many readings.
+/// A batch takes no further block or segment once it has this many readings.
 const BATCH_READINGS: usize = 50_000;
 /// Spans of time that the progress records of a seal which the target has in part.
 const SPANS_MAX: usize = 3;
@@ -112,8 +112,8 @@ impl Batch {
     }
 }
 
-/// Records in the progress which spans of time the target has of a seal that it got in part, piece by piece. Unlike the pieces,
-/// that record outlasts a restart.
+/// Records in the progress which spans of time the target has of a seal that it got in part, segment by segment. Unlike
+/// the segments, that record outlasts a restart.
 pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl BlockStore, selection: &Selection<'_>) {
     if task.progress.lowest_within(&selection.times) >= seal.covers {
         return;
@@ -142,7 +142,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
     }
 }
 
-/// The readings of a seal that the target got before they were sealed, as far as their pieces are remembered.
+/// The readings of a seal that the target got before they were sealed, as far as their segments are remembered.
 fn sent_as_pieces(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> Series {
     let progress = &task.progress;
     let mut sent = Series::new();
@@ -151,7 +151,7 @@ fn sent_as_pieces(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> S
         let is_copy = piece.is_copy() && place <= seal.covers;
         if place > seal.after && (is_copy || progress.has_position_in(place..seal.covers)) {
             let is_sent = |it: &Sample| progress.position_at(it.time) >= place || task.has_original(piece, it.time);
-            // The readings of a piece that cannot be decoded are sent again.
+            // The readings of a segment that cannot be decoded are sent again.
             let _ = decode(&piece.samples, selection, is_sent, &mut sent);
         }
     }

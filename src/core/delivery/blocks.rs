@@ -46,12 +46,12 @@ pub struct BlockInfo {
 }
 
 /// Blocks that were sealed together. A tail with readings of several days becomes several blocks, and only the last one
-/// records which pieces are in them.
+/// records which segments are in them.
 #[derive(Debug)]
 pub(super) struct Seal {
     /// In the order of their first readings.
     pub blocks: Vec<BlockInfo>,
-    /// The last piece before these blocks, and the last in them.
+    /// The last segment before these blocks, and the last in them.
     pub after: Position,
     pub covers: Position,
     last_block: u64,
@@ -114,7 +114,7 @@ impl PendingBlocks {
         }
     }
 
-    /// Moves the progress past the seals of which the target has every piece.
+    /// Moves the progress past the seals of which the target has every segment.
     pub(super) fn pass_covered(&mut self, progress: &mut ChainProgress) {
         while let Some(seal) = self.seals.pop_front_if(|seal| seal.covers <= (progress.life, progress.piece)) {
             progress.block = progress.block.max(seal.last_block);

@@ -18,7 +18,7 @@ use crate::view::Liveness;
 
 /// A gateway that may be restarting keeps its chains for this long: its disk has the most exact progress.
 const RESTART_GRACE: Duration = Duration::from_secs(30);
-/// The pieces of this many recent seals are kept in any case, since progress within them may still arrive.
+/// The segments of this many recent seals are kept in any case, since progress within them may still arrive.
 const RECENT_SEALS: usize = 2;
 
 /// A position in a tail, as [`ChainProgress`] has it.
@@ -37,21 +37,22 @@ pub struct ChainTask {
     pub sensors: Option<String>,
     /// The newest block.
     pub(super) head: u64,
-    /// The pieces after all blocks that the target may lack.
+    /// The segments after all blocks that the target may lack.
     pub(super) pieces: Vec<Arc<Piece>>,
-    /// Pieces that were sealed while the target had only some of them. Blocks do not record which piece a reading was in.
+    /// Segments that were sealed while the target had only some of them. Blocks do not record which segment a reading
+    /// was in.
     pub(super) sealed: Vec<Arc<Piece>>,
-    /// What the target has of the chains from which pieces were adopted or returned.
+    /// What the target has of the chains from which segments were adopted or returned.
     pub(super) originals: Vec<ChainProgress>,
 }
 
 impl ChainTask {
-    /// True if the piece is a copy, and the target got its readings of this time from the original.
+    /// True if the segment is a copy, and the target got its readings of this time from the original.
     pub(super) fn has_original(&self, piece: &Piece, time: Wall) -> bool {
         self.originals.iter().any(|progress| {
             let (store, original) = piece.id(self.progress.store);
             let (incarnation, number) = progress.position_at(time);
-            // Progress in a later life says nothing of the pieces that were lost at the end of an earlier one.
+            // Progress in a later incarnation says nothing about segments lost at the end of an earlier one.
             piece.is_copy() && store == progress.store && incarnation == original.life && number >= original.number
         })
     }
@@ -100,7 +101,7 @@ struct ChainState {
     /// Since when the chain's gateway seems to restart.
     restarting: Option<Mono>,
     unsealed: Vec<Arc<Piece>>,
-    /// Sealed pieces, by the position that their blocks cover.
+    /// Sealed segments, by the position that their blocks cover.
     seals: Vec<(Position, Vec<Arc<Piece>>)>,
 }
 
@@ -181,7 +182,7 @@ fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     ChainProgress::at(chain, position(place))
 }
 
-/// The gateways of the region whose sensors are wanted, and whose readings nobody was told to send.
+/// The region's gateways whose sensors match, but whose readings no gateway is configured to send.
 pub fn unsent(node: &Node, table: &Table, wanted: &Pattern) -> Vec<NodeId> {
     let Some(history) = node.history() else { return Vec::new() };
     let region = node.params().region.as_str();

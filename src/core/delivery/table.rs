@@ -1,4 +1,4 @@
-//! Who sends to a target, and how far it has got, by the `@output` entries of a region's gateways.
+//! A target's sender and progress, derived from the `@output` entries of a region's gateways.
 //!
 //! No majority is needed: a gateway that is alone sends as well. If two do, nothing is lost, since they send the same.
 
@@ -22,12 +22,12 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The same for readings, of which each gateway sends its own.
 const READINGS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What the gateways say of one target.
+/// The gateways' combined state for one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Table {
     /// The gateway that sends.
     pub sender: Option<NodeId>,
-    /// The last checkpoint that the target has taken.
+    /// The last checkpoint that the target has acknowledged.
     pub taken: Option<Index>,
     /// The newest checkpoint when the first of them began.
     pub began: Option<Index>,
@@ -37,13 +37,13 @@ pub struct Table {
     pub reaching: BTreeSet<NodeId>,
     /// How far the target has the readings of each chain.
     pub readings: BTreeMap<Voter, ChainProgress>,
-    /// The start of the first gateway that was told to send.
+    /// The start of the first gateway that was configured to send.
     pub since: Option<Hlc>,
     /// True if the target has acknowledged something to any of them.
     pub acknowledges: bool,
 }
 
-/// The channel in which a region's gateways speak of a target.
+/// The channel on which a region's gateways publish a target's progress.
 pub fn channel(region: &RegionId, target: &str) -> Channel {
     let digest = Hash::of(format!("{region} {target}").as_bytes()).to_string();
     system::channel(&format!("{}{}", system::OUTPUT, &digest[..DIGEST_DIGITS]))

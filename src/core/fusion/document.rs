@@ -32,11 +32,11 @@ pub struct Fused {
     pub params: FusionParams,
     /// In order of quantity, unit and rule.
     pub estimates: Vec<Estimate>,
-    /// Estimates that were left out because there are too many, or because a region told of a group twice.
+    /// Estimates omitted because there are too many, or because a region reported a group twice.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub omitted: u64,
-    /// Only in a global document: regions whose share is not of the checkpoint that the document names, and which one it
-    /// is of; null where none was heard.
+    /// Only in a global document: regions whose share comes from another checkpoint than the referenced one, with its
+    /// index; null if none was received.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub of: BTreeMap<RegionId, Option<Index>>,
 }
@@ -48,11 +48,11 @@ fn is_zero(value: &u64) -> bool {
 /// `@summary`: a region's groups, mergeable with those of the others.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Whose.
+    /// The region.
     pub region: RegionId,
-    /// Of which checkpoint's readings.
+    /// The checkpoint whose readings are summarized.
     pub index: Index,
-    /// As of when that was taken.
+    /// When that checkpoint was taken.
     pub taken: Wall,
     /// Its groups.
     pub parts: Vec<Part>,
@@ -78,12 +78,12 @@ pub struct Part {
     /// How many sensors write which unit, if they do not all write the same.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, u64>,
-    /// What the region's sensors say.
+    /// The region's sensor values.
     pub share: Share,
 }
 
 impl Summary {
-    /// Checks what somebody else made.
+    /// Validates untrusted input.
     ///
     /// # Errors
     /// What breaks its bounds.
@@ -107,8 +107,8 @@ pub fn groups_of<'a>(
     groups
 }
 
-/// A region's groups that documents and summaries have room for, each with its members in order: among a hundred
-/// thousand sensors there may be as many quantities, and those that nobody is told are counted and no more.
+/// The groups of a region that fit into documents and summaries, each with its members in order. A hundred thousand
+/// sensors may have as many quantities, so the rest are only counted.
 #[derive(Clone, Debug)]
 pub struct Chosen {
     region: RegionId,
@@ -118,8 +118,8 @@ pub struct Chosen {
     estimated: Vec<GroupKey>,
     /// How many more there are.
     omitted: u64,
-    /// Those that a summary tells, lone sensors among them: another region may have more of them. Only groups that span
-    /// regions.
+    /// Groups listed in a summary: only those that span regions. Includes single sensors, since another region may have
+    /// more.
     listed: Vec<GroupKey>,
 }
 
@@ -234,7 +234,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
             let regions = groups.entry(key).or_default();
             match regions.get(&summary.region) {
                 Some(current) if current.share.taken == part.share.taken && current.unit != part.unit => {
-                    // A leader of edition 1 tells of °C and of C as of two groups. The larger one counts.
+                    // An edition 1 leader reports °C and C as two groups. The larger one wins.
                     twice += 1;
                     if current.share.sensors() >= part.share.sensors() {
                         continue;
@@ -263,7 +263,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
 }
 
 impl Part {
-    /// What its group is known by.
+    /// Its group's key.
     fn key(&self, rules: &Rules) -> GroupKey {
         let ruled = || self.rule.as_deref().and_then(|name| rules.rule_of(name)).and_then(|rule| rule.kind);
         // A leader of edition 1 does not say the kind.

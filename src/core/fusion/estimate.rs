@@ -1,4 +1,4 @@
-//! The answer: a value, how sure it is, what surely holds the truth, and which sensors were rejected.
+//! The result of fusion: a value, its uncertainty, an interval that contains the true value, and the rejected sensors.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use crate::time::Wall;
 
 /// Reason of a sensor whose gateway calls it good, but whose value lies too far from the others'.
 pub const OUTLIER: &str = "outlier";
-/// Reason of a reading that repeats what a device has told another gateway.
+/// Rejection reason for a reading that another gateway has also received from the same device.
 pub const COPY: &str = "copy";
 
 /// What an estimate is of.
@@ -38,7 +38,7 @@ pub struct Subject {
     pub unit: Option<String>,
 }
 
-/// Whether an estimate can be believed.
+/// Whether an estimate is trustworthy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
@@ -90,7 +90,7 @@ pub struct Estimate {
     /// So many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
     /// outlier of three.
     pub tolerates: u64,
-    /// Whether it can be believed.
+    /// Whether it is trustworthy.
     pub status: Status,
     /// How far `value` may be from what all single values would give, if a sketch took their place.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -130,7 +130,7 @@ fn is_zero(value: &u64) -> bool {
 /// One sensor's part in an estimate.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Contribution {
-    /// Who.
+    /// The sensor.
     #[serde(flatten)]
     pub sensor: Sensor,
     /// Its value in the group's unit.
@@ -151,7 +151,7 @@ pub struct Contribution {
 /// A voter's part in an estimate.
 #[derive(Debug)]
 pub(super) struct Part<'a> {
-    /// Who.
+    /// The sensor.
     pub member: &'a Member,
     /// Its standard uncertainty, if it was weighed.
     pub sigma: Option<f64>,
@@ -164,7 +164,7 @@ pub(super) struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Of one of so many voters that were not weighed. A single one has the whole weight.
+    /// The part of one of `voters` unweighted voters. A single voter has the whole weight.
     fn plain(member: &'a Member, voters: usize) -> Self {
         Self { member, sigma: None, weight: f64::from(voters == 1), off: None, reason: None }
     }
@@ -186,7 +186,7 @@ pub fn estimate(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) ->
     }
 }
 
-/// The same, and everybody's part in it, in order of sensor; of a sketch nobody's.
+/// The estimate with each sensor's contribution, in sensor order. A sketch yields no contributions.
 pub fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> (Estimate, Vec<Contribution>) {
     let Some(members) = partial.members() else {
         return (sketched(subject, partial, terms, at), Vec::new());
@@ -387,7 +387,7 @@ fn sketched(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Est
     of_sketch(subject, &sketch, terms)
 }
 
-/// The estimate of everybody in a sketch.
+/// The estimate of all sensors in a sketch.
 pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
     if terms.edition == Edition::FIRST {
         return first::estimate::of_sketch(subject, sketch, terms);
@@ -507,7 +507,7 @@ pub(super) fn blank(subject: Subject, faulty: u64, voters: u64, stale: u64, term
     }
 }
 
-/// Everything that anybody says is possible: what is left where nobody knows whom to believe.
+/// The hull of all intervals: the fallback when it is unknown which sensors are right.
 pub(super) fn span(all: &[(Interval, u64)]) -> Interval {
     let lo = all.iter().map(|(interval, _)| interval.lo).fold(f64::INFINITY, f64::min);
     let hi = all.iter().map(|(interval, _)| interval.hi).fold(f64::NEG_INFINITY, f64::max);
@@ -515,7 +515,7 @@ pub(super) fn span(all: &[(Interval, u64)]) -> Interval {
 }
 
 impl Estimate {
-    /// Fills in what was found, and judges whether it can be believed.
+    /// Fills in the results and sets the status.
     fn conclude(
         &mut self,
         location: &Location,
@@ -551,8 +551,8 @@ impl Estimate {
         self.interval = self.interval.map(|interval| Interval::new(interval.lo - reach, interval.hi + reach));
     }
 
-    /// Writes an estimate on the line of a circle as an angle. Sensors of which some point the other way have no mean; and
-    /// nobody is further off than half a turn.
+    /// Converts an estimate on the unrolled circle back to an angle. There is no mean if some sensors point the
+    /// opposite way, and no distance exceeds half a turn.
     fn bend(&mut self, cut: Option<Cut>, location: &Location, weighed: &Weighed) {
         let (Some(cut), Some(value), Some(sigma), Some(interval)) = (cut, self.value, self.sigma, self.interval) else {
             return;
@@ -588,7 +588,7 @@ impl Estimate {
         self.status = Status::Ok;
     }
 
-    /// Names at most so many of the rejected, and counts the others.
+    /// Lists at most `most` rejected sensors, and counts the others.
     #[must_use]
     pub fn naming(mut self, most: usize) -> Self {
         self.unnamed += self.rejected.len().saturating_sub(most) as u64;

@@ -16,7 +16,7 @@ use crate::fusion::units::Conversion;
 
 /// Most cells occupied.
 pub const CELLS_MAX: usize = 512;
-/// Most values in a cell that somebody else made: sums of them stay far from overflow.
+/// Maximum count in an untrusted cell, so that sums cannot overflow.
 const COUNT_MAX: u64 = 1 << 40;
 
 /// The narrowest and widest cells, as powers of two; beyond them values are kept as they are.
@@ -33,14 +33,14 @@ pub struct Grid {
     cells: Vec<(f64, f64, u64)>,
 }
 
-/// A grid as bytes of unknown origin have it.
+/// A deserialized grid before validation.
 #[derive(Deserialize)]
 struct RawGrid {
     exponent: i32,
     cells: Vec<(f64, f64, u64)>,
 }
 
-/// Why something written is no grid.
+/// Why a deserialized grid is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a sketch of values breaks its bounds: {0}")]
 pub struct GridError(&'static str);
@@ -121,7 +121,7 @@ impl Grid {
         Self { exponent, cells: sorted(cells) }
     }
 
-    /// Of all values of both.
+    /// The grid of the values of both.
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         let from = self.exponent.max(other.exponent);

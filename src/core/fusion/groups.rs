@@ -161,7 +161,7 @@ impl Groups {
         estimate(key.subject(region, unit), &partial, &terms, at)
     }
 
-    /// The same, and everybody's part in it; of a derived value, everybody's part in each of its inputs.
+    /// The estimate with each sensor's contribution; for a derived value, the contributions to each input.
     pub fn explain(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Estimate, Vec<Contribution>) {
         if let Some(derived) = self.derived(key) {
             let parts = self.inputs(derived, region).flat_map(|key| self.explain(key, region, at).1);

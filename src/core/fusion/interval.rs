@@ -1,4 +1,4 @@
-//! Intervals of which at most `f` are wrong, and what they say together.
+//! Fusion of intervals of which at most `f` are wrong.
 //!
 //! A sensor's interval is right if it holds the truth. All functions take intervals that stand for `count` sensors
 //! each (1, or more where a sketch has put equal ones together); `n` is the sum of counts.
@@ -110,7 +110,7 @@ pub fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<I
     (lo <= hi).then_some(Interval { lo, hi })
 }
 
-/// The element at place `at` of a list in which each stands for `count`.
+/// The element at index `at` of a list in which each item is repeated `count` times.
 fn place(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
     let mut before = 0;
     sorted.iter().find_map(|(value, count)| {

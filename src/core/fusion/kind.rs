@@ -1,14 +1,14 @@
-//! What kind of quantity a channel holds, told by its unit and its name: what can be averaged, and what cannot.
+//! The kind of a channel's quantity, inferred from its unit and name. It determines what can be averaged.
 
 use serde::{Deserialize, Serialize};
 
 use crate::fusion::units;
 
-/// What kind of quantity sensors measure, which says how their values become one.
+/// The kind of a quantity, which determines how values are fused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
-    /// As much as there is of something, as a temperature or a power: a robust mean.
+    /// A magnitude, such as temperature or power: a robust mean.
     #[default]
     Amount,
     /// An angle that starts again after a full turn, as that of the wind: the mean of 350° and 10° is 0°.
@@ -106,7 +106,8 @@ impl Measure {
     }
 }
 
-/// What the last known word of one part of a name tells: `front_door`, `front-door`, `frontDoor` and `door2` are doors.
+/// The kind implied by the last known word in one part of a name: `front_door`, `front-door`, `frontDoor` and `door2`
+/// are doors.
 fn hint(part: &str) -> Option<Kind> {
     let notifications = part.as_bytes();
     let mut end = notifications.len();
@@ -141,7 +142,7 @@ fn word(notifications: &[u8]) -> Option<Kind> {
 /// No known word is longer.
 const LETTERS_MAX: usize = 16;
 
-/// Words of channels' names and what they tell, in order.
+/// Words in channel names and the kinds that they imply, sorted.
 #[rustfmt::skip]
 const WORDS: &[(&str, Kind)] = &[
     ("alarm", Kind::Alarm), ("alarms", Kind::Alarm), ("angle", Kind::Amount), ("azimuth", Kind::Direction),

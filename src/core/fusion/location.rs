@@ -1,4 +1,4 @@
-//! Where the middle of a group is, how sure that is, and whose value is too far away to be part of it.
+//! A group's robust location, its uncertainty, and the outliers.
 
 use crate::fusion::robust;
 use crate::fusion::robust::{Datum, HUBER_C};
@@ -13,7 +13,7 @@ pub(super) struct Location {
     pub sigma: f64,
     /// By how much the sensors disagree more than they claim: 1 if they do not.
     pub inflation: f64,
-    /// Who is part of it, a flag for each datum.
+    /// Whether each datum is included.
     pub part: Vec<bool>,
     /// The weight of each datum in `value`, in any scale; 0 for those that are no part.
     pub weights: Vec<f64>,
@@ -52,10 +52,10 @@ const SCALE_MIN: f64 = 0.7;
 
 /// The middle of data of which no more than `tolerated` sensors are wrong; `None` if too few are left to tell.
 ///
-/// - Left out is who lies further from the median than three joint uncertainties (more among many sensors, and more where
+/// - A value is left out if it is further from the median than three joint uncertainties (more among many sensors, and more where
 ///   all scatter by more than they claim), again and again until nobody is. The median's own uncertainty counts, so that
 ///   a precise sensor is not thrown out by imprecise ones.
-/// - The rest is averaged by weight, from six sensors on after Huber. Nobody counts for more than the median of all does.
+/// - The rest is averaged by weight, from six sensors on after Huber. No sensor gets more than the median weight.
 /// - The uncertainty grows where the sensors disagree by more than chance explains, and by what hidden faulty ones among
 ///   them may do.
 pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
@@ -74,7 +74,7 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
         return None;
     }
     if used > 2 {
-        // Nobody counts for more than the median of all.
+        // No sensor gets more than the median weight.
         rest.iter_mut().for_each(|d| d.sigma = d.sigma.max(gate.middle_sigma));
     }
     let weights: f64 = rest.iter().map(|d| d.count as f64 / (d.sigma * d.sigma)).sum();
@@ -107,12 +107,13 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     let known = if used < MANY { by_claim } else { sandwich(&rest, value, scale).max(1.0 / weights) };
     let left = tolerated.saturating_sub(robust::number(all) - used);
     let variance = known + hidden(used, left, chi2 - 1.0 - 0.3 * (chance - 1.0), scale) * used as f64 / weights;
-    // Whatever they do: the truth is where somebody claims it to be.
+    // In any case, the true value lies within some sensor's claimed range.
     let claimed = rest.iter().map(|d| (d.value - value).abs() + 4.0 * d.sigma).fold(0.0, f64::max);
     Some(Location { sigma: variance.sqrt().min(claimed / 2.0), inflation: chi2.sqrt().max(1.0), ..found })
 }
 
-/// Leaves out who is too far away, until nobody is: who is left, the last gate, and the scatter in terms of the claims.
+/// Removes outliers until none is left. Returns the inclusion flags, the last gate, and the scatter relative to the
+/// stated uncertainties.
 fn sift(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
     let mut part = vec![true; all.len()];
     loop {

@@ -1,6 +1,6 @@
-//! Who belongs together, how well a sensor measures, and every number that estimates are computed with.
+//! Grouping rules, sensor accuracy, and all other parameters of estimates.
 //!
-//! Documents carry [`FusionParams`] whole: whoever checks an estimate needs nothing else but the readings.
+//! Documents carry the complete [`FusionParams`], so verifying an estimate needs only the readings in addition.
 
 mod retention;
 mod stored;
@@ -29,13 +29,13 @@ use crate::time::Wall;
 #[doc(hidden)]
 pub use crate::fusion::params::{retention::Retention, ttl::Ttl};
 
-/// Which way of computing: every ledger says it, so that its estimates can be computed again for ever.
+/// The algorithm version. Every ledger records it, so that its estimates can always be recomputed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Edition(u32);
 
 impl Edition {
-    /// That of ledgers that do not say which; see [`first`](crate::fusion::first).
+    /// The edition of ledgers that record none; see [`first`](crate::fusion::first).
     pub const FIRST: Self = Self(1);
     /// The first with rules for groups of up to three sensors.
     pub(super) const SMALL_GROUPS: Self = Self(3);
@@ -49,7 +49,7 @@ impl Edition {
     pub(super) const ADVISORY_MARKS: Self = Self(4);
     /// The first that knows the spellings of a quantity, and the quantity and the interval that a reading states.
     pub(super) const DESCRIBED_SENSORS: Self = Self(4);
-    /// That of new ones.
+    /// The edition of new ledgers.
     pub const NEWEST: Self = Self(4);
 }
 
@@ -57,7 +57,7 @@ impl Edition {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredParams", into = "StoredParams")]
 pub struct FusionParams {
-    /// Which way of computing.
+    /// The algorithm version.
     pub edition: Edition,
     /// A reading older than this takes no part, in milliseconds.
     pub ttl_ms: u64,
@@ -103,8 +103,8 @@ impl Default for FusionParams {
 pub struct GroupRule {
     /// Its name.
     pub name: String,
-    /// What people call it. If a rule makes several groups, this has `{room}` in it, as `name` has, or else what tells them
-    /// apart is added.
+    /// The display label. If a rule makes several groups, it contains `{room}` like `name`, or else the distinguishing
+    /// part is added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// Its channels, as globs: `**/temp`. With `{room}/**/temp` each room is a group of its own, called `name/lobby`, or
@@ -119,7 +119,7 @@ pub struct GroupRule {
     /// The unit that readings are converted to; the one that most of them have if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
-    /// What kind of quantity it is; told by unit and name if absent.
+    /// The kind of quantity; inferred from unit and name if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
     /// Faulty sensors to tolerate; as many as their number allows if absent.
@@ -137,7 +137,7 @@ pub struct GroupRule {
     pub shared_sigma: Option<f64>,
 }
 
-/// What is known of sensors that do not say it themselves. Numbers are in the readings' own unit.
+/// Properties of sensors that do not report them. Numbers are in the readings' own unit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SensorRule {
@@ -155,7 +155,7 @@ pub struct SensorRule {
     /// Above this no such sensor can measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<f64>,
-    /// What kind of quantity they measure; told by unit and name if absent.
+    /// The kind of quantity; inferred from unit and name if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
     /// How long their readings count, if not as long as their groups say.
@@ -233,14 +233,14 @@ pub struct Rules {
     params: FusionParams,
     groups: Vec<Compiled>,
     sensors: Vec<Pattern>,
-    /// Places of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
+    /// Indexes of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
     describing: Vec<usize>,
-    /// Places of those with additions, by the one channel that they name; under the empty name those with a glob. There
-    /// may be a record for each of thousands of sensors.
+    /// Indexes of the rules with additions, by their channel; those with a glob are under the empty name. Thousands of
+    /// sensors may each have a record.
     adding: BTreeMap<String, Vec<usize>>,
     derived: Vec<Derived>,
     exclude: Vec<Glob>,
-    /// Places of the rules by their names.
+    /// Rule indexes by name.
     by_name: BTreeMap<String, usize>,
 }
 
@@ -362,7 +362,7 @@ impl Rules {
         warnings
     }
 
-    /// What they were made of.
+    /// The source parameters.
     pub fn params(&self) -> &FusionParams {
         &self.params
     }
@@ -546,7 +546,7 @@ impl Rules {
         self.params.groups.get(self.place_of(group)?)
     }
 
-    /// What people call the group of this name, if its rule says so.
+    /// The label of the group with this name, if its rule has one.
     pub fn label_of(&self, group: &str) -> Option<String> {
         let at = self.place_of(group)?;
         let label = self.params.groups[at].label.as_ref()?;
@@ -564,7 +564,7 @@ impl Rules {
     }
 }
 
-/// A letter of a pattern that no channel has.
+/// A character in a pattern that no channel can contain.
 fn impossible(pattern: &str) -> Option<char> {
     let filled = Template::parse(pattern).and_then(Result::ok).map(|template| template.fill(|_| "x".into()));
     let of_globs = |notification: &char| "*?[]!".contains(*notification);

@@ -1,9 +1,9 @@
-//! What can be merged: who contributed to an estimate, and enough of what they said.
+//! Mergeable fusion state: the contributing sensors, and enough of their values.
 //!
-//! A [`Partial`] holds one [`Share`] for every region that took part. Merging keeps the newer share of each region,
-//! so it is commutative, associative and idempotent, and nobody is counted twice however often a summary comes
-//! round. Within a share every sensor stands once, word for word, up to [`EXACT_MAX`] sensors; beyond that a
-//! [`Sketch`] takes their place, and results say that they are approximate.
+//! A [`Partial`] has one [`Share`] per contributing region. Merging keeps each region's newer share, so it is
+//! commutative, associative and idempotent, and a repeated summary counts no sensor twice. A share lists each sensor
+//! once, verbatim, up to [`EXACT_MAX`] sensors. Beyond that a [`Sketch`] replaces them, and results are flagged as
+//! approximate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub const ENDS_KEPT: usize = 64;
 const LISTED_MAX: usize = 16;
 /// Numbers beyond this measure nothing, and their squares would overflow: such a sensor is faulty.
 pub const NUMBER_MAX: f64 = 1e100;
-/// Most sensors that somebody else's sketch may claim.
+/// Maximum number of sensors that an untrusted sketch may claim.
 const COUNT_MAX: u64 = 1 << 40;
 
 /// One sensor: its gateway and its channel there.
@@ -45,13 +45,13 @@ pub struct Sensor {
 /// A sensor's contribution, in the unit of its group.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Member {
-    /// Who says so.
+    /// The sensor.
     #[serde(flatten)]
     pub sensor: Sensor,
     /// What it measured; absent if it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
-    /// Standard uncertainty when it was read, as stated or configured; absent if nobody says.
+    /// Standard uncertainty at the time of the reading, if stated or configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
     /// How far its place may truly be from what the group measures, as a standard deviation.
@@ -60,7 +60,7 @@ pub struct Member {
     /// The smallest difference between values that it has shown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<f64>,
-    /// The device that measured, if several gateways may hear it.
+    /// The measuring device, if several gateways may receive it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<Arc<str>>,
     /// When it was read.
@@ -160,7 +160,7 @@ impl Member {
 /// How estimates of a group are computed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Terms {
-    /// Which way of computing.
+    /// The algorithm version.
     pub edition: Edition,
     /// What is known of the quantity.
     pub measure: Measure,
@@ -185,7 +185,7 @@ impl Terms {
     }
 }
 
-/// Somebody who is not part of an estimate, and why.
+/// A sensor excluded from an estimate, and the reason.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rejected {
     /// The gateway.
@@ -204,12 +204,12 @@ pub struct Rejected {
 pub struct Share {
     /// When it was put together.
     pub taken: Wall,
-    /// Its sensors, or what is kept of them.
+    /// Its sensors, or a sketch of them.
     #[serde(flatten)]
     pub content: Content,
 }
 
-/// Sensors word for word, or a sketch of them.
+/// Individual sensors, or a sketch of them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Content {
@@ -241,7 +241,7 @@ pub struct Sketch {
     pub oldest: Option<Wall>,
     /// When the newest was.
     pub newest: Option<Wall>,
-    /// Sensors with the lowest values, and then those with the highest, in order: whoever is an outlier is among them.
+    /// The sensors with the lowest and then the highest values, in order. Any outliers are among them.
     #[serde(default, skip_serializing_if = "Extremes::is_empty")]
     pub extremes: Extremes,
     /// The largest uncertainty that a sensor has in common with the others, if any is known.
@@ -256,7 +256,7 @@ pub struct Extreme {
     pub value: f64,
     /// Its standard uncertainty.
     pub sigma: f64,
-    /// Who says so.
+    /// The sensor.
     #[serde(flatten)]
     pub sensor: Sensor,
 }
@@ -314,7 +314,7 @@ impl Extremes {
     }
 }
 
-/// Members sorted by what becomes of them at some time.
+/// Members classified as of a given time.
 #[derive(Debug, Default)]
 pub(super) struct Sorted<'a> {
     /// Those whose value counts.
@@ -323,7 +323,7 @@ pub(super) struct Sorted<'a> {
     pub stale: Vec<&'a Member>,
     /// Those that are faulty or have failed, and why.
     pub faulty: Vec<(&'a Member, String)>,
-    /// Those that only repeat what a device has told another gateway as well.
+    /// Duplicates of what another gateway has received from the same device.
     pub copies: Vec<&'a Member>,
 }
 
@@ -334,12 +334,12 @@ pub struct Partial {
 }
 
 impl Partial {
-    /// One region's.
+    /// The partial of one region.
     pub fn of(region: RegionId, share: Share) -> Self {
         Self { shares: BTreeMap::from([(region, Arc::new(share))]) }
     }
 
-    /// Everything known to either: of every region the newer share.
+    /// Merges `other`, keeping each region's newer share.
     pub fn merge(&mut self, other: &Self) {
         for (region, theirs) in &other.shares {
             match self.shares.get_mut(region) {
@@ -375,7 +375,7 @@ impl Partial {
         Some(all)
     }
 
-    /// One sketch of everybody.
+    /// One sketch of all sensors.
     pub(super) fn sketch(&self, terms: &Terms, at: Wall) -> Option<Sketch> {
         let sketches = self.shares.values().map(|share| match &share.content {
             Content::Members(members) => Sketch::of(members, terms, at),
@@ -386,7 +386,7 @@ impl Partial {
 }
 
 impl Share {
-    /// Of members in order of sensor, each once; word for word if they are few enough.
+    /// Builds a share from unique members in sensor order, verbatim if they are few enough.
     pub fn new(members: Vec<Member>, exact_max: usize, terms: &Terms, taken: Wall) -> Self {
         let content = if members.len() <= exact_max {
             Content::Members(members)
@@ -396,7 +396,7 @@ impl Share {
         Self { taken, content }
     }
 
-    /// Checks what somebody else made.
+    /// Validates untrusted input.
     ///
     /// # Errors
     /// What breaks its bounds.
@@ -442,14 +442,14 @@ impl Share {
         Self { taken: self.taken, content }
     }
 
-    /// Names nobody at the ends of a sketch: a summary of many groups has no room for them.
+    /// Drops the names of a sketch's extreme sensors: a summary of many groups has no room for them.
     pub(super) fn forget_names(&mut self) {
         if let Content::Sketch(sketch) = &mut self.content {
             sketch.extremes = Extremes::default();
         }
     }
 
-    /// How many sensors it tells of.
+    /// The number of sensors that it covers.
     pub(super) fn sensors(&self) -> u64 {
         match &self.content {
             Content::Members(members) => members.len() as u64,
@@ -464,7 +464,7 @@ impl Share {
     }
 }
 
-/// Sorts members by what becomes of them at `at`, in the order given.
+/// Classifies members as of `at`, preserving their order.
 pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Terms, at: Wall) -> Sorted<'a> {
     let mut sorted = Sorted::default();
     for member in members {
@@ -472,7 +472,7 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
             sorted.stale.push(member);
             continue;
         }
-        // A detector that its gateway doubts may still be the only one that smells the smoke.
+        // A detector that its gateway suspects may still be the only one that detects the smoke.
         let heard = |fault: &&String| !(terms.measure.is_alarm() && member.value.is_some() && *fault != "range");
         match (member.fault.as_ref().filter(heard), member.value) {
             (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
@@ -500,7 +500,7 @@ impl Sorted<'_> {
         let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_sound();
         let jumped = self.faulty.iter().filter(|(member, reason)| is_jump(member, reason));
         let jumped: Vec<(&Member, f64)> = jumped.filter_map(|(member, _)| Some((*member, member.value?))).collect();
-        // One device that several gateways hear jumps once.
+        // A device received by several gateways counts as one jump.
         let is_other = |(member, _): &(&Member, f64)| member.device.is_none() || member.device != jumped[0].0.device;
         if jumped.len() <= self.fresh.len() || !jumped[1..].iter().any(is_other) {
             return;
@@ -527,7 +527,7 @@ impl Sorted<'_> {
         }
     }
 
-    /// Leaves each device one vote: that of the gateway that heard it last.
+    /// Leaves each device one vote: that of the gateway that received it last.
     fn drop_copies(&mut self) {
         let mut newest: BTreeMap<Arc<str>, (Wall, Sensor)> = BTreeMap::new();
         for (member, _) in &self.fresh {
@@ -542,7 +542,7 @@ impl Sorted<'_> {
             device.is_some_and(|(_, sensor)| *sensor != member.sensor)
         };
         let heard = self.fresh.iter().map(|(member, _)| *member);
-        // Where one gateway hears a device, it is no fault that another does not.
+        // If one gateway receives a device, it is not a fault that another does not.
         let unheard = self.faulty.iter().map(|(member, _)| *member);
         self.copies.extend(heard.chain(unheard).filter(|member| is_copy(member)));
         self.fresh.retain(|(member, _)| !is_copy(member));
@@ -559,7 +559,7 @@ pub(super) fn voters<'a>(sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> Vec<(&
 }
 
 impl Sketch {
-    /// Of members at `at`.
+    /// Sketches the members as of `at`.
     pub fn of(members: &[Member], terms: &Terms, at: Wall) -> Self {
         let has_records = members.iter().any(|member| member.stated_sigma.is_some());
         let apart: Option<Vec<Member>> = has_records.then(|| members.iter().map(Member::apart).collect());
@@ -587,7 +587,7 @@ impl Sketch {
         }
     }
 
-    /// Of everybody in both, who must be different sensors.
+    /// Merges two sketches of disjoint sensors.
     #[must_use]
     pub fn merge(&self, other: &Self) -> Self {
         let join = |a: &[f64], b: &[f64]| [a, b].concat();

@@ -1,8 +1,7 @@
-//! Who belongs together: the groups that a reading is in, and what it is there.
+//! Grouping: the groups that a reading belongs to, and its member record in each.
 //!
-//! Without any rule these are the gateways of a region that have the same channel: `lobby/temp` here and `lobby/temp`
-//! there measure the same thing, and `kitchen/temp` measures another. What a machine measures of itself is nobody
-//! else's.
+//! Without a rule, a group is one channel across a region's gateways: `lobby/temp` on two gateways measures the same
+//! thing, and `kitchen/temp` another. A machine's own metrics are not grouped with others.
 
 use std::borrow::Cow;
 
@@ -24,7 +23,7 @@ use crate::spelling::written;
 /// The group of all regions' sensors of a quantity, in edition 1.
 pub const GLOBAL: &str = "global";
 
-/// What a group of one region's sensors is known by.
+/// The key of a group of one region's sensors.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupKey {
     /// What is measured.
@@ -38,7 +37,7 @@ pub struct GroupKey {
 }
 
 impl GroupKey {
-    /// What an estimate of it in `unit` is of, in one region or across several.
+    /// The subject of its estimate in `unit`, in one region or across several.
     pub fn subject(&self, region: Option<&RegionId>, unit: Option<String>) -> Subject {
         let by_region = || region.map_or_else(|| GLOBAL.to_owned(), ToString::to_string);
         Subject {
@@ -57,7 +56,7 @@ impl GroupKey {
     }
 }
 
-/// A group's key in borrowed words, in the same order.
+/// A borrowed group key, with the same ordering.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct GroupRef<'a> {
     quantity: &'a str,
@@ -131,7 +130,7 @@ pub fn quantity(channel: &Channel) -> &str {
     channel.as_str().rsplit('/').next().unwrap_or_default()
 }
 
-/// Whether somebody who asks for `wanted` means this quantity: by its whole path, by the last part of it, by a synonym, or by a glob.
+/// Whether `wanted` matches this quantity: by full path, last part, synonym or glob.
 pub fn is_meant(wanted: &str, quantity: &str) -> bool {
     let wanted = &*written(wanted);
     let quantity = &*written(quantity);

@@ -1,4 +1,4 @@
-//! How sure each sensor is: by what it states, by the steps in which it measures, and by how the whole group scatters.
+//! Each sensor's uncertainty, from its stated value, its resolution, and the group's scatter.
 
 use crate::fusion::interval::faults_tolerated;
 use crate::fusion::partial::{Member, Terms};
@@ -11,9 +11,9 @@ use crate::time::Wall;
 pub(super) struct Prior {
     /// The value.
     pub value: f64,
-    /// Its standard uncertainty, if somebody states one.
+    /// Its standard uncertainty, if stated.
     pub sigma: Option<f64>,
-    /// If nobody does, it is no less than this.
+    /// Lower bound of the uncertainty if none is stated.
     pub least: f64,
     /// By how much its uncertainty has grown since it was read.
     pub aged: f64,
@@ -24,9 +24,9 @@ pub(super) struct Prior {
 pub(super) struct Weighed {
     /// The same values, in the same order.
     pub data: Vec<Datum>,
-    /// Whether a value is near enough to the others: judged here where nobody states an uncertainty.
+    /// Whether each value is near enough to the others. Decided here if no sensor states an uncertainty.
     pub part: Vec<bool>,
-    /// Where nobody does, the factor in all of them by which a scatter known from few values is too small; else absent.
+    /// If no sensor states one: the small-sample correction factor included in all uncertainties.
     pub student: Option<f64>,
 }
 
@@ -36,7 +36,7 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
     fresh.iter().map(|(member, _)| *member).zip(weighed.data).collect()
 }
 
-/// What members say, and what is known of it.
+/// The members' values with their prior uncertainties.
 ///
 /// A stated uncertainty `sigma` becomes `sqrt(sigma^2 (1 + walk^2 age) + spread^2)`, age in seconds. It is never below
 /// the sensor's step by the root of three: rounding hides half a step, and of noise about as much again.
@@ -61,8 +61,8 @@ pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Pri
     fresh.iter().map(of_member).collect()
 }
 
-/// Gives everybody an uncertainty: those who state none get that of the scatter of all, but no less than the median of
-/// what the others state.
+/// Assigns each value an uncertainty. Those without one get the group's scatter, but at least the median of the stated
+/// ones.
 pub(super) fn weigh(priors: &[Prior]) -> Weighed {
     let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|priors| Some((priors.sigma?, 1))).collect();
     let silent = priors.len() - stated.len();

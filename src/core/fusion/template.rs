@@ -1,4 +1,4 @@
-//! Patterns with places to fill: `{room}/**/temp` names the channels of every room, and makes a group of each.
+//! Patterns with placeholders: `{room}/**/temp` matches the channels of every room, and makes a group of each.
 
 /// A glob in which `{name}` stands for one part of a path, or for a piece of it.
 ///
@@ -19,7 +19,7 @@ enum Token {
     Piece,
     /// `**` and the slash after it.
     Parts,
-    /// `{name}`, by its place among the names.
+    /// `{name}`, by its index among the names.
     Name(usize),
 }
 

@@ -22,13 +22,13 @@ pub struct Conversion {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{from} does not convert to {to}")]
 pub struct UnitError {
-    /// The unit that is at hand.
+    /// The source unit.
     pub from: String,
     /// The unit that is wanted.
     pub to: String,
 }
 
-/// What is said of a reading that has none.
+/// The text for a reading without a unit.
 pub(in crate::fusion) const NONE: &str = "no unit";
 
 impl UnitError {

@@ -12,7 +12,7 @@ use crate::state::entry::{Key, Scope};
 use crate::system::node_channel;
 
 impl Gossip {
-    /// Says whether our region is metered.
+    /// Sets whether our region is metered.
     pub(crate) fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
         self.overlay.set_metered(cx, metered);
     }
@@ -27,7 +27,7 @@ impl Gossip {
         self.overlay.is_foreign(node)
     }
 
-    /// Says whether this gateway is to have the link of its metered region, and whom it may dial for that.
+    /// Sets whether this gateway should maintain its metered region's uplink, and which hubs it may dial.
     pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
         self.overlay.want_uplink(is_wanted, hubs);
         if !is_wanted && let Some(link) = self.uplinks.own() {
@@ -35,7 +35,7 @@ impl Gossip {
         }
     }
 
-    /// A link to another region stands while ours is metered. It becomes the uplink, or is closed.
+    /// A link to another region is up while ours is metered. It becomes the uplink or is closed.
     pub(super) fn on_hub_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: Peer) {
         if peer.dialed.is_none() || !self.overlay.lacks_uplink() {
             return self.decline(cx, peer.link);
@@ -48,7 +48,7 @@ impl Gossip {
         self.peers.insert(peer.link, peer);
     }
 
-    /// Closes a link so that the peer suspects nothing.
+    /// Closes a link without making the peer suspect this node.
     fn decline(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.uplinks.close(link);
         cx.send(link, UplinkMessage::UplinkSync(UplinkSync { held: None }));
@@ -79,7 +79,7 @@ impl Gossip {
         self.uplinks.on_batch(link, poll);
     }
 
-    /// The hub says what the site is to hold by now.
+    /// Handles the hub's digest of the entries that the site should have by now.
     pub(crate) fn on_uplink_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
         self.uplinks.on_digest(cx, replica, link, theirs);
     }

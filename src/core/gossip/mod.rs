@@ -65,7 +65,7 @@ pub struct Gossip {
     push: Push,
     repair: Repair,
     uplinks: Uplinks,
-    /// How much too late the node is woken.
+    /// The node's scheduling lag.
     behind: Duration,
     facts: Vec<Fact>,
 }
@@ -145,7 +145,7 @@ impl Gossip {
         self.overlay.on_link_down(cx, link)
     }
 
-    /// A dial succeeded. The address is not dialed again while that link stands, in use or not.
+    /// A dial succeeded. The address is not redialed while that link is open, in use or not.
     pub fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.overlay.on_connected(link, addr);
     }
@@ -165,7 +165,7 @@ impl Gossip {
         self.overlay.on_self_dialed(addr);
     }
 
-    /// The node is woken this much too late.
+    /// Records the node's scheduling lag.
     pub fn on_behind(&mut self, by: Duration) {
         self.push.on_behind(by);
         self.behind = by;
@@ -189,7 +189,7 @@ impl Gossip {
         self.overlay.on_member(node, &info.addr, &info.region, liveness);
     }
 
-    /// A member is thought to be alive, or not.
+    /// A member's liveness has changed.
     pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
         self.overlay.on_life(node, liveness);
     }
@@ -210,7 +210,7 @@ impl Gossip {
         self.overlay.want(now, node);
     }
 
-    /// Says whether this node votes. Voters keep links to other regions (O6).
+    /// Sets whether this node votes. Voters maintain links to other regions (O6).
     pub fn set_votes(&mut self, votes: bool) {
         self.overlay.set_votes(votes);
     }
@@ -282,7 +282,7 @@ impl Gossip {
     /// A peer does not want these origins from us.
     fn on_prune(&mut self, link: LinkId, prune: &Prune) {
         if prune.origins.contains(&self.params.node) {
-            // A peer with a lasting link to us gets our own entries from nobody else. So the link is temporary.
+            // A peer with a permanent link gets our own entries only from us, so this link must be temporary.
             self.overlay.on_temporary(link);
             self.push.on_temporary(link, false);
         }
@@ -435,17 +435,17 @@ impl Gossip {
         }
     }
 
-    /// Names the voters of the region if they put system entries of other regions on the shared tree (P20), or else nobody.
+    /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.
     pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.push.share_foreign(voters);
     }
 
-    /// `root` has said at `stamp` whether its tree is to carry the readings of all origins (P16).
+    /// `root` announced at `stamp` whether its tree should carry the readings of all origins (P16).
     pub(crate) fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
         self.push.on_shared_tree(now, root, stamp, used);
     }
 
-    /// Names the next gateways on the way to the roots of other regions (P18).
+    /// Sets the next hops towards the roots of other regions (P18).
     pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
         self.push.set_backbone(next_hops);
     }
@@ -478,7 +478,7 @@ impl Gossip {
         self.push.waiting()
     }
 
-    /// Counts what is held for spreading.
+    /// Adds gossip's in-memory state to `footprint`.
     pub fn count(&self, footprint: &mut Footprint) {
         footprint.outbox = self.push.waiting();
         footprint.origins = self.push.origins();
@@ -486,7 +486,7 @@ impl Gossip {
         (footprint.members, footprint.dials) = self.overlay.count_stored();
     }
 
-    /// When gossip next wants attention.
+    /// Gossip's next deadline.
     pub fn deadline(&self) -> Mono {
         self.overlay.deadline().min(self.push.deadline()).min(self.repair.deadline()).min(self.uplinks.deadline())
     }
@@ -508,7 +508,7 @@ impl Gossip {
             let links: Vec<LinkId> = self.peers.keys().copied().collect();
             let afar = self.repair.on_deadline(cx, replica, &links);
             if afar && let Some(node) = self.overlay.draw_any(cx.rng, self.push.is_served_by_voters()) {
-                // The repair begins once the link stands.
+                // The repair begins once the link is up.
                 self.overlay.want(cx.now.mono, &node);
             }
         }

@@ -48,7 +48,7 @@ const SYMBOLS_WORTH: u64 = 4096;
 const MUCH_SMALLER: u64 = 64;
 /// Bytes of the entries in one chunk, roughly.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Number of entries that are looked at for one chunk.
+/// Maximum number of entries scanned for one chunk.
 const CHUNK_SCAN_MAX: usize = 20_000;
 /// Number of answers that wait for one peer. It has to ask again for others.
 const ANSWERS_MAX: usize = 4;
@@ -57,7 +57,7 @@ const ANSWERS_MAX: usize = 4;
 const AFAR_EVERY: u64 = 64;
 /// An exchange is given up once the peer has been silent for this many repair intervals.
 const SILENT_INTERVALS_MAX: u32 = 5;
-/// A node that is behind puts off its next repair, by this many times as long as it is behind.
+/// A lagging node delays its next repair by this multiple of its lag.
 const DELAY_FACTOR: u32 = 128;
 /// Longest such delay.
 const DELAY_MAX: Duration = Duration::from_secs(4);
@@ -439,7 +439,8 @@ impl Repair {
         self.send(cx, replica, link);
     }
 
-    /// The node is woken this much too late. Repairs would mostly find what push is about to bring, so there are fewer (R10).
+    /// Records the node's scheduling lag. Under lag, repairs run less often, since they would mostly find what push is
+    /// about to deliver (R10).
     pub fn on_behind(&mut self, by: Duration) {
         self.delay = by.saturating_mul(DELAY_FACTOR).min(DELAY_MAX);
     }

@@ -1,7 +1,7 @@
 //! Links between metered regions (*sites*) and their hubs, at either end (rules M4 and M5 of the protocol page).
 //!
-//! The two ends share the global entries of the site, and the few of other regions that say who is there. New ones are
-//! collected and sent in batches. Filters find what is missing when a link comes up, or when the sums differ.
+//! The two ends share the site's global entries, and the few membership entries of other regions. New ones are batched.
+//! Filters find missing entries when a link comes up or the checksums differ.
 //!
 //! Invariant: a link holds keys and not values, and has one batch on its way to the network at a time.
 
@@ -24,7 +24,7 @@ use crate::system::{NodeInfo, TopClaim};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-/// Time between two comparisons of the sums.
+/// Interval between checksum comparisons.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
@@ -52,11 +52,11 @@ struct Uplink {
     is_sending: bool,
     /// True once a batch has come.
     is_filled: bool,
-    /// Gateways that the site suspects, or of whose suspicion it was told. It must hear at once of an objection or a withdrawal.
+    /// Gateways that the site suspects or knows to be suspected. A refutation or withdrawal must reach it immediately.
     suspected: BTreeSet<NodeId>,
     /// Term and layout of the newest `@top`.
     top: Option<(Term, u32)>,
-    /// Number of the stale regions of which the site was told. It must hear at once that they are back.
+    /// Number of regions reported to the site as stale. Their recovery must reach it immediately.
     stale: usize,
 }
 
@@ -175,14 +175,14 @@ impl Uplinks {
         }
         uplink.due = Mono::ZERO;
         if theirs.both && !uplink.is_own {
-            // A filter hides three entries of a thousand, so the sums are compared soon after the first.
+            // A filter hides 0.3% of entries, so checksums are compared soon after the first one.
             let is_first = uplink.digest_due == Mono::ZERO;
             uplink.digest_due = cx.now.mono + if is_first { BATCH_INTERVAL / 2 } else { DIGEST_INTERVAL };
             self.ask(cx, replica, link, false);
         }
     }
 
-    /// The hub has sent all that it had collected, and says what the site is to hold.
+    /// The hub has flushed its queue, and sends a digest of what the site should have.
     pub fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
         let Some(uplink) = self.0.get(&link).filter(|uplink| uplink.is_own) else { return };
         if digest(replica, &uplink.site) != theirs {
@@ -239,7 +239,8 @@ impl Uplinks {
         }
     }
 
-    /// Puts a message into the next batch. Newer news replace older ones, and pieces of one tail share a message.
+    /// Queues a message for the next batch. A region report replaces older ones, and segments of one tail share a
+    /// message.
     pub fn queue(&mut self, link: LinkId, mut message: Message) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
@@ -265,7 +266,7 @@ impl Uplinks {
             uplink.messages.push(message);
         }
         if uplink.bytes > 4 * BATCH_BYTES {
-            // The link takes nothing. The hub asks for the pieces that it lacks.
+            // The link is stalled. The hub will request the segments that it lacks.
             uplink.messages.retain(|message| !matches!(message, Message::History(_)));
             uplink.bytes = 0;
         } else if uplink.bytes > BATCH_BYTES {

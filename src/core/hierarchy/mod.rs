@@ -1,8 +1,8 @@
 //! The top level: the voters of all regions agree on global checkpoints (rules H1 to H11 of the protocol page).
 //!
-//! It uses the same [`Group`] as a region. This module adds what crosses regions: which node may campaign, the way of a
-//! question to another region and of its answers back, and the state of all regions. Questions go through the leader of
-//! a region, which relays them. A stale or dead relay can delay an answer, and never change it.
+//! It uses the same [`Group`] as a region. This module adds the cross-region parts: which node may campaign, routing of
+//! requests and responses, and the state of all regions. A region's leader relays requests. A stale or dead relay can
+//! delay a response but never change it.
 //!
 //! Invariant: each message that reaches the group comes from the voter, leader or candidate that it names.
 //!
@@ -55,7 +55,7 @@ pub struct Lead {
     pub term: Term,
 }
 
-/// Kinds of questions. An answer goes back the way on which the newest question of its kind came.
+/// Request kinds. A response takes the return path of the latest request of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Question {
     Heartbeat,
@@ -64,27 +64,27 @@ enum Question {
     Content,
 }
 
-/// The way back to an asker.
+/// The return path to a requester.
 #[derive(Clone, Debug)]
 struct Return {
     /// The relay, which may be this node.
     via: NodeId,
-    /// The asker's number of the question.
+    /// The requester's sequence number.
     seq: u64,
 }
 
-/// The state of our questions to another region.
+/// The state of our requests to another region.
 #[derive(Clone, Debug, Default)]
 struct Route {
-    /// Number of questions since the region last answered.
+    /// Requests sent since the region last responded.
     unanswered: u32,
 }
 
-/// After this many unanswered questions another voter of the region relays (H8).
+/// After this many unanswered requests, another voter of the region relays (H8).
 const UNANSWERED_MAX: u32 = 4;
 /// After this many, a leader of a later region that has no link to the region steps down (H11).
 const UNANSWERED_LEADING_MAX: u32 = 20;
-/// Number of ways back that are remembered. Only leaders of regions ask, and few of them at a time.
+/// Maximum number of stored return paths. Only region leaders send requests, and few at a time.
 const RETURNS_MAX: usize = 256;
 
 /// One node's part in the top level.
@@ -92,7 +92,7 @@ const RETURNS_MAX: usize = 256;
 pub struct Hierarchy {
     me: Voter,
     region: RegionId,
-    /// The term of our region, which answers name (H2).
+    /// Our region's term, which responses carry (H2).
     region_term: Term,
     /// True if our region was added to a closed cluster (H11).
     is_later: bool,
@@ -120,7 +120,7 @@ impl Hierarchy {
         Self::around(region, group)
     }
 
-    /// Starts with a group and without questions under way. A relay may lose those at any time.
+    /// Starts with a group and no requests in flight. A relay may lose those at any time.
     pub fn around(region: RegionId, group: Group) -> Self {
         Self {
             me: group.me().clone(),
@@ -225,12 +225,12 @@ impl Hierarchy {
         self.group.remind(|voter| if own { voter.node == *peer } else { relays && in_region.contains(voter) });
     }
 
-    /// Number of questions that pass through this node, and of ways back that it remembers.
+    /// Number of requests being relayed and of stored return paths.
     pub fn under_way(&self) -> usize {
         self.relays.len() + self.returns.len()
     }
 
-    /// When the top level next wants attention.
+    /// The top level's next deadline.
     pub fn deadline(&self) -> Mono {
         self.group.deadline().min(self.relays.deadline())
     }
@@ -244,21 +244,21 @@ impl Hierarchy {
         self.pass_back_due(cx.now.mono);
     }
 
-    /// Sends back the answers of our region for which the time is over.
+    /// Sends back our region's responses whose collection deadline has passed.
     pub fn pass_back_due(&mut self, now: Mono) {
         self.relays.on_deadline(now);
         self.pass_back();
     }
 
-    /// A question came on a direct link from the asker. The answer goes back the same way.
+    /// A request arrived directly from the requester. The response uses the same link.
     pub fn asked_directly(&mut self, asker: &NodeId, message: &AgreementMessage) {
         if let Turn::Asks(question, _) = turn_in_agreement(message) {
             self.returns.remove(&(asker.clone(), question));
         }
     }
 
-    /// Handles a question that is to be relayed: passes it on, and returns it if this node is to answer as well.
-    /// Returns `None` also if the question does not come from the asker that it names.
+    /// Relays a request, and returns it if this node must respond too. Returns `None` also if the sender is not the
+    /// stated requester.
     pub fn on_relay(
         &mut self,
         now: Mono,
@@ -295,8 +295,8 @@ impl Hierarchy {
         Some(relay.message.clone())
     }
 
-    /// Handles the answers to a relayed question. Those to our own question are returned, others are collected for
-    /// their asker. A voter can answer a relay only for itself.
+    /// Handles responses to a relayed request. Returns those to our own request, and collects the others for their
+    /// requester. A voter can respond to a relay only for itself.
     pub fn on_relay_answer(&mut self, now: Mono, from: &Voter, answer: RelayAnswer) -> Vec<Carried> {
         if answer.asker == self.me.node {
             self.routes.entry(answer.region).or_default().unanswered = 0;
@@ -310,7 +310,7 @@ impl Hierarchy {
         Vec::new()
     }
 
-    /// Sends a document or body, or a question for one, to a node without a direct link. Returns false if there is no
+    /// Sends a document or body, or a request for one, to a node without a direct link. Returns false if there is no
     /// relay either.
     pub fn send_content(&mut self, to: &NodeId, message: ContentMessage, reaches: &impl Fn(&NodeId) -> bool) -> bool {
         match &message {
@@ -328,7 +328,7 @@ impl Hierarchy {
         }
     }
 
-    /// Asks voters: those of our region directly, others through the leaders of their regions.
+    /// Sends a request to voters: directly in our region, otherwise through their region's leader.
     fn ask(&mut self, to: &[NodeId], message: AgreementMessage, reaches: &impl Fn(&NodeId) -> bool) {
         let mut remote: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
         for node in to {
@@ -362,8 +362,7 @@ impl Hierarchy {
         let mut seen = std::collections::BTreeSet::new();
         relays.retain(|node| seen.insert((*node).clone()));
         let turn = (route.unanswered / UNANSWERED_MAX) as usize;
-        // Without any link the node gets the message all the same. It makes a link then, and the next question has a
-        // way.
+        // Hand the message to the node even without a link. It then opens one, which the next request can use.
         let unlinked = leader.or(to.first());
         let Some(relay) = relays.get(turn % relays.len().max(1)).copied().or(unlinked).cloned() else { return false };
         route.unanswered = route.unanswered.saturating_add(1);
@@ -373,7 +372,7 @@ impl Hierarchy {
         true
     }
 
-    /// Sends an answer back the way the question came.
+    /// Sends a response along the request's return path.
     fn answer(&mut self, to: NodeId, message: Carried) {
         let back = match turn(&message) {
             Turn::Answers(question) => self.returns.get(&(to.clone(), question)).cloned(),
@@ -382,7 +381,7 @@ impl Hierarchy {
         match back {
             None => self.facts.push(Fact::Send { to, message: message.into() }),
             Some(back) if back.via == self.me.node => {
-                // We relay this question ourselves: our answer waits for those of the others.
+                // We relay this request ourselves, so our response is batched with the others.
                 self.relays.gather(Mono::ZERO, &to, back.seq, &self.me.node.clone(), message);
                 self.pass_back();
             }
@@ -393,7 +392,7 @@ impl Hierarchy {
         }
     }
 
-    /// Sends the collected answers to their askers.
+    /// Sends the collected responses to their requesters.
     fn pass_back(&mut self) {
         for (asker, seq, answers) in self.relays.take_ready() {
             let message = self.answers(asker.clone(), seq, answers);
@@ -418,9 +417,9 @@ impl Hierarchy {
 
 /// A message, as a relay sees it.
 enum Turn<'a> {
-    /// A question, and the asker if the message names it.
+    /// A request, and the requester if the message names it.
     Asks(Question, Option<&'a NodeId>),
-    /// An answer.
+    /// A response.
     Answers(Question),
 }
 

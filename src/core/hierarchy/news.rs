@@ -1,4 +1,4 @@
-//! News of a region's checkpoints, sent to the top's leader and to nobody else (H13).
+//! Reports of a region's checkpoints, sent only to the top-level leader (H13).
 //!
 //! Only the newest counts, so nothing is queued. A summary goes as its difference from the last one that was acknowledged.
 
@@ -17,21 +17,21 @@ use crate::vec_map::VecMap;
 
 /// Summaries that a sender remembers until one is acknowledged: those of two batches of a metered region.
 const UNACKNOWLEDGED_MAX: usize = 24;
-/// Summaries of a region that the top's leader remembers, since acknowledgements are on their way.
+/// Summaries of a region that the top-level leader remembers, since acknowledgements are on their way.
 const BASES_MAX: usize = 4;
 
 /// What makes a checkpoint differ from the one before in more than its time: its body, the number of its rules, and the
 /// number of observers.
 pub(crate) type Substance = (Option<Hash>, u64, Option<u64>);
 
-/// What the leader of a region has to tell.
+/// A region leader's outgoing reports.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     newest: Option<(CheckpointRef, Substance)>,
     changed: Index,
     /// The summary that was acknowledged last, if there is one, and those after it.
     summaries: VecDeque<(Index, Value)>,
-    /// The top's leader, and the newest checkpoint that it has acknowledged.
+    /// The top-level leader, and the newest checkpoint that it has acknowledged.
     to: Option<Claim>,
     acknowledged: Option<Index>,
     due: Mono,
@@ -51,7 +51,7 @@ impl Outbox {
         self.due = Mono::ZERO;
     }
 
-    /// The news to send now, if there are any. They are due again after `retry`.
+    /// The report to send now, if any. It is due again after `retry`.
     pub fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
         if self.to.as_ref() != Some(&leader) {
             self.to = Some(leader.clone());
@@ -78,7 +78,7 @@ impl Outbox {
         })
     }
 
-    /// The top's leader has answered.
+    /// The top-level leader has answered.
     pub fn on_ack(&mut self, ack: &RegionNewsAck) {
         if ack.lacks_base {
             self.acknowledged = None;
@@ -95,24 +95,24 @@ impl Outbox {
     }
 }
 
-/// What the top's leader has been told.
+/// The reports that the top-level leader has received.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox(VecMap<RegionId, ReceivedNews>);
 
-/// The newest news of a region.
+/// A region's latest report.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedNews {
     index: Index,
     pub changed: Index,
     pub observers: Option<u64>,
-    /// Time within which the next ones follow.
+    /// Time within which the next report is due.
     pub next: Duration,
     pub summary: Option<Summary>,
     bases: VecDeque<(Index, Vec<u8>)>,
 }
 
 impl Inbox {
-    /// Takes news, and returns the answer.
+    /// Stores a report, and returns the acknowledgement.
     pub fn on_news(&mut self, news: &RegionNews) -> RegionNewsAck {
         let CheckpointRef { region, index, observers, .. } = news.checkpoint.clone();
         let received = self.0.entry(region.clone()).or_default();
@@ -136,7 +136,7 @@ impl Inbox {
         RegionNewsAck { route: news.route.clone(), region, index, lacks_base, was_whole: news.summary.is_some() }
     }
 
-    /// The newest news of a region.
+    /// A region's latest report.
     pub fn of(&self, region: &RegionId) -> Option<&ReceivedNews> {
         self.0.get(region)
     }

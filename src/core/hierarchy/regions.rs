@@ -12,7 +12,7 @@ use crate::time::Wall;
 use crate::vec_map::VecMap;
 use crate::voters::Voters;
 
-/// A node that says that it leads a region, or the top.
+/// A node's claim to lead a region or the top level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The term in which it leads.
@@ -42,7 +42,7 @@ pub struct Regions {
 type Listed = BTreeMap<RegionId, BTreeSet<Voter>>;
 
 impl Regions {
-    /// A node says that it leads a region. Returns true if it is a new leader, or leads in a new term.
+    /// Records a claim to lead a region. Returns true if the leader or term is new.
     pub fn claim(&mut self, region: &RegionId, term: Term, node: &NodeId) -> bool {
         let claim = Claim { term, node: node.clone() };
         let known = self.claims.get(region);
@@ -53,7 +53,7 @@ impl Regions {
         true
     }
 
-    /// Takes note of what a claim says about its region, unless a newer one is known. Call [`Regions::claim`] first.
+    /// Records what a claim says about its region, unless a newer one is known. Call [`Regions::claim`] first.
     pub(crate) fn describe(&mut self, claim: &LeaderClaim) {
         if self.claims.get(&claim.region).is_some_and(|known| known.term > claim.term) {
             return;
@@ -66,7 +66,7 @@ impl Regions {
         };
     }
 
-    /// Says whether a region wants to be metered.
+    /// Sets whether a region wants to be metered.
     pub(crate) fn set_wish(&mut self, region: RegionId, metered: bool) {
         self.wishes.insert(region, metered);
     }
@@ -91,7 +91,7 @@ impl Regions {
         self.claims.values().map(|claim| &claim.node)
     }
 
-    /// A node says that it leads the top.
+    /// Records a claim to lead the top level.
     pub fn claim_top(&mut self, term: Term, node: &NodeId) {
         if self.top.as_ref().is_none_or(|known| known.term <= term) {
             self.top = Some(Claim { term, node: node.clone() });
@@ -141,7 +141,7 @@ impl Regions {
         self.removed.insert(region);
     }
 
-    /// Drops the wishes of operators that are fulfilled in `voters`.
+    /// Drops the operator requests that `voters` fulfils.
     pub fn settle(&mut self, voters: &Voters) {
         self.settle_by(|region| voters.regions().contains_key(region));
     }
@@ -152,7 +152,7 @@ impl Regions {
         self.removed.retain(|region| is_listed(region));
     }
 
-    /// Drops all wishes of operators, since this node no longer leads. They have to ask the next leader.
+    /// Drops all operator requests, since this node no longer leads. They must be resent to the next leader.
     pub fn give_up(&mut self) {
         self.added.clear();
         self.removed.clear();
@@ -165,8 +165,7 @@ impl Regions {
         added.or_else(|| self.voters.iter().find(|(_, (_, all))| of(all)).map(|(region, _)| region)).cloned()
     }
 
-    /// The voters that the top should have: the regions of `present` with their newest voters, after the wishes of
-    /// operators.
+    /// The desired top-level voters: the regions of `present` with their latest voters, with operator requests applied.
     pub fn wanted(&self, present: &Voters) -> BTreeMap<RegionId, BTreeSet<Voter>> {
         let now = |region: &RegionId, had: &BTreeSet<Voter>| {
             self.voters.get(region).map_or_else(|| had.clone(), |(_, voters)| voters.clone())

@@ -1,6 +1,6 @@
-//! Questions of the top that this node passes on to the voters of its region, and their answers so far (H7).
+//! Top-level requests that this node relays to its region's voters, and the responses so far (H7).
 //!
-//! If something is lost here, for instance in a crash, the question is asked again.
+//! If this state is lost, for instance in a crash, the request is retried.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,17 +17,17 @@ const GRACE: Duration = Duration::from_millis(20);
 const MAJORITY_TIMEOUT: Duration = Duration::from_millis(200);
 /// Late answers are passed on for this long.
 const LIFETIME: Duration = Duration::from_secs(10);
-/// Largest number of questions under way. Beyond it the oldest is dropped.
+/// Maximum number of requests in flight. Beyond it the oldest is dropped.
 const PASSING_MAX: usize = 1024;
 
-/// All questions under way.
+/// All requests in flight.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relays {
     passing: VecMap<(NodeId, u64), Passing>,
     ready: Vec<(NodeId, u64, Vec<Carried>)>,
 }
 
-/// A question under way.
+/// A request in flight.
 #[derive(Clone, Debug)]
 struct Passing {
     requested_at: Mono,
@@ -41,7 +41,7 @@ struct Passing {
 }
 
 impl Relays {
-    /// A question was passed on to the `waiting` nodes.
+    /// A request was forwarded to the `waiting` nodes.
     pub(super) fn pass(&mut self, now: Mono, asker: &NodeId, seq: u64, waiting: BTreeSet<NodeId>) {
         if waiting.is_empty() {
             return;
@@ -73,12 +73,12 @@ impl Relays {
         }
     }
 
-    /// Number of questions under way.
+    /// Number of requests in flight.
     pub(super) fn len(&self) -> usize {
         self.passing.len()
     }
 
-    /// Takes the answers that are to be sent back, with the asker and the number of its question.
+    /// Takes the responses to send back, with the requester and its sequence number.
     pub(super) fn take_ready(&mut self) -> Vec<(NodeId, u64, Vec<Carried>)> {
         std::mem::take(&mut self.ready)
     }
@@ -87,7 +87,7 @@ impl Relays {
         self.passing.values().map(|passing| passing.due).min().unwrap_or(Mono::NEVER)
     }
 
-    /// Makes the answers ready whose time is over.
+    /// Marks responses as ready once their deadline has passed.
     pub(super) fn on_deadline(&mut self, now: Mono) {
         for ((asker, seq), passing) in &mut self.passing {
             if passing.due <= now {

@@ -1,5 +1,5 @@
-//! Keepers complete their copies from each other while the gateway itself is dead. One that was away would otherwise show
-//! values that were replaced meanwhile.
+//! Replicas complete their copies from each other while the gateway itself is dead. One that was away would otherwise
+//! show values that were replaced meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, Part};
 use crate::time::Mono;
 
-/// Time between two requests to the other keeper.
+/// Time between two requests to the other replica.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl History {
-    /// True if we are a keeper of this gateway, and it has died a short time ago.
+    /// True if we are a replica of this gateway, and it has died a short time ago.
     fn keeps_dead(&self, node: &NodeId) -> bool {
         !self.ring.has(node) && self.steady.has(node) && self.steady.keepers_of(node).any(|it| *it == self.me.node)
     }
@@ -26,7 +26,7 @@ impl History {
         self.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place)
     }
 
-    /// Asks the other keepers of dead gateways for newer pieces.
+    /// Asks the other replicas of dead gateways for newer segments.
     pub(super) fn catch_up(&mut self, now: Mono) {
         if now < self.catch_up_due {
             return;
@@ -43,7 +43,7 @@ impl History {
         }
     }
 
-    /// Another keeper asks for our copy after this piece. It gets one message of it, and asks again.
+    /// Another replica asks for our copy after this segment. It gets one message of it, and asks again.
     pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
         let mut pieces = self.pieces_after(&chain, after);
         let mut bytes = 0;
@@ -57,7 +57,7 @@ impl History {
         }
     }
 
-    /// Another keeper sends pieces of its copy.
+    /// Another replica sends segments of its copy.
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut pieces: Vec<Arc<Piece>>) {
         let newest = self.newest_stored(chain);
         pieces.retain(|piece| piece.place > newest);

@@ -1,7 +1,7 @@
-//! Tails of other gateways, held for the case that those forget them.
+//! Copies of other gateways' tails, in case those gateways lose them.
 //!
-//! A gateway that loses power forgets up to a minute, one that burns forgets everything since its last block. Its keepers
-//! then give back what it may lack: see [`returns`](super::returns).
+//! A power failure loses up to a minute, and a destroyed gateway everything since its last block. Its replicas then
+//! return what it may lack: see [`returns`](super::returns).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, Histo
 use crate::series;
 use crate::time::Mono;
 
-/// After this time missing pieces are asked for again.
+/// After this time missing segments are asked for again.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// Bytes of one gateway's tail that are held at most. It is sealed long before.
 const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
@@ -32,12 +32,12 @@ pub(super) struct Copy {
     bytes: usize,
     /// Everything up to here is in a block.
     covered: TailPosition,
-    /// Of all lives before this one its gateway has said what it remembers.
+    /// For all incarnations before this one, the gateway has reported what it recovered.
     settled: Hlc,
     ask_due: Mono,
-    /// No piece of its life is missing up to this one.
+    /// No segment of its incarnation is missing up to this one.
     contiguous: TailPosition,
-    /// True if nothing was missing when the newest piece came.
+    /// True if nothing was missing when the newest segment came.
     is_whole: bool,
     /// True if it was found on disk, and its gateway has sent nothing since.
     is_recovered: bool,
@@ -66,8 +66,8 @@ impl Copy {
         self.unwritten = self.pieces.keys().copied().collect();
     }
 
-    /// A block has everything up to here that its gateway remembers. Returns the places that are no longer held, and what
-    /// the gateway may have forgotten: pieces of earlier lives, if it has not said yet how much of them it remembers.
+    /// A block covers all that its gateway has up to here. Returns the dropped positions, and what the gateway may have
+    /// lost: segments of earlier incarnations whose recovery it has not reported yet.
     fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Piece>>) {
         self.covered = self.covered.max(up_to);
         let forgotten = self.forgotten(up_to.life, up_to);
@@ -80,7 +80,7 @@ impl Copy {
         self.pieces.contains_key(&position)
     }
 
-    /// True if this piece is held, or is in a block that is.
+    /// True if this segment is held, or is in a block that is.
     fn has(&self, position: TailPosition) -> bool {
         (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
     }
@@ -93,7 +93,7 @@ impl Copy {
         }
     }
 
-    /// The last piece before the first that is missing in this life. `before` is the last one of earlier lives.
+    /// The last segment before the first gap in this incarnation. `before` is the last one of earlier incarnations.
     fn gap(&mut self, incarnation: Hlc, before: TailPosition) -> Option<TailPosition> {
         if before.life < incarnation && before > self.covered && !self.pieces.contains_key(&before) {
             return Some(self.covered);
@@ -111,15 +111,15 @@ impl Copy {
         None
     }
 
-    /// The pieces of lives before `incarnation` that their gateway may have forgotten, if it has the piece `remembered`. Each is
-    /// reported once, and stays here until a block covers its position.
+    /// The segments from before `incarnation` that their gateway may have lost, given that it has the segment
+    /// `remembered`. Each is reported once, and stays until a block covers its position.
     fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
         let settled = self.settled;
         if settled >= incarnation {
             return Vec::new();
         }
         self.settled = incarnation;
-        // The first piece of each life names the last one that was recovered of the life before.
+        // The first segment of each incarnation references the last one recovered from the previous incarnation.
         let previous = |end: &TailPosition| {
             let first = self.pieces.get(&TailPosition { life: end.life, number: 1 })?;
             first.previous().filter(|previous| previous.life < end.life)
@@ -138,14 +138,14 @@ impl History {
         [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
     }
 
-    /// The pieces after this one of a chain's tail.
+    /// The segments after this one of a chain's tail.
     pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Piece>> {
         let copy = self.copies.get(chain).into_iter().flat_map(Copy::pieces);
         let own = self.tail.iter().filter(|_| *chain == self.me);
         own.chain(copy).filter(|piece| piece.place > after).cloned().collect()
     }
 
-    /// All that is in no block yet, by chain. The newest own samples are a piece that is numbered 0.
+    /// All that is in no block yet, by chain. The newest own samples are a segment that is numbered 0.
     #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let tail = |chain: &Voter| {
@@ -164,7 +164,7 @@ impl History {
         chains.into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
     }
 
-    /// The pieces after this one of a chain's tail, as far as none is missing in between.
+    /// The segments after this one of a chain's tail, as far as none is missing in between.
     pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Piece>> {
         let mut pieces = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return pieces };
@@ -183,12 +183,13 @@ impl History {
         }
     }
 
-    /// False if pieces of that gateway are missing here, or may be since this gateway has just started or reconnected.
+    /// False if segments of that gateway are missing here, or may be since this gateway has just started or
+    /// reconnected.
     pub(super) fn has_whole_copies(&self, node: &NodeId) -> bool {
         !self.reconnected.contains(node) && self.copies.iter().all(|(chain, copy)| chain.node != *node || copy.is_whole)
     }
 
-    /// A gateway sends pieces of its tail.
+    /// A gateway sends segments of its tail.
     pub(super) fn on_tail(&mut self, cx: &mut Cx<'_>, from: &NodeId, tail: HistoryTail) {
         let HistoryTail { chain, before, pieces, confirm } = tail;
         if chain.node != *from || chain == self.me {
@@ -238,7 +239,7 @@ impl History {
         }
     }
 
-    /// Adds pieces that have not come from their own gateway, so nothing tells whether others are missing.
+    /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
     pub(super) fn extend_copy(&mut self, chain: &Voter, pieces: Vec<Arc<Piece>>) {
         let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
@@ -246,7 +247,7 @@ impl History {
         pieces.into_iter().for_each(|piece| copy.insert(piece));
     }
 
-    /// Blocks of another gateway's chain cover its tail up to this piece.
+    /// Blocks of another gateway's chain cover its tail up to this segment.
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (positions, doubtful) = copy.drop_covered(covers);
@@ -254,7 +255,7 @@ impl History {
         self.release(cx, chain, positions);
     }
 
-    /// A keeper asks for the tail after this piece.
+    /// A replica asks for the tail after this segment.
     pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
         let mut pieces = Vec::new();
         let mut bytes = 0;
@@ -271,8 +272,9 @@ impl History {
         }
     }
 
-    /// Asks those whose tails we kept in place of others what they remember: after a death they tell only their keepers,
-    /// and we alone may hold what they have forgotten. Also asks what their blocks cover, since we fetch none of those.
+    /// Asks gateways for which we were a substitute replica what they have recovered: after a crash they notify only
+    /// their current replicas, and we may have the only copy of what they lost. Also asks what their blocks cover,
+    /// since we do not fetch those.
     pub(super) fn ask_former(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies {
             let is_keeper = self.ring.keepers_of(&chain.node).any(|keeper| *keeper == self.me.node);
@@ -287,7 +289,7 @@ impl History {
             };
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
-                // Only a later life has an answer to this.
+                // Only a later incarnation responds to this.
                 ask(Part::After(TailPosition { number: u64::MAX, ..*last }));
             }
             if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {
@@ -297,8 +299,8 @@ impl History {
         }
     }
 
-    /// Takes over the copies of stores that are lost, or whose gateway is gone for long: what their blocks lack is ours to
-    /// keep. Right after a start it is not known yet who is gone.
+    /// Adopts the copies of lost stores and long-gone gateways: this node must store what their blocks lack. Right
+    /// after a start it is not yet known which are gone.
     pub(super) fn review_copies(&mut self, cx: &mut Cx<'_>, is_lost: impl Fn(&Voter) -> bool) {
         let is_young = cx.now.mono.since(*self.started.get_or_insert(cx.now.mono)) < REPLACED_AFTER;
         let is_sure = |chain: &Voter, copy: &Copy| !copy.is_recovered || !is_young || self.steady.has(&chain.node);

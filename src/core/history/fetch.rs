@@ -1,5 +1,5 @@
-//! Blocks on their way between those that hold a chain: one at a time, in their order, a chunk for each question. So a
-//! gateway that was away for days catches up without delaying what is new.
+//! Block transfer between the holders of a chain: one block at a time, in order, one chunk per request. So a gateway
+//! that was away for days catches up without delaying new data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The offset by which a block is asked for without its payload.
 pub(super) const HEADER_ALONE: u64 = u64::MAX;
-/// Questions that may wait for our disk.
+/// Maximum number of requests waiting for our disk.
 const REQUESTS_MAX: usize = 64;
 
 /// What is fetched, and what others fetch from us.
@@ -38,7 +38,7 @@ pub(super) struct Fetching {
     damaged: BTreeMap<(Voter, u64), Hash>,
     /// Blocks whose payload only a gateway may have that has just died.
     postponed: BTreeSet<(Voter, u64)>,
-    /// Questions that wait for our disk: who, which block, from which byte on.
+    /// Requests waiting for our disk: requester, block and byte offset.
     requested: Vec<(NodeId, Voter, u64, u64)>,
     /// The block that was last read for others.
     served: Option<(Voter, u64, Option<Arc<Block>>)>,
@@ -119,7 +119,7 @@ impl Fetching {
 }
 
 impl History {
-    /// A gateway says which chains it holds.
+    /// A gateway announces its chains.
     pub fn on_chains(&mut self, cx: &mut Cx<'_>, by: &NodeId, announced: &Chains) {
         if *by == self.me.node {
             return;
@@ -281,7 +281,7 @@ impl History {
         self.keep_blocks(cx, &[Arc::new(block)], None);
     }
 
-    /// Somebody asks for a chunk.
+    /// A peer requests a chunk.
     pub(super) fn on_block_request(&mut self, cx: &mut Cx<'_>, from: &NodeId, chain: Voter, number: u64, offset: u64) {
         if let Some((cached, of, block)) = &self.fetching.served
             && (cached, *of) == (&chain, number)

@@ -10,7 +10,7 @@ use crate::system::Chains;
 use crate::time::Mono;
 
 impl History {
-    /// Says who keeps our history at the hub. Returns true if that is another gateway than before.
+    /// Sets the hub gateway that stores our history. Returns true if it has changed.
     pub(crate) fn set_host(&mut self, cx: &mut Cx<'_>, host: Option<NodeId>) -> bool {
         if self.host == host {
             return false;
@@ -18,7 +18,7 @@ impl History {
         if let Some(former) = std::mem::replace(&mut self.host, host) {
             self.on_chains(cx, &former, &Chains::default());
         }
-        // From the newest piece the host learns which ones it lacks.
+        // From the newest segment the host learns which ones it lacks.
         self.notify_host();
         true
     }
@@ -28,14 +28,14 @@ impl History {
         self.host.as_ref()
     }
 
-    /// Sends the newest piece to the host.
+    /// Sends the newest segment to the host.
     pub(super) fn notify_host(&mut self) {
         if let Some((host, piece)) = self.host.clone().zip(self.tail.back().cloned()) {
             self.send_tail(host, self.me.clone(), vec![piece]);
         }
     }
 
-    /// The only gateway of a metered region says which chains it holds. Returns true if it was no guest until now.
+    /// The only gateway of a metered region announces its chains. Returns true if it is a new guest.
     pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: Voter, mut chains: Chains) -> bool {
         let node = guest.node.clone();
         let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);

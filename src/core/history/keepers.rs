@@ -1,6 +1,7 @@
-//! Who keeps whose history: the gateways of a region stand on a ring, and the next two after each keep what it measures.
+//! History replica placement: a region's gateways form a ring, and each one's two successors store its readings.
 //!
-//! Everybody works this out alone. If two see different rings, there are more copies for a while, never fewer.
+//! Each gateway computes this independently. If two see different rings, there are temporarily more copies, never
+//! fewer.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,7 +33,7 @@ impl Ring {
         self.0.iter().map(|(_, node)| node)
     }
 
-    /// The keepers of what `node` measures. It need not be on the ring itself.
+    /// The replicas of what `node` measures. It need not be on the ring itself.
     pub fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.successors(node).take(COPIES)
     }
@@ -46,7 +47,7 @@ impl Ring {
     }
 }
 
-/// For each of `origins`, its keepers while all of `members` are alive.
+/// For each of `origins`, its replicas while all of `members` are alive.
 pub fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
     let ring = Ring::new(members);
     origins.iter().map(|origin| ring.keepers_of(origin).cloned().collect()).collect()

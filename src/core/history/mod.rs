@@ -1,14 +1,14 @@
-//! History: what a gateway has measured, kept by itself and by two others.
+//! History: a gateway's readings, stored locally and on two replicas.
 //!
-//! Readings gather in *pieces* of about a second. The [`keepers`] get each piece at once, and [write](storing) it to disk
-//! within a minute, or at once for [`writers`] that wait. Each hour the pieces are [sealed](seal) into a block, the next of
-//! the gateway's chain, which keepers [`fetch`] at leisure. What a keeper holds and its gateway has forgotten, it
-//! [`returns`], or takes into its own history: see [`copies`].
+//! Readings are collected in *segments* (`Piece`) of about a second. The replicas ([`keepers`]) get each segment
+//! immediately, and [write](storing) it to disk within a minute, or at once for waiting [`writers`]. Each hour the
+//! segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
+//! A replica [`returns`] what the gateway has lost, or adopts it into its own history: see [`copies`].
 //!
-//! Knows nothing of disks: the driver keeps tail and blocks, and a failure of that stops nothing but this part.
+//! Does no I/O: the driver stores tail and blocks, and a failure there affects only the history.
 //!
-//! Invariant: a piece is dropped only once a block that is durable here covers it, or it is durable in another tail. A chain
-//! takes each piece once, however often it is offered.
+//! Invariant: a segment is dropped only once a block that is durable here covers it, or it is durable in another tail.
+//! A chain takes each segment once, however often it is offered.
 
 mod backlog;
 mod catch_up;
@@ -51,26 +51,26 @@ use writers::Writers;
 #[doc(hidden)]
 pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
 
-/// Readings gather for this long before they go to the keepers.
+/// Readings gather for this long before they go to the replicas.
 const PIECE_INTERVAL: Duration = Duration::from_secs(1);
-/// If no other piece follows, the newest goes to the keepers again after this time.
+/// If no other segment follows, the newest goes to the replicas again after this time.
 const RESEND_AFTER: Duration = Duration::from_secs(10);
-/// A piece with this many readings goes at once,
+/// A segment with this many readings goes at once,
 const PIECE_SAMPLES_MAX: usize = 8192;
 /// unless it has fewer than this for each channel: packing a channel costs as much as packing many of its readings.
 const CHANNEL_SAMPLES_MIN: usize = 32;
-/// Such a piece grows to this many times the readings, while its names and notes are shorter than the second number.
+/// Such a segment grows to this many times the readings, while its names and notes are shorter than the second number.
 const PIECE_GROWTH_MAX: usize = 4;
 const PIECE_TEXT_BYTES_MAX: usize = 256 << 10;
 /// Gateways seal within this time after the full hour, not all at once.
 const SEAL_SPREAD: Duration = Duration::from_secs(120);
-/// Others that begin at the same time are waited for this long before keepers are chosen.
+/// Others that begin at the same time are waited for this long before replicas are chosen.
 const MEMBERS_DELAY: Duration = Duration::from_millis(100);
 
 /// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
 pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
-/// Bytes of samples in one message, before base64, if there are several pieces.
+/// Bytes of samples in one message, before base64, if there are several segments.
 const MESSAGE_BYTES: usize = 256 << 10;
 
 /// Something that the node must know.
@@ -89,38 +89,38 @@ pub enum Fact {
 pub struct History {
     me: Voter,
     params: HistoryParams,
-    /// The newest samples, in no piece yet.
+    /// The newest samples, in no segment yet.
     fresh: Series,
     fresh_len: usize,
     fresh_text_bytes: usize,
     piece_due: Mono,
-    /// When the newest piece goes to the keepers once more.
+    /// When the newest segment goes to the replicas once more.
     again_due: Mono,
-    /// Pieces that no durable block covers.
+    /// Segments that no durable block covers.
     tail: VecDeque<Arc<Piece>>,
     tail_bytes: usize,
     tail_samples: usize,
-    /// The pieces that are in our blocks.
+    /// The segments that are in our blocks.
     inventory: Inventory,
     /// Readings of local sensors for which the tail had no room, and when the last one came.
     dropped: (u64, Mono),
-    /// Place of the newest piece.
+    /// Position of the newest segment.
     last: TailPosition,
-    /// The last place that is known of the life before this one.
+    /// The last known position of the previous incarnation.
     before: TailPosition,
-    /// False until this life has its first stamp. Its pieces have no place before that.
+    /// False until this incarnation has its first stamp. Its segments have no position before that.
     has_begun: bool,
-    /// When the members of the region were first looked at.
+    /// When the region's members were first checked.
     started: Option<Mono>,
     storing: Storing,
     writers: Writers,
     returns: Returns,
     seal_due: Mono,
-    /// The last piece in the block that is being made.
+    /// The last segment in the block that is being made.
     sealing: Option<TailPosition>,
     /// Whether the tail is to be sealed as soon as the chain is free.
     is_seal_waiting: bool,
-    /// Whether a part of our chain is being summed up.
+    /// Whether a rollup of our chain is in progress.
     sums_up: bool,
     /// The last block of each write that the driver has not answered.
     pending_blocks: VecMap<u64, Arc<Block>>,
@@ -147,15 +147,15 @@ pub struct History {
     guests: VecMap<Voter, Mono>,
     catch_up_due: Mono,
     fetching: Fetching,
-    /// When to look again who keeps a history: somebody new does.
+    /// When to recompute the replicas, after a new gateway has announced a history.
     members_due: Mono,
-    /// Why the driver keeps nothing, if it does not.
+    /// The driver's storage error, if any.
     trouble: Option<String>,
     facts: Vec<Fact>,
 }
 
 impl History {
-    /// Goes on with what the driver has kept.
+    /// Resumes from what the driver has stored.
     pub fn recover(me: &Voter, params: HistoryParams, found: RecoveredHistory) -> Self {
         let covered = found.heads.get(me).map(|head| head.covers).unwrap_or_default();
         let mut tail = VecDeque::from(found.tail);
@@ -190,7 +190,7 @@ impl History {
             storing: Storing::new(last),
             writers: Writers::default(),
             returns: Returns::default(),
-            // What was left of an earlier life is sealed with the first hour of this one.
+            // The remainder of an earlier incarnation is sealed with the first hour of this one.
             seal_due: Mono::NEVER,
             sealing: None,
             is_seal_waiting: false,
@@ -217,10 +217,10 @@ impl History {
 
     /// This node has started, and this is its first stamp.
     pub fn begin(&mut self, start: Hlc) {
-        // If our clock was ahead in an earlier life, the first stamp of this one may be lower.
+        // If our clock was ahead in an earlier incarnation, this one's first stamp may be lower.
         self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
         self.has_begun = true;
-        // The first piece goes at once, even without readings: from it the keepers learn what we have forgotten.
+        // The first segment is sent immediately, even if empty: it shows the replicas what we have lost.
         self.piece_due = Mono::ZERO;
         self.members_due = Mono::ZERO;
     }
@@ -249,7 +249,7 @@ impl History {
         }
     }
 
-    /// True if somebody new keeps a history, and [`on_members`](Self::on_members) is to be called.
+    /// True if a new gateway has a history, and [`on_members`](Self::on_members) should be called.
     pub fn wants_members(&self, now: Mono) -> bool {
         self.members_due <= now
     }
@@ -284,14 +284,14 @@ impl History {
         self.fetch_on(cx);
     }
 
-    /// Makes a piece of the newest samples, and sends it to the keepers.
+    /// Makes a segment of the newest samples, and sends it to the replicas.
     fn cut(&mut self, cx: &mut Cx<'_>) {
         if self.cut_unsent(cx) {
             self.send_newest(cx, RESEND_AFTER);
         }
     }
 
-    /// Makes a piece of the newest samples. Returns false if there are none.
+    /// Makes a segment of the newest samples. Returns false if there are none.
     fn cut_unsent(&mut self, cx: &mut Cx<'_>) -> bool {
         self.piece_due = Mono::NEVER;
         if !self.has_begun {
@@ -313,7 +313,7 @@ impl History {
         true
     }
 
-    /// Appends the next piece to the tail.
+    /// Appends the next segment to the tail.
     fn push(&mut self, cx: &mut Cx<'_>, piece: Piece) {
         self.last = piece.place;
         self.tail_bytes += piece.samples.len();
@@ -321,7 +321,7 @@ impl History {
         self.tail.push_back(Arc::new(piece));
         self.notify_host();
         self.again_due = cx.now.mono + RESEND_AFTER;
-        // The first is written at once, so that no later life takes the same place.
+        // The first is written immediately, so that no later incarnation reuses its position.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
         self.storing.due = self.storing.due.min(cx.now.mono + keep_after);
         if self.seal_due == Mono::NEVER {
@@ -332,13 +332,13 @@ impl History {
         }
     }
 
-    /// The place of the piece that has, or will have, the newest sample.
+    /// The position of the segment that has, or will have, the newest sample.
     fn newest(&self) -> TailPosition {
         if self.fresh.is_empty() { self.last } else { self.last.next() }
     }
 
-    /// Sends the newest piece to the keepers. If it was lost on its way and no other follows, they learn of it only when
-    /// it comes again.
+    /// Sends the newest segment to the replicas. If it was lost on its way and no other follows, they learn of it only
+    /// when it comes again.
     fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
         self.again_due = Mono::NEVER;
         let Some(piece) = self.tail.back().cloned() else { return };
@@ -379,7 +379,7 @@ impl History {
         std::mem::take(&mut self.facts)
     }
 
-    /// The chains that are held here, for others to know.
+    /// The locally stored chains, for publication.
     pub fn chains(&self) -> Chains {
         let chain = |(chain, head): (&Voter, &Head)| Chain {
             node: chain.node.clone(),
@@ -390,7 +390,7 @@ impl History {
         Chains { chains: self.heads.iter().map(chain).collect() }
     }
 
-    /// Everything that is in no block yet: pieces of all tails, and the newest samples of our own.
+    /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
     pub fn recent(&self) -> (Vec<Arc<Piece>>, &Series) {
         let copies = self.copies.values().flat_map(Copy::pieces).chain(self.returns.pieces().map(|(_, piece)| piece));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
@@ -446,15 +446,15 @@ impl History {
         }
     }
 
-    /// Says which gateways confirm pieces, and how many more may soon. Call [`on_members`](Self::on_members) next.
+    /// Sets which gateways confirm segments, and how many more may soon. Call [`on_members`](Self::on_members) next.
     #[doc(hidden)]
     pub fn expect(&mut self, confirming: BTreeSet<NodeId>, absent: usize) {
         self.writers.confirming = confirming;
         self.writers.absent = absent;
     }
 
-    /// The gateways that keep a history have changed. `alive` are there, `steady` also those that died a short time ago.
-    /// `is_lost` says of which stores nothing more will come.
+    /// The set of gateways with a history has changed. `steady` is `alive` plus the recently dead. `is_lost` identifies
+    /// stores that will send nothing more.
     pub fn on_members(
         &mut self,
         cx: &mut Cx<'_>,
@@ -472,7 +472,7 @@ impl History {
             self.steady = steady;
             self.on_holders_changed();
         }
-        // A new keeper gets the whole tail.
+        // A new replica gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
         new.iter().for_each(|keeper| self.on_tail_request(keeper, TailPosition::default()));
         self.remind_keepers(cx, !new.is_empty());
@@ -484,8 +484,8 @@ impl History {
         self.fetch_next(cx);
     }
 
-    /// True if everything that `node` has measured is held here. A gateway that has just become its keeper, or is one no
-    /// more, has a part of it.
+    /// True if everything that `node` has measured is held here. A gateway that has just become its replica, or is one
+    /// no more, has a part of it.
     pub fn holds(&self, node: &NodeId) -> bool {
         let mut stored = self.heads.keys().chain(self.copies.keys());
         let has_part = stored.any(|chain| chain.node == *node) && self.keepers_of(node).any(|it| *it == self.me.node);
@@ -519,7 +519,7 @@ impl History {
         self.keepers_of(&self.me.node)
     }
 
-    /// Why nothing is kept on disk at the moment, if that is so.
+    /// Why writes to disk currently fail, if they do.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }

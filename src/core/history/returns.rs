@@ -1,7 +1,7 @@
-//! Pieces that a gateway has lost go back to it, so that its own chain is whole again and all who ask it get them.
-//! If it does not take them, the keeper adopts them into its own chain.
+//! Segments that a gateway has lost go back to it, so that its own chain is whole again and all who ask it get them. If
+//! it does not take them, the replica adopts them into its own chain.
 //!
-//! Invariant: a chain takes a piece only if it has none with the same identity.
+//! Invariant: a chain takes a segment only if it has none with the same identity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::message::history::{HistoryConfirm, HistoryReturn, Medium};
 use crate::series;
 use crate::time::Mono;
 
-/// Pieces that their gateway has not confirmed are sent again after this time.
+/// Segments that their gateway has not confirmed are sent again after this time.
 const SEND_AGAIN: Duration = Duration::from_secs(3);
 /// They are adopted after this time if their gateway is gone, or cannot take them. One that has just started is known by then.
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
 /// They are adopted after this time in any case.
 const ADOPT_AFTER: Duration = Duration::from_secs(60);
 
-/// Pieces on their way back.
+/// Segments on their way back.
 #[derive(Debug)]
 pub(super) struct Returns {
     chains: BTreeMap<Voter, Pending>,
@@ -43,7 +43,7 @@ impl Default for Returns {
 }
 
 impl Returns {
-    /// True while pieces of this chain are on their way.
+    /// True while segments of this chain are on their way.
     pub fn has(&self, chain: &Voter) -> bool {
         self.chains.contains_key(chain)
     }
@@ -62,7 +62,7 @@ impl Returns {
 }
 
 impl History {
-    /// Sends each gateway the first pieces that it has lost.
+    /// Sends each gateway the first segments that it has lost.
     pub(super) fn return_pieces(&mut self, cx: &mut Cx<'_>) {
         if self.has_begun {
             self.adopt_overdue(cx);
@@ -98,8 +98,8 @@ impl History {
         }
     }
 
-    /// Appends those of these pieces of `chain` to the own tail that our chain lacks. They go to our keepers, and to the
-    /// `sender`, which is about to drop its copy.
+    /// Appends those of these segments of `chain` to the own tail that our chain lacks. They go to our replicas, and to
+    /// the `sender`, which is about to drop its copy.
     fn take_pieces<'a>(
         &mut self,
         cx: &mut Cx<'_>,
@@ -121,7 +121,7 @@ impl History {
         }
     }
 
-    /// A keeper gives back what this gateway has lost.
+    /// A replica gives back what this gateway has lost.
     pub(super) fn on_returned(&mut self, cx: &mut Cx<'_>, from: &NodeId, returned: HistoryReturn) {
         let HistoryReturn { chain, pieces } = returned;
         if chain.node != self.me.node || !self.has_begun {

@@ -1,5 +1,5 @@
-//! The tail becomes blocks: after each full hour, and whenever it is long. What is old is also summed up, so that it can
-//! be told in short, and stays when its samples have to go.
+//! Seals the tail into blocks after each full hour, and whenever it is long. Old data also gets rollups, which
+//! summarize it and outlast its samples.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ impl History {
         self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
     }
 
-    /// Has a correction sealed soon. In a tail that keepers adopt, it would count less than the block that it corrects.
+    /// Has a correction sealed soon. In a tail that replicas adopt, it would count less than the block that it
+    /// corrects.
     pub(crate) fn seal_soon(&mut self, now: Mono) {
         self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
     }
@@ -67,7 +68,7 @@ impl History {
         }
     }
 
-    /// Our chain has grown. Sealing goes before summing up, which may have years to do.
+    /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years.
     pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
         if self.is_seal_waiting || self.is_tail_long() {
             self.seal(cx);
@@ -91,7 +92,7 @@ impl History {
         self.append(cx, sealed, up_to);
     }
 
-    /// Has blocks kept as the next ones of our chain. With the last of them, the tail is covered up to this piece.
+    /// Stores blocks as the next of our chain. The last of them covers the tail up to this segment.
     fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
@@ -136,7 +137,7 @@ impl History {
         next
     }
 
-    /// Asks for what is to be summed up next. Meanwhile the chain has no other new block, for sums cover all before them.
+    /// Requests the next rollup. Meanwhile no other block is appended, since a rollup covers all blocks before it.
     fn sum_up(&mut self, cx: &mut Cx<'_>) {
         if self.sealing.is_none() && !self.sums_up && !self.is_behind() {
             self.sums_up = true;
@@ -144,7 +145,7 @@ impl History {
         }
     }
 
-    /// A part of our chain is summed up, or nothing more is to do until the next block.
+    /// A rollup of our chain is done, or none is due until the next block.
     pub fn on_summed_up(&mut self, cx: &mut Cx<'_>, sums: Option<Sealed>) {
         match sums {
             Some(sums) => {

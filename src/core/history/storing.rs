@@ -1,4 +1,4 @@
-//! Writing pieces to disk: the own tail, and the copies of other gateways' tails.
+//! Writing segments to disk: the own tail, and the copies of other gateways' tails.
 //!
 //! Invariant: after a failed write nothing counts as durable that was asked for before the failure was known. All of it is
 //! written again.
@@ -16,12 +16,12 @@ use crate::message::history::HistoryConfirm;
 use crate::series::Kind;
 use crate::time::Mono;
 
-/// How far the pieces are on disk.
+/// How far the segments are on disk.
 #[derive(Debug)]
 pub(super) struct Storing {
-    /// The newest own piece that is on disk.
+    /// The newest own segment that is on disk.
     pub durable: TailPosition,
-    /// The newest own piece that the driver was asked to keep.
+    /// The newest own segment whose write was requested.
     pub requested: TailPosition,
     /// When everything is written that is not on disk yet.
     pub due: Mono,
@@ -33,7 +33,7 @@ pub(super) struct Storing {
 #[derive(Debug)]
 struct Write {
     seq: u64,
-    /// The newest own piece that is on disk after it.
+    /// The newest own segment that is on disk after it.
     tail: TailPosition,
     /// Is sent once it is durable.
     confirm: Option<(NodeId, HistoryConfirm)>,
@@ -54,7 +54,7 @@ impl Storing {
 }
 
 impl History {
-    /// Has everything written that is not on disk yet. Returns the number of the write that makes all of it durable.
+    /// Writes everything that is not on disk yet. Returns the number of the write that makes it all durable.
     pub fn keep_tail(&mut self, cx: &mut Cx<'_>) -> u64 {
         let mut items = self.unwritten_tail(cx);
         self.storing.due = Mono::NEVER;
@@ -63,7 +63,7 @@ impl History {
         let returns = &self.returns;
         let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
         for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
-            // Its gateway may have sent a piece again meanwhile.
+            // Its gateway may have sent a segment again meanwhile.
             places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
             items.push(Keep::Release { chain, places });
         }
@@ -76,13 +76,13 @@ impl History {
         self.seq
     }
 
-    /// Has the own tail written. `confirm` is sent once it is durable.
+    /// Writes the own tail. `confirm` is sent once it is durable.
     pub(super) fn keep_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
         let items = self.unwritten_tail(cx);
         self.write(cx, items, confirm);
     }
 
-    /// Has the copies written. `confirm` is sent once they are durable.
+    /// Writes the copies. `confirm` is sent once they are durable.
     pub(super) fn keep_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
         let items = self.unwritten_copies();
         self.write(cx, items, Some(confirm));
@@ -130,7 +130,7 @@ impl History {
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
-    /// Has consecutive blocks of one chain written. They are one write, so that none is stored without those before it.
+    /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors.
     pub(super) fn keep_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
         self.seq += 1;
         let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
@@ -140,7 +140,7 @@ impl History {
         cx.fx.push(Effect::Keep { seq: self.seq, items });
     }
 
-    /// The driver has kept something, or could not.
+    /// A write by the driver has succeeded or failed.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
         let block = self.pending_blocks.remove(&seq);
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {

@@ -1,6 +1,6 @@
-//! Writers that wait until their readings are as safe in the history as they have asked for.
+//! Writers waiting for their readings to reach the requested durability in the history.
 //!
-//! Invariant: a write is called safe only after the own disk and enough keepers have confirmed each of its pieces.
+//! Invariant: a write is called safe only after the own disk and enough replicas have confirmed each of its segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
 use crate::time::Mono;
 
-/// Keepers that have not confirmed are asked again after this time, which doubles up to the second.
+/// Replicas that have not confirmed are asked again after this time, which doubles up to the second.
 const ASK_AGAIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 /// No client waits longer than this.
 const WAIT_MAX: Duration = Duration::from_secs(200);
@@ -23,11 +23,11 @@ const WAIT_MAX: Duration = Duration::from_secs(200);
 /// Where the readings of a write have to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Safety {
-    /// On this gateway's disk. That is also required if the region has fewer keepers than `copies`.
+    /// On this gateway's disk. That is also required if the region has fewer replicas than `copies`.
     pub own_disk: bool,
-    /// With this many keepers, of whom there are two at most.
+    /// With this many replicas, of whom there are two at most.
     pub copies: usize,
-    /// Where the keepers have them.
+    /// Where the replicas have them.
     pub medium: Medium,
 }
 
@@ -36,9 +36,9 @@ pub struct Safety {
 pub(super) struct Writers {
     waiting: BTreeMap<RequestId, Writer>,
     pub due: Mono,
-    /// The gateways of the region that confirm pieces. Released versions do not.
+    /// The gateways of the region that confirm segments. Released versions do not.
     pub confirming: BTreeSet<NodeId>,
-    /// Gateways that are no keepers now and may soon be: they have just died, or were not heard of yet.
+    /// Gateways that may soon be replicas: they have just died, or have not been seen yet.
     pub absent: usize,
 }
 
@@ -46,7 +46,7 @@ pub(super) struct Writers {
 struct Writer {
     safety: Safety,
     pieces: Vec<Arc<Piece>>,
-    /// Place of its last piece.
+    /// Position of its last segment.
     last: TailPosition,
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
     began: Mono,
@@ -70,18 +70,18 @@ impl Default for Writers {
 }
 
 impl History {
-    /// The place of the newest piece. What is taken from now on is in later ones.
+    /// The position of the newest segment. New readings go into later ones.
     pub fn last(&self) -> TailPosition {
         self.last
     }
 
-    /// Reports by [`Fact::Secured`] when all that was taken after the piece `after` is safe.
+    /// Reports by [`Fact::Secured`] when all that was taken after the segment `after` is safe.
     pub fn secure(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, safety: Safety) {
         let safety = Safety { copies: safety.copies.min(COPIES), ..safety };
         if safety.copies == 0 {
             self.cut(cx);
         } else {
-            // The keepers get the piece with the request to confirm it.
+            // The replicas get the segment with the request to confirm it.
             self.cut_unsent(cx);
         }
         let first = self.tail.partition_point(|piece| piece.place <= after);
@@ -94,7 +94,7 @@ impl History {
         self.answer_writers(cx);
     }
 
-    /// Asks keepers again if that is due, or in any case if they are `new`.
+    /// Asks replicas again if that is due, or in any case if they are `new`.
     pub(super) fn remind_keepers(&mut self, cx: &mut Cx<'_>, new: bool) {
         let now = cx.now.mono;
         for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
@@ -124,7 +124,7 @@ impl History {
         }
     }
 
-    /// A keeper holds pieces of our tail.
+    /// A replica holds segments of our tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
         for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
             for piece in writer.pieces.iter().filter(|piece| confirm.places.contains(&piece.place)) {
@@ -134,7 +134,7 @@ impl History {
         self.answer_writers(cx);
     }
 
-    /// Number of keepers whose confirmation is worth waiting for.
+    /// Number of replicas whose confirmation is worth waiting for.
     fn copies_possible(&self) -> usize {
         let confirming = self.keepers().filter(|keeper| self.writers.confirming.contains(*keeper)).count();
         confirming + self.writers.absent.min(COPIES - self.keepers().count())

@@ -15,7 +15,7 @@ pub const BODY_BYTES_MAX: usize = 1 << 30;
 /// Longest text that is compared with another, in bytes.
 pub const COMPARED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Why bytes are not a body. Nothing was stored; whoever sent or stored them is at fault.
+/// Why bytes are not a valid body. Nothing was stored; the sender or the store is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// Not an LZ4 block, or one that unpacks beyond its bounds.
@@ -55,7 +55,7 @@ impl Body {
         (Self::of_text(&text), counts)
     }
 
-    /// Packs a text that stands for itself: whoever expects a certain body compares the hash.
+    /// Packs a text without verifying it. A caller that expects a certain body compares the hash.
     pub fn of_text(text: &[u8]) -> Self {
         Self { hash: Hash::of(text), packed: lz4_flex::block::compress_prepend_size(text).into() }
     }

@@ -1,7 +1,7 @@
-//! What differs between a text and another that its receiver holds: pieces to copy and pieces to insert.
+//! Delta encoding of a text against a base that the receiver has: ranges to copy and bytes to insert.
 //!
-//! Checkpoints follow each other with few changes, so whoever holds the one before needs little of the next. Nothing
-//! here is believed: the receiver rebuilds the whole and checks its hash.
+//! Consecutive checkpoints differ little, so their deltas are small. A delta is untrusted: the receiver rebuilds the
+//! text and verifies its hash.
 //!
 //! Format: any number of pieces, each the length of what is inserted as a varint, those bytes, and, unless the text
 //! ends there, the length of what is copied as a varint, and where it begins: less the place that keeps step with the
@@ -17,7 +17,7 @@ const BLOCK: usize = 16;
 /// Shortest copy that keeps step with the one before: after a few changed digits, the rest of a line.
 const IN_STEP: usize = 4;
 
-/// Why bytes are not a difference to this base. Whoever sent them is at fault, or has another base.
+/// Why bytes are not a difference to this base. The sender is at fault, or has another base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DifferenceError {
     /// They end within a piece.
@@ -35,7 +35,7 @@ pub enum DifferenceError {
 pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     let blocks = Blocks::of(base);
     let mut out = Vec::new();
-    // What is written so far ends at `done`; the place in the base that keeps step with it is `step`.
+    // The output so far covers the text up to `done`; `step` is the aligned offset in the base.
     let mut done = 0;
     let mut step = 0usize;
     let mut at = 0;
@@ -99,8 +99,8 @@ pub fn apply(base: &[u8], mut difference: &[u8], max: usize) -> Result<Vec<u8>, 
     Ok(text)
 }
 
-/// Where in the base each of its blocks begins, the first of equal ones: a table of places, found by the block's hash,
-/// each one more than the place so that nothing is zero.
+/// Hash table of the offsets of the base's blocks; of equal blocks, the first. Offsets are stored plus one, so that
+/// zero means empty.
 struct Blocks(Vec<u32>);
 
 impl Blocks {
@@ -120,7 +120,7 @@ impl Blocks {
         self.look(base, block).1
     }
 
-    /// Where the block stands in the table, or would, and where in the base. The table is at most half full.
+    /// The block's slot in the table, and its offset in the base if present. The table is at most half full.
     fn look(&self, base: &[u8], block: &[u8]) -> (usize, Option<usize>) {
         let mask = self.0.len() - 1;
         let mut slot = xxh3_64(block) as usize & mask;

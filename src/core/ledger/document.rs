@@ -21,16 +21,17 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// Longest document, in bytes: it must fit a frame.
 pub const DOCUMENT_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// What a document says. Field order is the order of the bytes.
+/// A document's contents. Fields are serialized in this order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Header {
     /// Whose ledger it belongs to. A genesis belongs to `top` and is index 0 of every region too.
     pub group: GroupId,
-    /// Its place there.
+    /// Its index in that ledger.
     pub index: Index,
     /// The document before it; of a recovered cluster's genesis, the one it was recovered from.
     pub parent: Option<Hash>,
-    /// The last document before it that is kept for good. None if there is none, or if an older version made this one.
+    /// The last document before it that is retained permanently. None if there is none, or if an older version made
+    /// this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Anchor>,
     /// When it was taken, above the parent's.
@@ -52,7 +53,7 @@ pub struct Header {
     /// The readings it names: hash of the snapshot body. None in a genesis and in global documents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body: Option<Hash>,
-    /// Estimates of those readings, and what they were computed with. None where the proposer was told to make none.
+    /// Estimates of those readings, with their parameters. `None` if the proposer is configured to make none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fused: Option<Box<Fused>>,
     /// Only in a global document: the newest known committed checkpoint of every region that has one (H4).
@@ -66,17 +67,17 @@ pub struct Header {
     /// when an operator asks them back.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<Voter>,
-    /// Only in a region's document: chains of sealed readings, which nobody can change from here on without being
-    /// noticed. Those that earlier documents have named as far are left out, but all are in one that is kept for good.
+    /// Only in a region's document: chains of sealed readings, which are tamper-evident from here on. Chains unchanged
+    /// since an earlier document are omitted, except in permanently retained documents.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<Chain>,
-    /// Only in a region's document: its alarms, if somebody has asked for any.
+    /// Only in a region's document: its alarms, if any are configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alarms: Option<Box<Alarms>>,
     /// The agreed rules, if the cluster has any. Its estimates were computed with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rules: Option<Arc<RuleSet>>,
-    /// Only in a genesis: what makes this cluster this cluster.
+    /// Only in a genesis: the cluster's identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub genesis: Option<Genesis>,
 }
@@ -100,10 +101,11 @@ impl Header {
     }
 }
 
-/// A document that is kept for good, named by later ones: so they form a chain without those between them.
+/// A permanently retained document. Later ones reference it, so anchors form a chain without the documents between
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
-    /// Its place in the ledger.
+    /// Its index in the ledger.
     pub index: Index,
     /// Its identity.
     pub hash: Hash,
@@ -125,8 +127,8 @@ pub struct Chain {
 }
 
 impl Anchor {
-    /// True if a document that names this anchor, and was taken then, is kept for good itself: the first of its day
-    /// (UTC).
+    /// True if a document that names this anchor, and was taken then, is retained permanently itself: the first of its
+    /// day (UTC).
     pub fn is_followed(&self, taken_at: Wall) -> bool {
         let day = |wall: Wall| wall.as_millis() / DAY_MS;
         day(taken_at) != day(self.taken_at)
@@ -138,7 +140,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// A region in a global document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionCheckpoint {
-    /// Place in the region's ledger; never falls from one global document to the next.
+    /// Index in the region's ledger; never decreases between global documents.
     pub index: Index,
     /// Identity of the document there.
     pub hash: Hash,
@@ -149,7 +151,7 @@ pub struct RegionCheckpoint {
     /// Its age in milliseconds, if the region has not been heard from for long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stale_ms: Option<u64>,
-    /// Number of its living observers, if its leader has told the top's leader alone (H13).
+    /// Number of its live observers, if its leader reports only to the top-level leader (H13).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub observers: Option<u64>,
@@ -183,7 +185,7 @@ pub struct Genesis {
     pub protocol: u32,
 }
 
-/// Why bytes are not a document. Nothing was stored; whoever sent or stored them is at fault.
+/// Why bytes are not a valid document. Nothing was stored; the sender or the store is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DocumentError {
     /// More than [`DOCUMENT_BYTES_MAX`] bytes.
@@ -200,7 +202,7 @@ pub enum DocumentError {
     NoParent(Index),
 }
 
-/// A document: its exact bytes, their hash, and what they say. Cheap to clone.
+/// A document: its exact bytes, their hash, and the parsed header. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Document(Arc<Sealed>);
 
@@ -223,7 +225,7 @@ impl PartialEq for Document {
 impl Eq for Document {}
 
 impl Document {
-    /// Writes a header down, once.
+    /// Serializes a header, once.
     ///
     /// # Panics
     /// If the header cannot be written as JSON, which no value of it can cause.
@@ -330,12 +332,12 @@ impl Document {
         self.0.hash
     }
 
-    /// What it says.
+    /// The parsed header.
     pub fn header(&self) -> &Header {
         &self.0.header
     }
 
-    /// True if it is kept for good: the first of its day (UTC), and whatever names no anchor.
+    /// True if it is retained permanently: the first of its day (UTC), and whatever names no anchor.
     pub fn is_anchor(&self) -> bool {
         let Header { anchor, taken_at, .. } = self.header();
         anchor.is_none_or(|anchor| anchor.is_followed(taken_at.time.wall()))
@@ -349,8 +351,8 @@ impl Document {
         inherited.unwrap_or(own)
     }
 
-    /// Its place in `group`'s ledger: its own index, or 0 where a global document founded a region, or a region's
-    /// document the top. `None` if it has no place there.
+    /// Its index in `group`'s ledger: its own, or 0 if a global document founded a region or a region's document the
+    /// top. `None` if it is not in that ledger.
     pub fn index_in(&self, group: &GroupId) -> Option<Index> {
         match (&self.header().group, group) {
             (own, group) if own == group => Some(self.header().index),
@@ -360,7 +362,7 @@ impl Document {
         }
     }
 
-    /// Who votes in `group` once this document is accepted there; `None` if it has no place there.
+    /// The voters of `group` once this document is accepted there; `None` if it is not in that ledger.
     pub fn voters_in(&self, group: &GroupId) -> Option<Voters> {
         match group {
             GroupId::Region(region) if self.header().group == GroupId::Top => {

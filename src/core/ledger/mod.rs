@@ -1,6 +1,6 @@
 //! The ledger: checkpoint documents, each naming its parent by hash, and the snapshot bodies they name.
 //!
-//! Who may add to it is `consensus`'s business; here is only what the bytes are.
+//! This module only defines the formats. `consensus` decides what is appended.
 
 pub mod body;
 pub mod difference;

@@ -76,7 +76,7 @@ pub struct Change {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Piece {
-    /// The tables of the later list from the first place up to the second.
+    /// A range of tables in the later list.
     Kept(usize, usize),
     /// One that the later list lacks.
     Table(Table),

@@ -19,7 +19,7 @@ pub const SETTINGS: &str = "[fusion]";
 const LISTED_MAX: usize = 200;
 /// Rules that a leader lists as matching nothing, and as reaching nobody.
 pub const WARNINGS_MAX: usize = 16;
-/// Rules that it lists as ringing.
+/// Maximum number of rules listed as firing.
 pub const RINGING_MAX: usize = 128;
 
 /// What a gateway reports. One that has no rules of any kind publishes none.
@@ -39,7 +39,7 @@ pub struct RulesReport {
     /// From the leader of a region. While there is none, others list their undelivered alarms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flaws: Option<RuleWarnings>,
-    /// Only from a region's leader: how many alarms ring there, by rule.
+    /// Only from a region's leader: the number of firing alarms, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ringing: BTreeMap<String, u64>,
     /// The incidents that it asks their regions to resume.

@@ -11,7 +11,7 @@ use crate::id::Hash;
 /// Number of items from which on the table is searched for those that are gone.
 const CLEAN_AT_LEAST: usize = 64;
 
-/// Items by hash, for as long as somebody else holds them.
+/// Weak references to items, by hash.
 pub(super) struct Shared<T>(Mutex<Table<T>>);
 
 struct Table<T> {
@@ -26,12 +26,12 @@ impl<T> Shared<T> {
         Self(Mutex::new(Table { items: BTreeMap::new(), clean_at: CLEAN_AT_LEAST }))
     }
 
-    /// The item with this hash, if somebody holds it.
+    /// The item with this hash, if it is still alive.
     pub fn find(&self, hash: Hash) -> Option<Arc<T>> {
         self.table().items.get(&hash)?.upgrade()
     }
 
-    /// Lets others find this item for as long as somebody holds it.
+    /// Registers an item for as long as it is alive.
     pub fn offer(&self, hash: Hash, item: &Arc<T>) {
         let mut table = self.table();
         table.items.insert(hash, Arc::downgrade(item));

@@ -26,7 +26,8 @@ pub(super) struct Timers {
 }
 
 impl Timers {
-    /// `bears` is the silence that the peer bears between regions: zero for an older version, `None` while that is unknown.
+    /// `bears` is the silence that the peer tolerates between regions: zero for an older version, `None` if not yet
+    /// known.
     ///
     /// The two ends learn of each other at different times. So an end that knows nothing sends often and waits long.
     pub fn of(params: &Params, kind: LinkKind, bears: Option<Duration>) -> Self {

@@ -1,4 +1,4 @@
-//! What members of a closed cluster tell each other about who belongs to it.
+//! Membership messages of a closed cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::time::Wall;
 /// Lines of the roster that have changed, or all that the sender has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
-    /// Tells the sender's whole roster from others. Whoever has another one sends all lines that it has.
+    /// Fingerprint of the sender's roster. A receiver with a different one replies with all its lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fingerprint: Option<Hash>,
     /// The lines.

@@ -1,4 +1,4 @@
-//! What a consensus group says: heartbeats, elections, checkpoints.
+//! Consensus messages: heartbeats, elections, checkpoints.
 
 use std::fmt;
 use std::ops::Deref;
@@ -53,7 +53,7 @@ impl<'de> Deserialize<'de> for Text {
 }
 
 impl AgreementMessage {
-    /// Whose agreement it is about.
+    /// The consensus group.
     pub fn group(&self) -> &GroupId {
         match self {
             Self::Heartbeat(m) => &m.group,
@@ -65,7 +65,7 @@ impl AgreementMessage {
         }
     }
 
-    /// True if it is the sender's own word: leaders, candidates and voters speak for themselves.
+    /// True if `sender` is the leader, candidate or voter that the message names.
     pub fn is_said_by(&self, sender: &Voter) -> bool {
         match self {
             Self::Heartbeat(m) => m.leader == sender.node,
@@ -78,10 +78,10 @@ impl AgreementMessage {
     }
 }
 
-/// A leader lives.
+/// A leader's heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
     /// The leader's term.
     pub term: Term,
@@ -96,41 +96,41 @@ pub struct Heartbeat {
 /// Answers a heartbeat. The voter's own round echo confirms a leader for linearizable reads (C10).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatAck {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
-    /// The answerer's term.
+    /// The responder's term.
     pub term: Term,
     /// The heartbeat's round.
     pub round: Round,
-    /// Who answers.
+    /// The responder.
     pub voter: Voter,
-    /// The newest committed document whose body the answerer holds durably.
+    /// The newest committed document whose body the responder holds durably.
     pub holds: Option<Position>,
 }
 
 /// A candidate asks for a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionRequest {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
     /// The term it campaigns in; in a pre-vote, the term it would campaign in.
     pub term: Term,
-    /// Who asks.
+    /// The candidate.
     pub candidate: Voter,
     /// What it has accepted.
     pub accepted: Accepted,
-    /// True for a pre-vote: a question that binds nobody.
+    /// True for a pre-vote, which is not binding.
     pub pre: bool,
 }
 
 /// Answers a candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectionVote {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
     /// Granted: the term granted. Refused: the refuser's term.
     pub term: Term,
-    /// Who answers.
+    /// The responder.
     pub voter: Voter,
     /// Answer to a pre-vote.
     pub pre: bool,
@@ -139,20 +139,20 @@ pub struct ElectionVote {
     /// Why not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Refusal>,
-    /// What the answerer has accepted: a candidate refused for being behind fetches it (C3).
+    /// What the responder has accepted: a candidate refused for being behind fetches it (C3).
     pub accepted: Accepted,
 }
 
 /// A leader proposes a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointPropose {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
     /// The leader's term, the ballot of this proposal.
     pub term: Term,
     /// The leader.
     pub leader: NodeId,
-    /// The document's place in this group's ledger.
+    /// The document's index in this group's ledger.
     pub index: Index,
     /// The document before it.
     pub parent: Option<Hash>,
@@ -160,7 +160,7 @@ pub struct CheckpointPropose {
     pub hash: Hash,
     /// Its exact bytes; empty where `difference` stands for them.
     pub document: Text,
-    /// How it is made from the parent, for who holds that; whoever cannot make it fetches the whole.
+    /// The delta from the parent. A receiver that cannot apply it fetches the full document.
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
     pub difference: Vec<u8>,
 }
@@ -168,15 +168,15 @@ pub struct CheckpointPropose {
 /// Answers a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointAck {
-    /// Whose agreement this is about.
+    /// The consensus group.
     pub group: GroupId,
     /// Accepted: the ballot. Refused: the refuser's term.
     pub term: Term,
-    /// The document's place in this group's ledger.
+    /// The document's index in this group's ledger.
     pub index: Index,
     /// The document answered about.
     pub hash: Hash,
-    /// Who answers.
+    /// The responder.
     pub voter: Voter,
     /// True if pair, document and body are durable.
     pub accepted: bool,
@@ -191,13 +191,13 @@ pub struct CheckpointAck {
 pub enum Refusal {
     /// The refuser has seen a higher term.
     StaleTerm,
-    /// It has voted for somebody else in this term.
+    /// It has voted for another candidate in this term.
     VotedOther,
     /// It has accepted something newer; the answer names it.
     Behind,
-    /// It hears a leader.
+    /// It has a live leader.
     HearsLeader,
-    /// What was proposed does not hold together.
+    /// The proposal is inconsistent.
     Malformed,
     /// A reason that a newer version knows.
     #[serde(other)]

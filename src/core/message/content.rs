@@ -24,7 +24,7 @@ pub struct CheckpointFetch {
     pub hash: Hash,
     /// Bytes held already.
     pub offset: u64,
-    /// One of the same kind that the asker holds: what differs from it will do.
+    /// Content of the same kind that the requester has, as the base for a delta.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base: Option<Hash>,
 }
@@ -38,9 +38,9 @@ pub struct CheckpointBody {
     pub hash: Hash,
     /// Where the chunk begins.
     pub offset: u64,
-    /// Length of the whole; absent if the answerer does not hold it (any more).
+    /// Length of the whole; absent if the responder does not hold it (any more).
     pub total: Option<u64>,
-    /// Present if this is not the thing itself, but how it is made from that one, in one chunk.
+    /// If present, `data` is a delta against this base, in one chunk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base: Option<Hash>,
     /// The chunk.

@@ -11,7 +11,7 @@ use crate::time::Wall;
 /// Push: fresh entries, own and forwarded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SensorUpdate {
-    /// Newest value of each key that has news for the receiver.
+    /// The newest value of each key that has changed for the receiver.
     pub entries: Vec<KeyedEntry>,
 }
 

@@ -1,4 +1,4 @@
-//! The history of a gateway on its way to those that keep it too.
+//! Messages that replicate a gateway's history.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use crate::keeping::{Block, Piece, TailPosition};
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryTail {
-    /// Whose they are.
+    /// The chain that they belong to.
     pub chain: Voter,
-    /// The last piece of its earlier lives that it has not forgotten.
+    /// The last segment that it has recovered from earlier incarnations.
     #[serde(default)]
     pub before: TailPosition,
-    /// The pieces, in their order.
+    /// The segments, in their order.
     pub pieces: Vec<Arc<Piece>>,
-    /// A writer waits until the receiver confirms that it has them there.
+    /// If set, a writer waits for the receiver to confirm that it has the segments on this medium.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<Medium>,
 }
 
-/// Where a gateway holds pieces.
+/// Where a gateway holds segments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[doc(hidden)]
@@ -32,17 +32,17 @@ pub enum Medium {
     Disk,
 }
 
-/// The sender holds these pieces: as a keeper, or as the gateway to which they were returned.
+/// The sender holds these segments: as a replica, or as the gateway to which they were returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct HistoryConfirm {
-    /// Whose they are.
+    /// The chain that they belong to.
     pub chain: Voter,
     pub places: Vec<TailPosition>,
     pub medium: Medium,
 }
 
-/// Pieces of the receiver that it has lost, in a crash or with its disk.
+/// Segments of the receiver that it has lost, in a crash or with its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct HistoryReturn {
@@ -65,7 +65,7 @@ pub struct HistoryFetch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Part {
-    /// The pieces of the tail after this one.
+    /// The segments of the tail after this one.
     After(TailPosition),
     /// A chunk of the block with this number, from a byte of its payload on.
     Block(u64, u64),

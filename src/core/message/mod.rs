@@ -1,4 +1,4 @@
-//! Everything nodes say to each other: one JSON object a frame, named by its `type`.
+//! All messages between nodes: one JSON object per frame, tagged by `type`.
 //!
 //! The names HEARTBEAT, ELECTION_REQUEST, ELECTION_VOTE, CHECKPOINT_PROPOSE, CHECKPOINT_ACK,
 //! SENSOR_UPDATE and STATE_UPDATE are public vocabulary. `tests/wire.rs` pins the bytes of each.
@@ -33,7 +33,7 @@ use relay::{Relay, RelayAnswer};
 use session::{ErrorMessage, Hello, Keepalive};
 use uplink::{UplinkBatch, UplinkDigest, UplinkSync};
 
-/// Why a frame's content is not a message. The connection is at fault, and loses itself at most.
+/// Why a frame is not a valid message. At worst its connection is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Not a JSON object with a `type`, or fields that are not that type's.
@@ -137,9 +137,9 @@ messages! {
         /// Repair: entries.
         StateUpdate(StateUpdate) = "STATE_UPDATE",
     }
-    /// What the voters of a group say to each other.
+    /// Consensus messages between the voters of a group.
     Agreement(AgreementMessage) {
-        /// A leader lives.
+        /// A leader's heartbeat.
         Heartbeat(Heartbeat) = "HEARTBEAT",
         /// Answers a heartbeat with its round.
         HeartbeatAck(HeartbeatAck) = "HEARTBEAT_ACK",
@@ -161,19 +161,19 @@ messages! {
     }
     /// Messages of the top group that cross regions inside others.
     Relay(RelayMessage) {
-        /// A question of the top group for the voters of one region.
+        /// A request of the top group to the voters of one region.
         Relay(Relay) = "RELAY",
         /// Their answers.
         RelayAnswer(RelayAnswer) = "RELAY_ANSWER",
     }
-    /// What the leaders of regions tell the leader of the top.
+    /// Reports from region leaders to the top-level leader.
     News(NewsMessage) {
         /// A region's newest checkpoint.
         RegionNews(RegionNews) = "REGION_NEWS",
-        /// The top's leader has it.
+        /// The top-level leader has it.
         RegionNewsAck(RegionNewsAck) = "REGION_NEWS_ACK",
     }
-    /// What a metered region and its hub say to each other.
+    /// Messages between a metered region and its hub.
     Uplink(UplinkMessage) {
         /// Makes the link an uplink, and asks for missing entries.
         UplinkSync(UplinkSync) = "UPLINK_SYNC",
@@ -187,7 +187,7 @@ messages! {
         /// Keys and tokens, and what each may do.
         Roster(Roster) = "ROSTER",
     }
-    /// Readings of the past on their way to those that keep them.
+    /// History replication.
     History(HistoryMessage) {
         /// The newest readings of a gateway.
         HistoryTail(HistoryTail) = "HISTORY_TAIL",
@@ -195,9 +195,9 @@ messages! {
         HistoryFetch(HistoryFetch) = "HISTORY_FETCH",
         /// A chunk of a block.
         HistoryBlock(HistoryBlock) = "HISTORY_BLOCK",
-        /// The sender holds these pieces.
+        /// The sender holds these segments.
         HistoryConfirm(HistoryConfirm) = "HISTORY_CONFIRM",
-        /// Pieces that the receiver has lost.
+        /// Segments that the receiver has lost.
         HistoryReturn(HistoryReturn) = "HISTORY_RETURN",
     }
     /// Requests to the API of another gateway.
@@ -222,7 +222,7 @@ impl Message {
     /// If a message cannot be written as JSON, which no value of it can cause.
     pub fn encode(&self, into: &mut Vec<u8>) {
         match self {
-            // Most frames of an idle cluster are this one: an object without anything in it says as much.
+            // Most frames of an idle cluster are keepalives, so they are encoded as an empty object.
             Self::Session(SessionMessage::Keepalive(_)) => into.extend_from_slice(KEEPALIVE),
             Self::Gossip(GossipMessage::SensorUpdate(update)) => quick::write(update, into),
             _ => serde_json::to_writer(into, self).expect("messages are JSON"),
@@ -264,7 +264,7 @@ pub fn bytes_on_the_line(content: usize) -> u64 {
     FRAME + content as u64 + content as u64 / PAYLOAD * PACKET
 }
 
-/// What says of which type a message is, wherever it stands in the frame.
+/// A message's type tag, at any position in the frame.
 #[derive(Deserialize)]
 struct Tag {
     #[serde(rename = "type")]

@@ -1,4 +1,4 @@
-//! A region's newest checkpoint on its way to the top's leader, and the answer (H13).
+//! A region's newest checkpoint on its way to the top-level leader, and the answer (H13).
 
 use serde::{Deserialize, Serialize};
 
@@ -10,14 +10,14 @@ use crate::system::CheckpointRef;
 /// A region has committed a checkpoint.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RegionNews {
-    /// The top's leader.
+    /// The top-level leader.
     pub to: NodeId,
     /// The region's leader, and the gateways that have passed this on.
     pub route: Vec<NodeId>,
     pub checkpoint: CheckpointRef,
     /// The newest checkpoint that differs from the one before it in more than its time.
     pub changed: Index,
-    /// Milliseconds within which the next news follow, unless the region is in trouble.
+    /// Milliseconds within which the next report follows if the region is healthy.
     pub next_ms: u64,
     /// The checkpoint's summary, whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -29,7 +29,7 @@ pub struct RegionNews {
     pub difference: Vec<u8>,
 }
 
-/// The top's leader has got news.
+/// The top-level leader acknowledges a report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionNewsAck {
     /// The rest of the way back.
@@ -39,7 +39,8 @@ pub struct RegionNewsAck {
     /// True if it lacks the base of the difference, and needs the whole summary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_base: bool,
-    /// True if the news were no difference. A metered region sends all such at once, so this answer goes at once, too.
+    /// True if the report was not a delta. A metered region sends those immediately, so this reply is sent immediately
+    /// too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_whole: bool,
 }

@@ -6,19 +6,19 @@ use crate::base64_bytes;
 use crate::id::NodeId;
 use crate::roster::Role;
 
-/// A request, or the wish for the next part of its answer.
+/// A request, or a request for the next part of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Drawn by the asker. The answer and all later parts have the same.
+    /// Drawn by the requester. The answer and all later parts have the same.
     pub id: u64,
     /// The gateway that is to answer.
     pub to: NodeId,
-    /// The gateways on the way so far, the asker first.
+    /// The gateways on the way so far, the requester first.
     pub route: Vec<NodeId>,
-    /// Gateways from which no way led on.
+    /// Gateways that were dead ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoid: Vec<NodeId>,
-    /// The role that the asker has checked its client for.
+    /// The role that the requester has checked its client for.
     pub role: Role,
     /// What is wanted.
     pub ask: Ask,
@@ -46,7 +46,7 @@ pub struct QueryAnswer {
     pub id: u64,
     /// The gateway that answers. Only a failure may come from another one than was asked.
     pub by: NodeId,
-    /// The gateways that are left on the way back, the asker first.
+    /// The gateways that are left on the way back, the requester first.
     pub route: Vec<NodeId>,
     /// The answer itself.
     pub outcome: Outcome,

@@ -1,7 +1,8 @@
-//! How the top group's messages cross regions: one question a region, and its voters' own answers in one frame.
+//! Relaying of the top group's messages between regions: one request per region, and its voters' responses in one
+//! frame.
 //!
-//! A relay passes on and gathers; it never answers for anybody. What it carries is exactly what would travel on a
-//! direct link, so no rule of agreement depends on who relayed.
+//! A relay forwards and collects, and never responds on a voter's behalf. It carries exactly what a direct link would,
+//! so no consensus rule depends on the relay.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -9,32 +10,32 @@ use serde::{Deserialize, Deserializer, Serialize};
 use crate::id::{NodeId, RegionId, Term, Voter};
 use crate::message::{AgreementMessage, ContentMessage, Message, Tag};
 
-/// A question for voters of one region. Whoever gets it from the asker itself passes it on to the others named;
-/// whoever gets it from somebody else is named alone, and passes it on to nobody.
+/// A request for voters of one region. A node that gets it from the requester forwards it to the other recipients. A
+/// forwarded copy names only its recipient, and is not forwarded again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Relay {
-    /// Who asks: the leader or candidate that the question itself names.
+    /// The requester: the leader or candidate named in the request.
     pub asker: NodeId,
-    /// The asker's number for it.
+    /// The requester's sequence number.
     pub seq: u64,
-    /// Who is asked.
+    /// The recipients.
     pub to: Vec<NodeId>,
     /// HEARTBEAT, ELECTION_REQUEST, CHECKPOINT_PROPOSE or CHECKPOINT_FETCH.
     pub message: Carried,
 }
 
-/// Answers to a relayed question: from a voter to the relay its own, from the relay to the asker those it has.
+/// Responses to a relayed request: a voter's own to the relay, or the collected ones to the requester.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RelayAnswer {
-    /// Who asked.
+    /// The requester.
     pub asker: NodeId,
-    /// The asker's number for it.
+    /// The requester's sequence number.
     pub seq: u64,
     /// The answering region. For the log: nothing depends on it (H2).
     pub region: RegionId,
-    /// The answerer's term in its region. For the log as well.
+    /// The responder's term in its region. For the log as well.
     pub region_term: Term,
-    /// HEARTBEAT_ACK, ELECTION_VOTE, CHECKPOINT_ACK or CHECKPOINT_BODY, each in its voter's own words.
+    /// HEARTBEAT_ACK, ELECTION_VOTE, CHECKPOINT_ACK or CHECKPOINT_BODY, each as its voter sent it.
     pub answers: Vec<Carried>,
 }
 
@@ -57,7 +58,7 @@ impl Carried {
         }
     }
 
-    /// True if it may come from this sender: what is said in agreement only from the one that it names.
+    /// True if it may come from this sender. A consensus message must come from the node that it names.
     pub fn is_said_by(&self, sender: &Voter) -> bool {
         match self {
             Self::Agreement(message) => message.is_said_by(sender),

@@ -7,7 +7,7 @@ use crate::id::{ClusterId, NodeId, RegionId, StoreId};
 use crate::system::Addr;
 use crate::time::Wall;
 
-/// First frame each way: who speaks, and for which cluster.
+/// First frame in each direction: the sender's identity and cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// Lowest and highest protocol version spoken.
@@ -15,26 +15,26 @@ pub struct Hello {
     /// The cluster the sender belongs to; absent while its store is fresh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
-    /// That has committed something, as the sender knows: its genesis is not the sender's alone.
+    /// True if the sender knows of a commit in that cluster, so that others share its genesis.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub committed: bool,
     /// The cluster's name in the sender's configuration.
     pub name: String,
-    /// Who speaks.
+    /// The sender.
     pub node: NodeId,
     /// Its data directory.
     pub store: StoreId,
     /// Its region.
     pub region: RegionId,
-    /// Its clock when this life began; tells a restart from a clone.
+    /// Its clock at the start of this incarnation; distinguishes a restart from a clone.
     pub start: Hlc,
-    /// Drawn anew in each life: two copies of one data directory may start at the same clock mark.
+    /// Random for each incarnation: two copies of one data directory may start at the same clock watermark.
     pub life: u32,
     /// Where it listens for peers.
     pub addr: Addr,
     /// Software version, for people.
     pub software: String,
-    /// Its wall clock, to judge ours by.
+    /// Its wall clock, for checking ours.
     pub wall: Wall,
 }
 

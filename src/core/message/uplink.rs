@@ -15,7 +15,7 @@ use crate::system::Chains;
 pub(crate) const BATCH_INTERVAL: Duration = Duration::from_secs(48);
 /// The best compression of deflate. Batches are small and rare.
 const LEVEL: i32 = 9;
-/// The preset dictionary of every batch: what most of them say. It is part of the wire format.
+/// The preset dictionary of every batch, with the most common strings. Part of the wire format.
 const DICTIONARY: &[u8] = include_bytes!("uplink_dictionary.txt");
 
 /// Makes the link an uplink, and asks for the entries that the sender lacks.

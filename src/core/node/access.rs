@@ -22,10 +22,10 @@ use crate::view::Liveness as Life;
 const WELCOME_PEERS_MAX: usize = 5;
 
 impl Node {
-    /// Refuses a peer that is not who it says.
+    /// Rejects a peer whose claimed identity is false.
     #[inline(never)]
     pub(super) fn on_hello(&mut self, cx: &mut Cx<'_>, link: LinkId, hello: Hello) {
-        // A stranger has been hung up on already, and is told nothing.
+        // An unauthorized peer is already disconnected, and gets no reply.
         if !self.access.knows(link) {
             return;
         }
@@ -51,7 +51,7 @@ impl Node {
         self.replication.set_signer(signer);
     }
 
-    /// Takes out of an outpost's message what it has no signature for (G3).
+    /// Removes entries without a signature from an outpost's message (G3).
     #[inline(never)]
     pub(super) fn verify_entries(&mut self, cx: &mut Cx<'_>, link: LinkId, message: &mut GossipMessage) {
         let entries = match message {
@@ -65,7 +65,7 @@ impl Node {
         }
     }
 
-    /// True if nobody else would get what this node takes: it was removed, or all whom it reaches refuse its key.
+    /// True if writes to this node would reach no other: it was removed, or all reachable peers reject its key.
     pub(super) fn is_shut_out(&self) -> bool {
         self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
     }
@@ -91,7 +91,7 @@ impl Node {
                     self.sessions.keep_out(cx, link, format!("{node} was removed from this cluster"));
                 }
                 access::Fact::Replace { link } => {
-                    // Whoever has dialed does so again. The new link takes the place of the old one at once.
+                    // The end that dialed redials. The new link replaces the old one immediately.
                     let dialed = self.sessions.peer_on(link).and_then(|peer| peer.dialed);
                     cx.fx.extend(dialed.map(|addr| Effect::Dial { addr }));
                 }
@@ -148,7 +148,7 @@ impl Node {
         };
         let known =
             |node| roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region));
-        // A key that is bound to no region came into that of the gateway which let it in.
+        // A key without a region belongs to the region of the gateway that admitted it.
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }
 
@@ -196,11 +196,11 @@ impl Node {
         }
     }
 
-    /// Writes a token down.
+    /// Records a token.
     pub(super) fn on_grant(&mut self, cx: &mut Cx<'_>, request: RequestId, token: Hash, grant: Grant) {
         let objection = match &grant {
             Grant::Closed(_) | Grant::Outpost(_) => Some("this is no token".to_owned()),
-            // One that is in already may have a second key, to take the place of the first.
+            // An admitted gateway may get a second key, to replace the first.
             Grant::Gateway(assignment) if self.access.roster().keys_of(&assignment.node).next().is_none() => {
                 Some("a gateway comes in by a token".to_owned())
             }
@@ -260,7 +260,8 @@ impl Node {
         self.change_roster(cx, request, changes, Reply::Done);
     }
 
-    /// The gateways that this one knows and that are not on the roster, with the keys that they have told. All gateways write the same lines.
+    /// Roster lines for known gateways that are not listed yet, with their announced keys. All gateways write the same
+    /// lines.
     fn lines_of_members(&self) -> Vec<Change> {
         let alive = self.replication.members().filter(|(_, info)| !info.left);
         let line = |(node, info): (&NodeId, NodeInfo)| {

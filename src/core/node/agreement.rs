@@ -125,7 +125,7 @@ impl Node {
         self.sessions.link_of(node).or_else(|| self.sessions.known_link_of(node))
     }
 
-    /// Sends a document or body, or a question for one, through a relay if there is no link.
+    /// Sends a document or body, or a request for one, through a relay if there is no link.
     fn send_content(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: ContentMessage) {
         // The genesis is for a node that joins, even while a link to another of its name is in use (T7).
         let is_genesis =
@@ -196,7 +196,7 @@ impl Node {
         }
     }
 
-    /// A body is at hand. Writes may wait for it, if it is that of the newest checkpoint.
+    /// A body is available. Writes may wait for it, if it is that of the newest checkpoint.
     fn on_body_at_hand(&mut self, cx: &mut Cx<'_>, hash: Hash) {
         if let Some(document) = self.region.committed_with(&self.archive, hash) {
             self.find_own_writes(cx, &document);
@@ -278,7 +278,7 @@ impl Node {
         self.pin_voters();
     }
 
-    /// Answers the requests about the votes of nodes that are done.
+    /// Replies to completed voter-change requests.
     fn answer_voting(&mut self, cx: &mut Cx<'_>) {
         if let Some(group) = self.region.group() {
             self.clients.answer_voting(cx, group);

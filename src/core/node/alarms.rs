@@ -29,8 +29,8 @@ const GLOBAL_LATE_MAX: Duration = Duration::from_secs(60);
 const CHECKPOINT_LATE_MAX: Duration = Duration::from_secs(30);
 
 impl Node {
-    /// The alarms as far as this node knows them: as it evaluates them, or as they were agreed on last. Without a number, they
-    /// may ring all the same while nobody leads the region.
+    /// The alarms as this node evaluates them, or as last agreed. While the region has no leader, they may fire without
+    /// a number.
     pub fn alarms(&self) -> Option<&Alarms> {
         self.alerting.evaluated().or_else(|| alarms_of(self.group()?.committed()?))
     }
@@ -50,7 +50,7 @@ impl Node {
         let Some(group) = self.group() else { return false };
         let oldest = now - (self.params.consensus.checkpoint_interval + CHECKPOINT_LATE_MAX);
         let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
-        // Observers hear of a leader by its checkpoints alone.
+        // Observers learn of a leader only from its checkpoints.
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
         let is_degraded = self.alerting.stops_heartbeat() || self.reports_of_living().any(|report| report.degraded);
         has_leader && !is_degraded && !self.has_undelivered_alarm(now)
@@ -222,7 +222,8 @@ impl Node {
         }
     }
 
-    /// Whether the news of a region are overdue by the newest global document. `None` if that is old itself.
+    /// Whether a region's report is overdue according to the newest global document. `None` if that document is stale
+    /// itself.
     fn is_overdue(&self, region: &RegionId, now: Wall) -> Option<bool> {
         let by_document = self.top()?.committed().map(Document::header).map(|header| {
             (

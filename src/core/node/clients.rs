@@ -1,4 +1,4 @@
-//! Requests of clients that wait for an answer: writes until they are as safe as asked for, and changes by operators.
+//! Pending client requests: writes awaiting the requested durability, and operator changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -67,7 +67,7 @@ struct Voting {
     node: NodeId,
     /// False if the node is to vote no more.
     may: bool,
-    /// The document that was accepted when it was asked. Only later ones say it.
+    /// The accepted document at the time of the request. Only later ones reflect the change.
     after: Index,
 }
 
@@ -102,7 +102,7 @@ pub(super) fn put(stamps: &Stamped) -> Reply {
 }
 
 impl Clients {
-    /// When peers are to be asked again.
+    /// When confirmation requests are next resent.
     pub fn deadline(&self) -> Mono {
         self.confirm_due
     }
@@ -235,8 +235,8 @@ impl Clients {
         done.into_iter().for_each(|(request, stamps)| self.acknowledge(cx, request, put(&stamps)));
     }
 
-    /// Refuses the writes whose entries were taken back. These get new and lower stamps, so nobody will confirm the old
-    /// ones. The same holds for entries that they had replaced.
+    /// Fails the writes whose entries were retracted. These get new, lower stamps, so the old ones will never be
+    /// confirmed. The same applies to entries that they had replaced.
     pub fn on_taken_back(&mut self, cx: &mut Cx<'_>, taken: &TakenBack) {
         let replaced = taken.channels();
         let is_beyond =

@@ -208,7 +208,7 @@ impl Node {
         self.publish_who_votes(cx, request, node, true, after);
     }
 
-    /// The index of the last accepted document if this node leads its region. Otherwise answers who does.
+    /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
     fn led_index(&self, cx: &mut Cx<'_>, request: RequestId) -> Option<Index> {
         match self.region.group() {
             None => refuse(cx, request, self.not_joined()),
@@ -227,7 +227,7 @@ impl Node {
         }
     }
 
-    /// Somebody has seen an alarm: the next document says so.
+    /// Acknowledges an alarm. The next document records that.
     fn on_see_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
         if self.led_index(cx, request).is_none() {
             return;

@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::system::{Feature, NodeInfo};
 
 impl Node {
-    /// True if the candidate for the top's leader would leave the metered regions out of its documents (M2).
+    /// True if the candidate for the top-level leader would leave the metered regions out of its documents (M2).
     ///
     /// Needed for the first and second 0.1.0.
     pub(super) fn would_drop_metered(&self, candidate: &NodeId) -> bool {

@@ -1,4 +1,4 @@
-//! Publishes and stores how far the targets of outputs have got. The decisions are those of [`crate::delivery`].
+//! Publishes and stores the delivery progress of output targets. [`crate::delivery`] makes the decisions.
 
 use crate::cx::Cx;
 use crate::id::Channel;
@@ -17,8 +17,8 @@ impl Node {
         }
     }
 
-    /// Progress goes to disk with the readings: to lose some of it costs duplicates. Where a target or a chain begins is
-    /// written at once: to lose that would cost readings.
+    /// Progress is persisted with the readings, since losing it only causes duplicates. The start of a target or chain
+    /// is written immediately, since losing that would lose readings.
     pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, output_progress: OutputProgress) {
         let beginning = |output_progress: &OutputProgress| {
             (

@@ -1,4 +1,4 @@
-//! Recovery of a region that has lost its majority: the top's leader begins an epoch, and the region follows (H17).
+//! Recovery of a region that has lost its majority: the top-level leader begins an epoch, and the region follows (H17).
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Node {
         }
         let gateways = self.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
         let candidates = gateways.filter(|gateway| self.runs_in(region, gateway) && !self.is_outpost(&gateway.node));
-        // A voter that is left holds the most.
+        // A surviving voter has the most data.
         let voter = candidates.min_by_key(|candidate| !voters.contains(candidate));
         let voter = voter.ok_or_else(|| RefusedCommand::NoCandidate(region.clone()))?;
 

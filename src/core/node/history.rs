@@ -1,4 +1,4 @@
-//! Passes facts between the history and the other parts: readings to be kept, who keeps them, and who holds what.
+//! Connects the history to the other components: readings to store, replica assignment, and which node has which data.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use crate::view::Liveness;
 const GROUPED_MIN: usize = 4096;
 
 impl Node {
-    /// Keeps valid readings of our own sensors, also those that are older than the newest.
+    /// Stores valid readings of our own sensors, including out-of-order ones.
     pub(super) fn keep_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         self.check_limits(cx, readings);
         let Some(history) = &mut self.history else { return };
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// Keeps readings of sources, which cannot be refused.
+    /// Stores readings from sources, which cannot be refused.
     pub(super) fn keep_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
             self.keep_readings(cx, readings);
@@ -55,7 +55,7 @@ impl Node {
     #[inline(never)]
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
         let Some(from) = self.sender_on(link) else { return };
-        // An outpost writes in no name but its own.
+        // An outpost may only write under its own name.
         let is_relayed = matches!(&message, HistoryMessage::HistoryTail(tail) if tail.chain.node != from.node);
         if (is_relayed || matches!(message, HistoryMessage::HistoryReturn(_))) && self.access.is_outpost_on(link) {
             return;
@@ -65,8 +65,8 @@ impl Node {
         }
     }
 
-    /// Holds back the answer to a write until its readings, which follow the piece `after`, are as safe in the history as
-    /// `ack` says.
+    /// Defers the reply to a write until its readings, which follow the segment `after`, are as durable in the history
+    /// as `ack` requires.
     pub(super) fn secure_readings(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, ack: Ack) {
         let safety = match ack {
             Ack::Memory | Ack::Peers(0) => return,
@@ -147,7 +147,7 @@ impl Node {
         any
     }
 
-    /// Tells the others which chains we hold. Whoever says nothing of the kind keeps no history.
+    /// Publishes which chains this node stores. A node that does not publish this has no history.
     pub(super) fn publish_chains(&mut self, cx: &mut Cx<'_>) {
         if let Some(history) = &self.history {
             self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
@@ -155,7 +155,7 @@ impl Node {
         self.send_chains_to_host(cx);
     }
 
-    /// Works out anew who keeps whose history.
+    /// Recomputes the assignment of history replicas.
     pub(super) fn choose_keepers(&mut self, cx: &mut Cx<'_>) {
         let rules = self.fusion_rules().clone();
         let Some(history) = &mut self.history else { return };
@@ -192,7 +192,7 @@ impl Node {
         history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
     }
 
-    /// What it keeps of the past, if it keeps any.
+    /// The node's history, if enabled.
     pub fn history(&self) -> Option<&History> {
         self.history.as_ref()
     }

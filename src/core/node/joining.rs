@@ -23,7 +23,7 @@ use crate::vec_map::VecMap;
 #[derive(Debug, Default)]
 pub(super) struct Joining {
     cluster: Option<JoiningCluster>,
-    /// Clusters that this node has not joined, by the standing of those who showed them, and why.
+    /// Clusters that this node declined to join, with the `Standing` of the peer that offered each, and the reason.
     declined: VecMap<Hash, (Standing, String)>,
     /// Documents by which this node joins the top, and its region's group. They may still have to be fetched.
     top_sought: Option<Hash>,
@@ -125,8 +125,9 @@ impl Node {
         self.join(cx, document, false);
     }
 
-    /// Why this node does not join a cluster of the right name: its configuration names other first voters, and nobody
-    /// whom it names belongs to it (T7). A node that is not to vote at first joins whom it was told to contact.
+    /// Why this node declines a cluster of the right name: its configuration lists other initial voters, and no
+    /// configured node belongs to the cluster (T7). A node that is not an initial voter joins the cluster of its
+    /// bootstrap peers.
     fn foreign(&self, genesis: &Document, standing: Standing) -> Option<String> {
         let names = || self.params.initial_voters.values().flatten();
         let theirs = &genesis.header().voters;
@@ -147,7 +148,7 @@ impl Node {
         })
     }
 
-    /// Why this node has not joined the clusters that it was shown.
+    /// Why this node declined the clusters offered to it.
     pub(super) fn declined(&self) -> Vec<String> {
         self.joining.declined.values().map(|(_, why)| why.clone()).collect()
     }
@@ -246,7 +247,7 @@ impl Node {
         for (own, voters) in groups.collect::<Vec<_>>() {
             let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node);
             let (Some(peer), Some(stored)) = (others.next(), stored.get(&own)) else { continue };
-            // What is missing below this index has been thinned.
+            // Documents missing below this index were pruned.
             let whole = thinned.get(&own).copied().map_or(Index(0), Index::next);
             let whole = whole.max(stored.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
             let mut below = stored.range(..whole).next_back().map(|(_, position)| *position);
@@ -291,7 +292,7 @@ impl Node {
         self.seek_top(cx, origin, &from);
     }
 
-    /// Joins the top by this document of its ledger, as soon as it is at hand.
+    /// Joins the top by this document of its ledger, as soon as it is available.
     pub(super) fn seek_top(&mut self, cx: &mut Cx<'_>, hash: Hash, from: &NodeId) {
         if self.hierarchy.is_some() || self.sessions.cluster().is_none() {
             return;
@@ -317,7 +318,7 @@ impl Node {
         }
     }
 
-    /// Joins the top and the region's group if their documents are at hand. Otherwise fetches what is missing.
+    /// Joins the top and the region's group if their documents are available. Otherwise fetches what is missing.
     pub(super) fn go_on_seeking(&mut self, cx: &mut Cx<'_>, from: &NodeId) {
         let groups = [(GroupId::Top, self.joining.top_sought), (self.region.id(), self.joining.region_sought)];
         for (group, sought) in groups {

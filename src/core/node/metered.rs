@@ -1,5 +1,5 @@
-//! Metered regions: when a region is one, which of its gateways has the link to the hub, and how the top's leader notices that
-//! none has (rules M1 to M7 of the protocol page).
+//! Metered regions: when a region is one, which of its gateways has the link to the hub, and how the top-level leader
+//! notices that none has (rules M1 to M7 of the protocol page).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::view::Liveness;
 
 /// If its region has had no uplink for this long, a gateway dials although it does not lead.
 const LEADER_FIRST: Duration = Duration::from_secs(3);
-/// If a region has had none for this long, the top's leader suspects all its gateways.
+/// If a region has had none for this long, the top-level leader suspects all its gateways.
 const VACANT_MAX: Duration = Duration::from_secs(15);
 /// Shortest and longest time between two reports of the traffic. In between, it is as long as the count is old.
 const REPORT_AGAIN: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(3600)];
 
-/// What this node keeps for that.
+/// This node's metering state.
 #[derive(Debug, Default)]
 pub(super) struct Metered {
     /// True if the hub runs a version without uplinks.
@@ -38,7 +38,7 @@ pub(super) struct Metered {
     spared: Mono,
     traffic: Traffic,
     report_due: Mono,
-    /// For the top's leader: when the gateways of each region without an uplink are suspected.
+    /// For the top-level leader: when the gateways of each region without an uplink are suspected.
     vacant: VecMap<RegionId, Mono>,
 }
 
@@ -120,7 +120,7 @@ impl Node {
         !is_configured && !hubs.is_empty() && !hubs.contains(&peer.region)
     }
 
-    /// The hub that a living gateway has a link to, by its report.
+    /// The hub that a live gateway has a link to, by its report.
     fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
         let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
         if !is_alive {
@@ -148,7 +148,7 @@ impl Node {
         hub.clone().into_iter().chain(others).collect()
     }
 
-    /// Publishes who is at the other end of our uplink, and now and then its traffic.
+    /// Publishes the peer of our uplink, and periodically its traffic.
     fn report_uplink(&mut self, cx: &mut Cx<'_>) {
         let key = Key::new(self.me.node.clone(), system::channel(system::UPLINK));
         let published = self.replica().get(&key).and_then(|entry| self.hub_by(&key.origin, entry));
@@ -206,7 +206,7 @@ impl Node {
         if is_own { Some(holder) } else { report.hub.map(|(hub, _)| hub) }
     }
 
-    /// As the top's leader, suspects the gateways of metered regions that have no uplink. Nobody else would (M7).
+    /// As the top-level leader, suspects the gateways of metered regions that have no uplink. Nobody else would (M7).
     fn watch_sites(&mut self, now: Mono) {
         let top = self.top().filter(|top| top.is_leader()).map(Group::newest);
         let sites: Vec<RegionId> = top
@@ -329,7 +329,7 @@ impl Node {
         self.replication.gossip_mut().on_batch_end(link, batch.poll);
     }
 
-    /// A site's only gateway, or its host, says how much of that gateway's history it holds.
+    /// A site's only gateway, or its host, reports how much of that gateway's history it stores.
     fn on_chains_of_site(&mut self, cx: &mut Cx<'_>, link: LinkId, chains: Chains) {
         let Some((peer, history)) = self.sender_on(link).zip(self.history.as_mut()) else { return };
         if history.host() == Some(&peer.node) {

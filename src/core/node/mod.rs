@@ -6,13 +6,13 @@
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
 //!
-//! Large handlers that no reading passes are never inlined: they would spread a reading's way over many pages of code.
+//! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 //!
-//! The other files pass facts between them: [`agreement`] those of groups and archive, [`spreading`] those of gossip,
-//! [`access`] those of the roster, [`history`] those of the past, [`alarms`] those of alerting,
-//! [`top`] those of the top level, [`turns`] who may restart. [`commands`] carries out what clients ask, [`queries`] routes
-//! requests for other gateways, [`quiet`], [`news`] and [`metered`] keep the traffic between regions low, [`probes`] measures
-//! spreading, [`rules`] has the agreed rules, and [`viewing`] makes what is shown.
+//! The other files route facts between them: [`agreement`] for groups and archive, [`spreading`] for gossip, [`access`]
+//! for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] for the top level, [`turns`] for
+//! restart leases. [`commands`] executes client commands, [`queries`] routes requests for other gateways, [`quiet`],
+//! [`news`] and [`metered`] reduce cross-region traffic, [`probes`] measures propagation, [`rules`] has the agreed
+//! rules, and [`viewing`] builds the view.
 
 mod access;
 mod alarms;
@@ -90,7 +90,7 @@ pub use turns::TURN_MAX;
 /// A node that leaves goes on sending for this long, so that the others learn of it.
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);
 
-/// One sensor gateway, without the world around it.
+/// One sensor gateway, without I/O.
 pub struct Node {
     params: Arc<Params>,
     me: Voter,
@@ -229,7 +229,7 @@ impl Node {
                 if self.access.on_link_up(link, key) {
                     self.sessions.on_link_up(cx, link, dialed)
                 } else {
-                    // Strangers are told nothing.
+                    // Unauthorized peers get no reply.
                     cx.fx.push(Effect::Hangup { link })
                 }
             }
@@ -468,7 +468,7 @@ impl Node {
     /// The node at the other end of a link. Messages before its HELLO are refused.
     fn speaker_on(&self, cx: &mut Cx<'_>, link: LinkId, kind: &str) -> Option<NodeId> {
         let speaker = self.sessions.name_on(link).cloned();
-        // Messages on a link that is being closed are dropped without a word.
+        // Messages on a closing link are dropped silently.
         if speaker.is_none() && self.sessions.awaits_hello(link) {
             cx.notice(Notice::Rejected { link, why: format!("{kind} before HELLO") });
         }
@@ -514,7 +514,7 @@ impl Node {
         self.replication.start()
     }
 
-    /// `now` with the wall clock that this node believes.
+    /// `now` with the wall clock that this node trusts.
     pub fn believed(&self, now: Now) -> Now {
         self.replication.believed(now)
     }
@@ -529,7 +529,7 @@ impl Node {
         self.replication.replica()
     }
 
-    /// The newest summary of each region. In a quiet cluster only the top's leader has them (H13).
+    /// The newest summary of each region. In a quiet cluster only the top-level leader has them (H13).
     pub fn summaries(&self) -> Vec<Summary> {
         self.replication.summaries(self.quiet.inbox.summaries().cloned())
     }

@@ -1,4 +1,4 @@
-//! News of checkpoints between the leaders of regions and the top's leader, and the global documents made of them (H4, H13).
+//! Checkpoint reports from region leaders to the top-level leader, and the global documents built from them (H4, H13).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,17 +20,17 @@ use crate::view::Liveness;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.
 const STALE_AFTER: u32 = 3;
-/// News may be this much later than they were announced.
+/// A report may arrive this much later than announced.
 const LATE_MAX: Duration = Duration::from_secs(30);
-/// News without an acknowledgement are sent again after this time.
+/// An unacknowledged report is resent after this time.
 const RETRY: Duration = Duration::from_secs(2);
-/// A new leader of the top waits this long for news of all living regions, so that its first estimates lack none.
+/// A new top-level leader waits this long for reports from all live regions, so that its first estimates are complete.
 const GATHER: Duration = Duration::from_secs(1);
-/// Most gateways that news pass.
+/// Hop limit for reports.
 const HOPS_MAX: usize = 16;
 
 impl Node {
-    /// Tells of a committed checkpoint of the region that this node leads.
+    /// Announces a committed checkpoint of the region that this node leads.
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>, checkpoint: CheckpointRef, document: &Document) {
         let summary = self.region.take_summary(checkpoint.index, checkpoint.taken_at.wall());
         let entry = (system::channel(system::CHECKPOINT), Value::of(&checkpoint));
@@ -45,7 +45,8 @@ impl Node {
         self.send_news(cx);
     }
 
-    /// Tells the region of the newest committed checkpoint, unless an entry does. The last leader's may have expired (W7).
+    /// Announces the newest committed checkpoint to the region, unless an entry already does. The previous leader's may
+    /// have expired (W7).
     pub(super) fn share_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let Some(document) = self.group().and_then(Group::committed) else { return };
         let region = self.params.region.clone();
@@ -61,7 +62,7 @@ impl Node {
         self.replication.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
 
-    /// Sends the region's news to the top's leader, if they are due.
+    /// Sends the region's report to the top-level leader, if due.
     pub(super) fn send_news(&mut self, cx: &mut Cx<'_>) {
         let is_metered = self.replication.is_metered();
         let sends = self.is_leader() && (is_metered || self.is_quiet());
@@ -160,7 +161,7 @@ impl Node {
         leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
     }
 
-    /// True if the next global document may wait: it would say nothing new, or news are about to come.
+    /// True if the next global document can wait: nothing has changed, or reports are about to arrive.
     fn may_wait(&mut self, cx: &mut Cx<'_>, regions: &BTreeMap<RegionId, RegionCheckpoint>, rules: u64) -> bool {
         let Some(top) = self.top().filter(|top| self.is_quiet() && !top.is_changing_regions()) else { return false };
         let header = top.accepted().header();

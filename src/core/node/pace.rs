@@ -1,4 +1,4 @@
-//! The pace of checkpoints. Each one wears out the disks of all voters, so they are rare unless somebody needs them.
+//! Checkpoint frequency. Each checkpoint wears the disks of all voters, so they are rare unless needed.
 //!
 //! Decides when the next one is due. What is in it, and who agrees to it, is decided elsewhere (see `region`).
 
@@ -53,8 +53,8 @@ impl Node {
         }
     }
 
-    /// A checkpoint of the region that this node leads is committed: the next one is due when the least patient gateway
-    /// wants it.
+    /// A checkpoint of the region that this node leads is committed: schedules the next by the shortest interval that
+    /// any gateway wants.
     pub(super) fn keep_pace(&mut self) {
         let members = self.replication.members_at_home().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();

@@ -21,7 +21,7 @@ impl Node {
         timeout: Duration,
         awaited: Vec<NodeId>,
     ) {
-        // It would know of nobody who is missing.
+        // Without a group, the node could not tell which gateways are missing.
         if self.group().is_none() {
             return refuse(cx, request, self.not_joined());
         }

@@ -1,4 +1,4 @@
-//! Routes queries to the gateway that is asked, and answers back the same way (Q1, Q2, Q4).
+//! Routes queries to the target gateway, and responses back along the same path (Q1, Q2, Q4).
 //!
 //! A query carries its route, so the gateways on the way remember nothing of it.
 
@@ -26,7 +26,7 @@ impl Node {
     #[inline(never)]
     pub(super) fn on_query_message(&mut self, cx: &mut Cx<'_>, link: LinkId, mut message: QueryMessage) {
         let Some(peer) = self.sessions.name_on(link) else { return };
-        // An outpost speaks for itself alone, and may only read.
+        // An outpost may only send on its own behalf, and may only read.
         let is_allowed = !self.is_outpost(peer)
             || match &mut message {
                 QueryMessage::Query(query) => {
@@ -69,7 +69,7 @@ impl Node {
         self.route_answer(cx, QueryAnswer { id: query.id, by: me, route: query.route, outcome: Outcome::Failed(why) });
     }
 
-    /// Passes an answer back. If its way is gone or full, the asker times out.
+    /// Forwards a response. If the return path is gone or congested, the requester times out.
     fn route_answer(&mut self, cx: &mut Cx<'_>, mut answer: QueryAnswer) {
         let Some(previous) = answer.route.pop() else {
             return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) });

@@ -1,5 +1,5 @@
-//! What keeps a cluster with regions quiet: who gets heartbeats when, which leaders are linked, where global documents come
-//! from, and who fetches them at all (H12, H14 to H16).
+//! Reduces idle traffic between regions: heartbeat timing, links between leaders, and which nodes fetch global
+//! documents from where (H12, H14 to H16).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,14 +31,14 @@ const FANOUT: usize = 8;
 /// Rounds of heartbeats are this many keepalive intervals apart.
 const IDLE_KEEPALIVES: u32 = 2;
 
-/// What this node keeps for that.
+/// This node's state for reducing idle traffic.
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     /// What this node has last published as its region's leader.
     pub claim: Option<LeaderClaim>,
     /// The `@top` with the newest checkpoint.
     pub top: Option<TopClaim>,
-    /// True if the region of the top's leader has had an election since that one was last heard.
+    /// True if the region of the top-level leader has had an election since that one was last heard.
     pub is_leader_deposed: bool,
     /// True if no reading of the region has changed since its last checkpoint was begun.
     pub awaits_change: bool,
@@ -59,7 +59,7 @@ impl Node {
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
     }
 
-    /// True if this node fetches every global document. Otherwise the top's leader answers for that ledger (H16).
+    /// True if this node fetches every global document. Otherwise the top-level leader answers for that ledger (H16).
     #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
         let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
@@ -83,7 +83,7 @@ impl Node {
         self.send_news(cx);
     }
 
-    /// Publishes that this node leads its region, unless it has said the same already.
+    /// Publishes this node's claim to lead its region, if it has changed.
     pub(super) fn publish_leader(&mut self, cx: &mut Cx<'_>) {
         let lead = self.region.lead();
         if !lead.leads {
@@ -102,14 +102,14 @@ impl Node {
         }
     }
 
-    /// A gateway says that it leads a region.
+    /// Handles a gateway's claim to lead a region.
     pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
         let was_quiet = self.is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group();
         let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
         let is_election = hierarchy.regions().leader(&claim.region).is_some_and(|known| known.term < claim.term);
-        // Whoever loses its region steps down at the top (H1).
+        // A node that loses its region's leadership steps down at the top (H1).
         self.quiet.is_leader_deposed |= is_of_top_leader && is_election;
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
@@ -119,13 +119,13 @@ impl Node {
         self.tick_top(cx);
     }
 
-    /// The top's leader, and its term.
+    /// The top-level leader, and its term.
     pub(super) fn top_claim(&self) -> Option<Claim> {
         let hierarchy = self.hierarchy.as_ref()?;
         let top = hierarchy.group();
         let claimed = hierarchy.regions().top_claim();
         let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
-        // A gateway that has lost its vote hears no heartbeat of later leaders.
+        // A gateway that has lost its vote gets no heartbeats from later leaders.
         let claimed =
             claimed.filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|it| it.term < claim.term));
         claimed.cloned().or(followed)
@@ -149,12 +149,12 @@ impl Node {
         if first.is_empty() { voters.regions().keys().take(PREFERRED).cloned().collect() } else { first }
     }
 
-    /// The place of our region among those that vote.
+    /// Our region's rank among the voting regions.
     fn rank(&self) -> Option<usize> {
         self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
     }
 
-    /// The leader of the region from which ours gets global documents, unless that is the top's leader (H15).
+    /// The leader of the region from which ours gets global documents, unless that is the top-level leader (H15).
     fn source(&self) -> Option<&NodeId> {
         if !self.passes_documents_on() {
             return None;

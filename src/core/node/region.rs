@@ -40,7 +40,7 @@ pub(super) struct Region {
     group: Option<Group>,
     /// The newest claim to lead each region.
     claims: VecMap<RegionId, (Term, NodeId)>,
-    /// What operators have asked since this node leads, until a document says it.
+    /// Operator requests to this leader that no document reflects yet.
     requested: VecMap<NodeId, Wish>,
     /// Nodes that never vote.
     non_voters: BTreeSet<NodeId>,
@@ -229,7 +229,7 @@ impl Region {
         self.plan_due = now + PLAN_INTERVAL;
     }
 
-    /// Number of living nodes of the region that do not vote.
+    /// Number of live nodes of the region that do not vote.
     pub fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
         let voters = self.group.as_ref().map(|group| group.voters());
         let votes = |member: &Member| voters.as_ref().is_some_and(|voters| voters.contains(&member.voter));

@@ -268,7 +268,7 @@ impl Node {
         ringing.into_iter().take(rules_report::RINGING_MAX).collect()
     }
 
-    /// What all gateways report of their rules, unread.
+    /// The rule reports of all gateways, not decoded.
     pub(super) fn rules_reports(&self) -> BTreeMap<NodeId, Value> {
         self.replica()
             .of_channel(rules_report::CHANNEL)

@@ -96,7 +96,7 @@ impl Rate {
 }
 
 impl Shortage {
-    /// Takes note of the time that has passed, and of what has come so far. Returns the entries a second.
+    /// Records the elapsed time and the counts so far. Returns entries per second.
     fn measure(&mut self, now: Mono, tree: SharedTreeState<'_>) -> u64 {
         let rate = self.entries.measure(now, tree.entries);
         let copies = self.copies.measure(now, tree.copies);
@@ -147,7 +147,7 @@ impl Shortage {
 }
 
 impl Node {
-    /// The node is woken this much too late.
+    /// Records the node's scheduling lag.
     pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, by: Duration) {
         self.replication.on_behind(by);
         let tree = self.replication.shared_tree(cx.now.mono);
@@ -158,7 +158,7 @@ impl Node {
         }
     }
 
-    /// Called once a second. The first living voter becomes the root if there is none, and the root decides.
+    /// Called once a second. The first live voter becomes the root if there is none, and the root decides.
     pub(super) fn check_shared_tree(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.replication.recall_shared_tree(cx);
@@ -245,7 +245,7 @@ impl Node {
         }
     }
 
-    /// True if the region has so many living gateways, and all of them pass marked entries on.
+    /// True if the region has so many live gateways, and all of them pass marked entries on.
     fn can_share_a_tree(&self, members_min: usize) -> bool {
         let living = self.replication.members().filter(|(node, info)| self.is_alive_in_region(node, info));
         let able: Option<usize> = living.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();

@@ -91,7 +91,7 @@ impl Node {
                     let is_history = key.channel.as_str() == system::HISTORY;
                     self.alerting.recall(&key.channel, &entry.value);
                     self.replication.on_own_origin(cx, key, entry, self.region.part());
-                    // After our clock was set back, others give us back what we said before that: say it anew.
+                    // After our clock was set back, peers return the entry published before that: republish it.
                     if is_history {
                         self.publish_chains(cx);
                     }
@@ -153,11 +153,11 @@ impl Node {
                 self.replication.on_suspicion(cx, &key.origin, entry.stamp, node, suspicion);
             }
             SystemValue::Reading(_) | SystemValue::Summary(_) | SystemValue::Health(_) => {}
-            // The leader looks for them when it judges.
+            // The leader reads these when it evaluates alarms.
             SystemValue::Alarms(_) | SystemValue::Told(_) | SystemValue::Tell(_) | SystemValue::Unknown => {}
-            // Outputs look for them when they send.
+            // Outputs read these when they send.
             SystemValue::Serving(_) => {}
-            // So do those who wait for one, and who give them.
+            // Read on demand by nodes that request or grant a restart lease.
             SystemValue::Turn(_) => {}
         }
     }
@@ -170,7 +170,7 @@ impl Node {
         self.take_back_future(cx);
     }
 
-    /// Publishes own entries again whose stamps are ahead of the clock that this node believes now.
+    /// Republishes own entries whose stamps are ahead of the trusted clock.
     pub(super) fn take_back_future(&mut self, cx: &mut Cx<'_>) {
         if let Some(taken) = self.replication.take_back_future(cx) {
             self.region.take_back_readings();

@@ -25,7 +25,7 @@ impl Node {
         self.hear_top(cx, &sender.node, message);
     }
 
-    /// Hands a message to the top group. `sender` has passed it on, or has said it.
+    /// Hands a message to the top group. `sender` is its relay or its author.
     fn hear_top(&mut self, cx: &mut Cx<'_>, sender: &NodeId, message: AgreementMessage) {
         let Some(term) = self.top().map(|top| top.hard().term) else { return };
         let is_of_leader = match &message {

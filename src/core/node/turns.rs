@@ -1,9 +1,8 @@
-//! Turns: the gateways of a region restart one after another, although all are asked to in the same minute.
+//! Restart leases: the gateways of a region restart one at a time, even if all are asked to in the same minute.
 //!
-//! Who wants to restart says so under a number, and the region's leader gives the turn to one at a time (U1), while the other
-//! voters suffice without it (U2). A number counts for a while only, and a new leader waits for longer than that, since it does
-//! not know to whom the one before gave the turn (U3). Nothing of this is written to disk: whoever has forgotten its turn
-//! asks again.
+//! A gateway publishes a numbered request, and the region's leader grants the lease to one at a time (U1), provided the
+//! other voters form a quorum (U2). A number expires, and a new leader waits longer than that, since it does not know
+//! which lease its predecessor granted (U3). Nothing is persisted: a gateway that has lost its lease requests it again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,39 +18,40 @@ use crate::system;
 use crate::system::{NodeInfo, Turn};
 use crate::time::Mono;
 
-/// A turn ends after this time, also if its gateway has not come back. So long is a missing voter waited for.
+/// A lease expires after this time, even if its gateway has not returned. Also how long to wait for a missing voter.
 pub const TURN_MAX: Duration = Duration::from_secs(120);
-/// Who gets no turn within this time is refused, and runs on. It begins anew whenever another gets one.
+/// A request not granted within this time is refused, and the gateway keeps running. Each grant to another gateway
+/// resets the timer.
 const TURN_TIMEOUT: Duration = Duration::from_secs(300);
-/// The following are in election timeouts: a number is replaced by a new one.
+/// When a request number is renewed. This and the following constants are in election timeouts.
 const RENEWED: u32 = 4;
-/// It counts no more.
+/// When a request number expires.
 const VALID: u32 = 10;
-/// A new leader gives its first turn.
+/// When a new leader grants its first lease.
 const BEGINS: u32 = 16;
 
-/// What this node knows of turns.
+/// This node's restart lease state.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
-    /// The clients that wait for ours, and since when.
+    /// The clients waiting for our lease, and since when.
     waiting: Vec<(RequestId, Mono)>,
-    /// The numbers under which we asked for it lately, and when.
+    /// The numbers and times of our recent requests.
     requests: Vec<(u32, Mono)>,
-    /// Who had it when we looked last.
+    /// The lease holder at the last check.
     last: Option<(NodeId, u32)>,
-    /// When we got it, until others know that we are back, or have not used it.
+    /// When we got the lease. Set until peers know that we are back or have not used it.
     took: Option<Mono>,
     /// What we know as the region's leader.
     lead: Option<Lead>,
 }
 
-/// What the leader of a region knows of its turns.
+/// The region leader's lease state.
 #[derive(Debug)]
 struct Lead {
     since: Mono,
-    /// Who has the turn, under which number, and since when.
+    /// The lease holder, its request number, and the time of the grant.
     given: Option<(NodeId, u32, Mono)>,
-    /// Since when each voter is offline, and each other gateway that went offline while it asked for a turn.
+    /// Since when each voter, and each other gateway with a pending request, has been offline.
     missing: BTreeMap<NodeId, Mono>,
 }
 
@@ -66,7 +66,7 @@ impl Node {
         self.tick_restart_leases(cx);
     }
 
-    /// Does what is due about turns: called every second.
+    /// Does the due work on restart leases. Called every second.
     pub(super) fn tick_restart_leases(&mut self, cx: &mut Cx<'_>) {
         self.tick_own_restart_lease(cx);
         if !self.is_leader() {
@@ -74,7 +74,7 @@ impl Node {
             return;
         }
         self.give_turns(cx);
-        // The leader need not wait for news of its own turn.
+        // The leader need not wait to be notified of its own lease.
         self.tick_own_restart_lease(cx);
     }
 
@@ -83,7 +83,7 @@ impl Node {
         entry.and_then(|entry| entry.value.read().ok()).unwrap_or_default()
     }
 
-    /// The gateways of this region that wait for a turn or have one.
+    /// The gateways of this region that await or hold a restart lease.
     fn turn_requesters(&self) -> Vec<NodeId> {
         let is_in_region = |node: &NodeId| {
             let entry = self.replica().get(&Key::new(node.clone(), system::node_channel()));
@@ -122,7 +122,7 @@ impl Node {
             return;
         }
         if self.turns.waiting.is_empty() {
-            // Who has just begun anew is equal to the others first.
+            // A gateway that has just restarted must first catch up with its peers.
             let is_back =
                 self.replication.converged().is_none_or(|part| part >= 1.0) && self.replication.start().is_some();
             if own.asks.is_some() && is_back {
@@ -154,7 +154,7 @@ impl Node {
         let Some(voters) = self.region.group().map(Group::voters) else { return };
         let lead = self.turns.lead.get_or_insert_with(|| Lead { since: now, given: None, missing: BTreeMap::new() });
         let is_alive = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
-        // A requester that is offline may have got its turn from an earlier leader.
+        // An offline requester may have a lease from an earlier leader.
         let away = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_alive(node));
         let away = away.map(|node| (node.clone(), lead.missing.get(node).copied().unwrap_or(now)));
         lead.missing = away.collect();
@@ -164,7 +164,8 @@ impl Node {
         let missing = voters.iter().filter(|voter| !is_alive(&voter.node)).count();
         let own = self.turn_of(&self.me.node);
         if let Some((to, number, at)) = given {
-            // It may have asked again before it heard of its turn, and can take that while the first number is valid.
+            // The gateway may have renewed its request before it saw the grant, which it can use while the first number
+            // is valid.
             let asks = self.turn_of(&to).asks;
             let may_take = asks.is_some() && now < at + self.timeouts(VALID);
             // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.
@@ -175,8 +176,7 @@ impl Node {
         }
         let is_alone = members.len() == 1;
         let may_give = !is_awaited && (is_alone || now >= since + self.timeouts(BEGINS));
-        // Without the one that restarts, the others must still be most. Where they are too few even when all are there, no order
-        // helps.
+        // The remaining voters must form a majority. If they cannot even when all are alive, the order does not matter.
         let suffice = |node: &NodeId| {
             let alive = voters.len() - missing;
             let votes = voters.iter().any(|voter| voter.node == *node);

@@ -1,4 +1,4 @@
-//! The end of an upgrade. Until somebody says that it is finished, stores stay as the version before can read them.
+//! Finishing an upgrade. Until an operator finishes it, stores stay readable by the previous version.
 
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
@@ -11,7 +11,7 @@ use crate::system;
 use crate::system::Upgrade;
 
 impl Node {
-    /// Tells all gateways that nobody goes back. One that has not been upgraded would be left behind.
+    /// Announces to all gateways that there will be no rollback. One that has not been upgraded would be left behind.
     pub(super) fn on_finish_upgrade(&mut self, cx: &mut Cx<'_>, request: RequestId) {
         let outdated = self.members_without_newest_layout();
         if !outdated.is_empty() {
@@ -25,7 +25,7 @@ impl Node {
     }
 }
 
-/// Somebody has finished an upgrade. A store that has the newest layout stays as it is.
+/// An upgrade was finished. A store with the newest layout is unchanged.
 pub(super) fn finish_upgrade(cx: &mut Cx<'_>, upgrade: &Upgrade) {
     if upgrade.finished >= LAYOUT {
         cx.write(vec![Record::UpgradeFinished]);

@@ -38,7 +38,7 @@ impl Node {
         }
     }
 
-    /// How this node is doing itself.
+    /// This node's own health.
     pub fn condition(&self, now: Now) -> Condition {
         let (clock_offset_ms, clock_unused) = self.replication.clock_offset();
         let groups = self.group().into_iter().chain(self.top());
@@ -245,7 +245,7 @@ impl Node {
     }
 }
 
-/// What people call each region: the word of the node that started last counts.
+/// The display label of each region. The most recently started node wins.
 fn labels(members: &[(&NodeId, NodeInfo)]) -> BTreeMap<RegionId, String> {
     let announced =
         members.iter().filter_map(|(_, info)| Some((info.start, &info.region, info.region_label.as_ref()?)));

@@ -121,7 +121,7 @@ fn unsigned(text: &str) -> Cut<'_> {
 pub(super) fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
     let is_end = |byte: &u8| (*byte == b'"') | (*byte == b'\\') | (*byte < 0x20);
     let bytes = &text.as_bytes()[..text.len().min(bytes_max + 1)];
-    // Without an early end, a whole block is looked at by one instruction.
+    // Without an early exit, one instruction checks a whole block.
     let is_within = |block: &&[u8; BLOCK]| !block.iter().fold(false, |ends, byte| ends | is_end(byte));
     let within = bytes.as_chunks().0.iter().take_while(is_within).count() * BLOCK;
     let end = within + bytes[within..].iter().position(is_end)?;

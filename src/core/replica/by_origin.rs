@@ -1,4 +1,4 @@
-//! The shelves of all origins: found by hash for each entry that comes, and listed in the order of their names.
+//! The entries of all origins: looked up by hash for each incoming entry, and listed in name order.
 
 use std::cell::Cell;
 
@@ -6,13 +6,13 @@ use crate::id::NodeId;
 use crate::lookup::Lookup;
 use crate::replica::origin_entries::OriginEntries;
 
-/// A shelf for each origin.
+/// The `OriginEntries` of each origin.
 #[derive(Debug, Default)]
 pub(super) struct ByOrigin {
     all: Lookup<NodeId, OriginEntries>,
     /// Positions in `all`, in the order of the origins' names.
     order: Vec<u32>,
-    /// The position found last: each entry needs its shelf several times.
+    /// The position found last: each entry looks up its origin several times.
     last: Cell<usize>,
 }
 
@@ -25,12 +25,12 @@ impl ByOrigin {
         self.position(origin).map(|at| self.all.value_at(at))
     }
 
-    /// The shelf of an origin, with the name as it is held here.
+    /// An origin's entries, with the stored copy of its name.
     pub fn get_key_value(&self, origin: &NodeId) -> Option<&(NodeId, OriginEntries)> {
         self.position(origin).map(|at| &self.all.items()[at])
     }
 
-    /// Adds an empty shelf for an origin that has none.
+    /// Adds a new origin without entries.
     pub fn add(&mut self, origin: &NodeId) -> &mut OriginEntries {
         self.order.insert(self.rank(origin), self.all.count() as u32);
         self.all.insert(origin.clone(), OriginEntries::default());
@@ -46,7 +46,7 @@ impl ByOrigin {
         self.all.remove(origin);
     }
 
-    /// All shelves in the order of names.
+    /// All origins in name order.
     pub fn iter(&self) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.from(None)
     }
@@ -56,7 +56,7 @@ impl ByOrigin {
         self.order[first.map_or(0, |first| self.rank(first))..].iter().map(|at| &self.all.items()[*at as usize])
     }
 
-    /// All shelves as they lie in memory, which is the quickest way through them.
+    /// All origins in memory order, which is the fastest to iterate.
     pub fn unsorted(&self) -> &[(NodeId, OriginEntries)] {
         self.all.items()
     }

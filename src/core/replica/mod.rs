@@ -83,8 +83,8 @@ struct Hidden {
 
 impl Hidden {
     fn covers(&self, entry: &Entry, retain: Duration) -> bool {
-        // A released node publishes a reading again when it is two fifths of `retain` old. Whoever writes the same
-        // reading sooner means it.
+        // A released version republishes a reading at two fifths of `retain`. An earlier repetition is a deliberate
+        // write.
         let is_repeated = || {
             entry.stamp.wall() >= self.up_to.wall() + retain / 3
                 && self.time.is_some()
@@ -96,7 +96,7 @@ impl Hidden {
 
 /// A sketch that is not empty has at least this many symbols.
 const SYMBOLS_MIN: usize = 64;
-/// To ask the filter of a shelf for more fingerprints than these takes longer than a look at its entries.
+/// Beyond this many fingerprints, scanning an origin's entries is faster than querying its filter.
 const FILTERED_FOR_MAX: usize = 128;
 /// Entries expire in this many batches within `retain`, since going through all of them costs time.
 const EXPIRY_BATCHES: u64 = 256;
@@ -248,7 +248,7 @@ impl Replica {
         self.fingerprints_on(share, |_| true)
     }
 
-    /// The same without the newest entries of some shelves.
+    /// The same without the newest entries of some origins.
     fn fingerprints_on(
         &self,
         share: Share,
@@ -264,8 +264,8 @@ impl Replica {
         newest.chain(self.last_global.iter().map(|(key, (fingerprint, entry))| (*fingerprint, key.borrowed(), entry)))
     }
 
-    /// The entries with the `wanted` fingerprints (in rising order), in key order. Looks at all shelves: a table to find them by
-    /// would cost each new entry more than it saves the few repairs.
+    /// The entries with the `wanted` fingerprints (ascending), in key order. Scans all origins: an index would cost
+    /// more on each insert than it saves in the rare repairs.
     pub fn with_fingerprints(&self, share: Share, wanted: &[u64]) -> Vec<(KeyRef<'_>, &Entry)> {
         let mut likely = [false; 256];
         wanted.iter().for_each(|print| likely[usize::from(*print as u8)] = true);
@@ -407,7 +407,7 @@ impl Replica {
         self.held(&key).is_some_and(|entry| self.hides(key.borrowed(), entry))
     }
 
-    /// A channel is forgotten, as somebody `published_at` at this time.
+    /// Hides a channel, by a forget entry published at `published_at`.
     fn hide(&mut self, forget: ForgetChannel, published_at: Wall) {
         let ForgetChannel { origin, channel, up_to, time } = forget;
         let published_at = published_at.max(up_to.wall());
@@ -486,7 +486,7 @@ impl Replica {
         self.put(key, entry, slot);
     }
 
-    /// Adds an entry at the place that was found for it.
+    /// Inserts an entry at its slot.
     fn put(&mut self, key: Key, entry: Entry, slot: Slot) {
         if key.channel.as_str().starts_with(system::FORGET_CHANNEL)
             && let Ok(SystemValue::ForgetChannel(forget)) = system::understand(&key.channel, &entry.value)
@@ -573,7 +573,7 @@ impl Share {
     }
 }
 
-/// A place in a stream of all entries.
+/// A position in a stream of all entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
     /// True while system channels are sent, which come first.
@@ -588,7 +588,7 @@ impl Cursor {
         Self { system: true, after: None }
     }
 
-    /// The place after `key`.
+    /// The position after `key`.
     pub fn after(key: KeyRef<'_>) -> Self {
         Self { system: key.channel.is_system(), after: Some(key.to_key()) }
     }

@@ -25,9 +25,9 @@ pub(super) struct Item {
 pub(super) struct OriginEntries {
     /// Rows of at most [`ITEMS_MAX`] items, none of them empty, in the order of channels.
     rows: SmallVec<[Vec<Item>; 1]>,
-    /// The place found last. Channels are mostly looked for in order, and the next one is near.
+    /// The slot found last. Channels are mostly looked up in order, so the next one is near.
     last: Cell<(u32, u32)>,
-    /// Bloom filter of the items' fingerprints. It lets a search for fingerprints skip most small shelves.
+    /// Bloom filter of the items' fingerprints. It lets a search skip most origins with few entries.
     filter: u64,
 }
 
@@ -36,7 +36,7 @@ pub(super) type Slot = Result<(usize, usize), (usize, usize)>;
 
 /// Largest number of items in a row. A new item moves at most this many others.
 const ITEMS_MAX: usize = 128;
-/// Number of items that are tried from the place found last, before a search.
+/// Number of items tried from the slot found last, before a search.
 const NEAR: usize = 3;
 /// Most items for which the filter is kept. More would set nearly all of its bits.
 const FILTERED_MAX: usize = 16;
@@ -59,7 +59,7 @@ impl OriginEntries {
         self.find(channel).ok().map(|slot| self.at(slot))
     }
 
-    /// The item at a place that was found.
+    /// The item at an occupied slot.
     pub fn at(&self, (row, at): (usize, usize)) -> &Item {
         &self.rows[row][at]
     }
@@ -73,7 +73,7 @@ impl OriginEntries {
         first.iter().chain(self.rows.iter().skip(row + 1).flatten())
     }
 
-    /// Puts an item at the place that [`OriginEntries::find`] has returned. Returns the item that it replaces.
+    /// Puts an item at the slot that [`OriginEntries::find`] returned. Returns the replaced item.
     pub fn put(&mut self, slot: Slot, item: Item) -> Option<Item> {
         let old = match slot {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
@@ -108,7 +108,7 @@ impl OriginEntries {
         taken
     }
 
-    /// Finds the place of a channel.
+    /// Finds the slot of a channel.
     pub fn find(&self, channel: &Channel) -> Slot {
         let (row, at) = self.last.get();
         let row = row as usize;
@@ -180,7 +180,7 @@ impl OriginEntries {
     }
 }
 
-/// The three bits that a fingerprint sets in the filter of a shelf.
+/// The three bits that a fingerprint sets in an origin's filter.
 pub(super) fn bits_of(fingerprint: u64) -> u64 {
     (1 << (fingerprint % 64)) | (1 << ((fingerprint >> 6) % 64)) | (1 << ((fingerprint >> 12) % 64))
 }

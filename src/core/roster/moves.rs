@@ -69,7 +69,7 @@ impl<'a> Keys<'a> {
         Self { by_node, founders }
     }
 
-    /// A key that is bound to no region came into that of the gateway which let it in.
+    /// A key without a region belongs to the region of the gateway that admitted it.
     fn region(&self, mut line: &'a Line) -> Option<&'a RegionId> {
         loop {
             let assignment = line.place()?;

@@ -6,7 +6,7 @@ use super::SeriesError;
 #[derive(Default)]
 pub struct Writer {
     bytes: Vec<u8>,
-    /// Bits that do not fill a word yet, in its lowest places. What stands above them is shifted out later.
+    /// Bits that do not fill a word yet, in the low positions. Higher bits are shifted out later.
     buffered: u64,
     count: u32,
 }
@@ -53,7 +53,7 @@ pub fn number_width(value: u64) -> u64 {
 
 /// Takes bytes and gives back the numbers.
 ///
-/// Behind the end are only zeros: whoever reads asks [`Reader::check`] once, after a bounded number of them.
+/// Reads past the end return zeros. The caller calls [`Reader::check`] once, after a bounded number of reads.
 pub struct Reader<'a> {
     bytes: &'a [u8],
     /// Bits read so far.
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
         ones
     }
 
-    /// Tells whether all that was read was there.
+    /// Checks that no read went past the end.
     ///
     /// # Errors
     /// [`SeriesError::Cut`] if the bytes ended before.

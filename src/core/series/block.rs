@@ -1,4 +1,5 @@
-//! The header of a sealed block: it names the block before and the payload, which can go while the proof stands.
+//! The header of a sealed block. It has the hashes of the previous block and of the payload, so the payload can be
+//! pruned without breaking the proof.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,14 +18,14 @@ pub enum Kind {
     Hour,
 }
 
-/// What a block says of itself. Field order is the order of the bytes, from which its id is made.
+/// A block's metadata. Fields are serialized in this order, and the id is computed from those bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// The gateway that sealed it.
     pub node: NodeId,
     /// The store it was sealed in, which has one chain of blocks.
     pub store: StoreId,
-    /// Its place in that chain; the first is 1.
+    /// Its number in that chain; the first is 1.
     pub number: u64,
     /// Id of the block before; of the first, [`Header::no_parent`].
     pub parent: Hash,

@@ -1,34 +1,34 @@
-//! A column of whole numbers, written as what is left of each when it is guessed from those before it.
+//! A column of integers, encoded as residuals of a prediction from the preceding ones.
 //!
-//! The numbers become multiples of the largest step that divides all their distances from the first one. Of three ways
-//! to guess, the one that leaves least is taken. What is left is written in Golomb's code for powers of two (Rice and
-//! Plaunt, 1971), whose parameter is chosen anew every [`CHUNK`] numbers. Columns that do not change end after their
-//! first number, so it costs next to nothing that every channel has some.
+//! The numbers become multiples of the largest step that divides all their distances from the first. Of three
+//! predictors, the one with the smallest residuals is used. Residuals are Golomb-Rice coded (Rice and Plaunt, 1971),
+//! with a new parameter every [`CHUNK`] numbers. A constant column ends after its first number, so it costs almost
+//! nothing that every channel has some.
 //!
-//! All sums wrap: any numbers come back, and bytes that nobody wrote make wrong numbers, never a panic.
+//! All arithmetic wraps: any numbers round-trip, and corrupt bytes give wrong numbers, never a panic.
 
 use super::SeriesError;
 use super::bits::{Reader, Writer, number_width};
 
 /// Numbers that share one parameter.
 const CHUNK: usize = 64;
-/// The parameter of a chunk in which nothing is left of any number.
+/// The parameter of a chunk whose residuals are all zero.
 const NOTHING: u32 = 63;
 /// So many ones mean that a number written in full follows: one that lies far outside of its chunk.
 const ESCAPE: u32 = 16;
 
-/// How a number is guessed.
+/// How a number is predicted.
 #[derive(Clone, Copy)]
 enum Guess {
-    /// As far from the one before as usual: regular times, slow changes.
+    /// A constant delta: regular times, slow changes.
     Step(i64),
-    /// As far from the one before as that was from its own: steady rises.
+    /// The previous delta again: steady rises.
     Trend,
     /// Always the same: noise about a level.
     Level(i64),
 }
 
-/// A column, ready to be written. Its length is known to whoever reads it.
+/// A column, ready to be written. The reader must know its length.
 pub struct Column {
     first: i64,
     /// What all distances from the first are multiples of; 0 if all numbers are equal.
@@ -106,7 +106,7 @@ pub fn put(numbers: &[i64], bits: &mut Writer) {
     }
 }
 
-/// Reads a column of `count` numbers, for which it allocates: whoever asks has bounded them.
+/// Reads a column of `count` numbers. Allocates for them, so the caller must bound `count`.
 ///
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are no column.
@@ -158,7 +158,7 @@ impl Guess {
     }
 }
 
-/// What each number but the first differs from its guess.
+/// The residual of each number but the first.
 fn rests(multiples: &[i64], guess: Guess) -> Vec<u64> {
     let mut last_step = 0i64;
     let rest = |pair: &[i64]| {

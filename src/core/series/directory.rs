@@ -192,7 +192,7 @@ fn put_table(table: &[Vec<i64>], bits: &mut Writer) {
     table.iter().for_each(|column| column::put(column, bits));
 }
 
-/// Reads a table of at most `max` rows, whose numbers are places or lengths.
+/// Reads a table of at most `max` rows, whose numbers are indexes or lengths.
 fn take_table<const N: usize>(bits: &mut Reader, max: usize) -> Result<Vec<[usize; N]>, SeriesError> {
     let rows = usize::try_from(bits.take_number()).ok().filter(|rows| *rows <= max).ok_or(SeriesError::Cut)?;
     let mut table = vec![[0; N]; rows];

@@ -1,7 +1,7 @@
-//! What is summed up next: the minutes of a day once it is over, and the hours of thirty days.
+//! Rollup scheduling: a day's minutes once it is over, and the hours of thirty days.
 //!
-//! Late readings make sums outdated, and those are then made anew. So nobody has to remember what was summed up: a block
-//! of sums covers all blocks with lower numbers.
+//! Late readings outdate rollups, which are then recomputed. No record of past rollups is needed: a rollup block covers
+//! all blocks with lower numbers.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::time::Wall;
 /// A block, as far as it matters here.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
-    /// Its place in the chain.
+    /// Its number in the chain.
     pub number: u64,
     /// What it holds.
     pub kind: Kind,
@@ -23,7 +23,7 @@ pub struct Mark {
     pub count: u64,
 }
 
-/// A time that is to be summed up.
+/// A time range that is due for a rollup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
     /// Into rows of this length.
@@ -34,14 +34,14 @@ pub struct Due {
     pub to: Wall,
 }
 
-/// How something is summed up.
+/// The rule for one rollup level.
 struct Rule {
     kind: Kind,
-    /// It is made of these.
+    /// The kind of its input blocks.
     of: Kind,
-    /// What is covered as a whole or not at all, in milliseconds.
+    /// The interval that is covered entirely or not at all, in milliseconds.
     slot: u64,
-    /// What must be over, in milliseconds.
+    /// The period that must have ended, in milliseconds.
     group: u64,
     /// Samples or rows that go into one block at most, if they are of several slots. So memory stays bounded.
     count_max: u64,
@@ -50,14 +50,14 @@ struct Rule {
 const HOUR: u64 = 3_600_000;
 const DAY: u64 = 24 * HOUR;
 const MONTH: u64 = 30 * DAY;
-/// Samples of several days that are summed up together, at most.
+/// Maximum number of samples from several days in one rollup.
 const SPARSE_COUNT: u64 = 16_000;
 const RULES: [Rule; 2] = [
     Rule { kind: Kind::Minute, of: Kind::Raw, slot: HOUR, group: DAY, count_max: 500_000 },
     Rule { kind: Kind::Hour, of: Kind::Minute, slot: DAY, group: MONTH, count_max: 3_000_000 },
 ];
 
-/// The newest blocks that say something of a slot.
+/// The newest blocks with data for a slot.
 #[derive(Default)]
 struct Slot {
     newest: u64,

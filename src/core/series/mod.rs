@@ -1,6 +1,6 @@
-//! Readings over time: samples as they were taken, rows that sum them up, and the blocks that both are sealed in.
+//! Time series: raw samples, rollup rows, and the blocks in which both are sealed.
 //!
-//! Here is only what a history is and how it is written down. Who keeps it, and where, is decided elsewhere.
+//! This module only defines the data and its encoding. Placement and storage are decided elsewhere.
 //!
 //! Invariant: what was packed comes back bit for bit, in this version and in all later ones.
 
@@ -52,7 +52,8 @@ pub type Series = BTreeMap<Source, Vec<Sample>>;
 /// Rows of each channel: ascending, one for each minute or hour.
 pub type Table = BTreeMap<Source, Vec<Row>>;
 
-/// Why bytes are no history. Nothing came of them; fetch the block from another keeper, unless its format is unknown.
+/// Why bytes cannot be decoded. Nothing was returned; fetch the block from another replica, unless its format is
+/// unknown.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SeriesError {
     /// Written by a later version of this program, which can read it.

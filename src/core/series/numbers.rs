@@ -1,8 +1,8 @@
 //! Columns of floating-point numbers, each of which comes back bit for bit.
 //!
-//! Sensors say decimals, so the numbers become integers at the smallest power of ten at which all of them are whole.
-//! Where there is none, their bits are the integers. If few different ones occur, and far apart, each is written once,
-//! and the column holds their ranks: what a converter of few bits says through a formula.
+//! Sensors report decimals, so numbers are scaled by the smallest power of ten that makes all of them integers. If
+//! there is none, their bits are used. If there are few distinct values, far apart, each is written once and the column
+//! holds their ranks. That suits a low-resolution converter followed by a formula.
 
 use super::SeriesError;
 use super::bits::{Reader, Writer};
@@ -15,8 +15,8 @@ const BITS: u64 = 15;
 /// Up to here every whole number is exact, and so is half of one.
 const WHOLE_MAX: f64 = (1u64 << 52) as f64;
 
-/// Writes columns of one length that belong together: of all but the first, how far each number is from the first's.
-/// Whoever reads them knows how many there are.
+/// Writes related columns of equal length, all but the first as differences from the first. The reader must know their
+/// number.
 pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     if columns[0].is_empty() {
         return;
@@ -38,7 +38,7 @@ pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     }
 }
 
-/// Reads columns of `count` numbers, for which it allocates: whoever asks has bounded them.
+/// Reads columns of `count` numbers. Allocates for them, so the caller must bound `count`.
 ///
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are no numbers.
@@ -115,8 +115,7 @@ pub fn rounded(number: f64, decimals: usize) -> Option<f64> {
     (moved.abs() < WHOLE_MAX).then(|| moved.round() / ten)
 }
 
-/// The different integers in order, the place of each in that column, and how many there are; `None` if that cannot be
-/// shorter.
+/// The distinct integers in order, each input's rank among them, and their count; `None` if that cannot be shorter.
 fn ranked(integers: &[i64]) -> Option<(Column, Column, usize)> {
     if integers.len() < 4 {
         return None;

@@ -102,7 +102,7 @@ pub fn count(bytes: &[u8]) -> usize {
     columns.fold(0usize, |sum, [records, _]| sum.saturating_add(*records)).min(records_max(bytes.len()))
 }
 
-/// Judges channels by their names.
+/// Selects channels by name.
 pub fn named(
     mut wanted: impl FnMut(&NodeId, &Channel) -> bool,
 ) -> impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError> {
@@ -169,7 +169,7 @@ pub fn channels<R: Record>(
     Ok(all.filter_map(move |index| read(index).transpose()))
 }
 
-/// Reads what one channel had to say at these times.
+/// Reads one channel's records at these times.
 fn take_records<R: Record>(bytes: &[u8], times: &[i64], labels: &[Label<SmolStr>]) -> Result<Vec<R>, SeriesError> {
     let mut bits = Reader::new(bytes);
     let numbers = column::take(&mut bits, times.len())?;

@@ -1,4 +1,4 @@
-//! Reading many payloads with the same channels, as the pieces of a tail: each name is understood and judged once.
+//! Reads many payloads with the same channels, such as the segments of a tail. Each name is parsed and filtered once.
 
 use smol_str::SmolStr;
 

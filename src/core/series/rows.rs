@@ -1,4 +1,4 @@
-//! Rows: what a minute or an hour of samples comes to.
+//! Rows: rollups of a minute or an hour of samples.
 //!
 //! Hours are always made from minutes, so that they are the same whether the samples are still there or not.
 
@@ -33,21 +33,21 @@ impl Span {
     }
 }
 
-/// What a channel said within a minute or an hour.
+/// A channel's rollup for a minute or an hour.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Row {
     /// Its beginning.
     pub from: Wall,
     /// Samples that count for nothing else here: not good, or in a unit that cannot be converted into the last one.
     pub missing: u64,
-    /// What the others come to; `None` if there are none.
+    /// The summary of the other samples; `None` if there are none.
     pub values: Option<Summary>,
     /// `None` in rows of released versions.
     #[doc(hidden)]
     pub detail: Option<Detail>,
 }
 
-/// Good values, summed up in the unit of the last one.
+/// The aggregate of the good values, in the unit of the last one.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
     /// How many there are; never 0 in a stored row.
@@ -66,13 +66,13 @@ pub struct Summary {
     pub unit: Option<SmolStr>,
 }
 
-/// Sums up samples, which must be in order. Values hold for the default `ttl`.
+/// Rolls up sorted samples. Values hold for the default `ttl`.
 pub fn rows(samples: &[Sample], span: Span) -> Vec<Row> {
     rows_by(samples, span, Profile::default())
 }
 
-/// Sums up rows, which must be in order: hours from minutes. Several of one minute become one, so late readings can be
-/// added to a row whose samples are gone.
+/// Rolls up sorted rows: hours from minutes. Rows of the same minute are merged, so late readings can be added to a row
+/// whose samples are gone.
 pub fn coarser(rows: &[Row], span: Span) -> Vec<Row> {
     coarser_by(rows, span, Profile::default())
 }
@@ -134,8 +134,8 @@ pub fn coarser_by(rows: &[Row], span: Span, profile: Profile) -> Vec<Row> {
     rows.chunk_by(|a, b| span.start(a.from) == span.start(b.from)).map(joined).collect()
 }
 
-/// Adds the rows of another chain. If both have one of the same time, that of more samples stays: chains tell the same,
-/// but one may have missed some.
+/// Adds the rows of another chain. Of two rows for the same time, the one with more samples wins: the chains have the
+/// same data, but one may have gaps.
 pub fn fuller(into: &mut Table, other: Table) {
     for (source, rows) in other {
         let all = into.entry(source).or_default();

@@ -9,8 +9,8 @@ use super::{Dated, SeriesError, numbers};
 use crate::reading::{Quality, Reading};
 use crate::time::Wall;
 
-/// What a sensor said at one time. The fields mean what they do in a [`Reading`]; what describes the sensor rather than
-/// the moment is left out.
+/// A sensor's reading at one time. The fields are those of [`Reading`], without the ones that describe the sensor
+/// itself.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
     /// When the sensor was read.
@@ -21,7 +21,7 @@ pub struct Sample {
     pub sigma: Option<f64>,
     /// Unit as people write it.
     pub unit: Option<SmolStr>,
-    /// Whether the source stood behind the value.
+    /// Whether the source considered the value valid.
     pub quality: Quality,
     /// Why the quality is not good.
     pub note: Option<SmolStr>,

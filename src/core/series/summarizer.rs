@@ -1,4 +1,4 @@
-//! Sums up samples and rows over a span of time.
+//! Aggregates samples and rows over a span of time.
 //!
 //! A good value holds until the next sample, and for its `ttl` at most, unless it is that of a switch. One with a
 //! statistical mark counts as good, and the row says how many there are. Means are weighted by that time, so it does not
@@ -25,7 +25,7 @@ const PLAUSIBLE_BELOW: f64 = 0.5;
 /// Weights are multiplied by this, which is exact, so that sums of the largest numbers stay finite.
 const WEIGHT: f64 = 1.0 / (1u64 << 44) as f64;
 
-/// How the values of a channel are summed up.
+/// How the values of a channel are aggregated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Profile {
     pub ttl_ms: u64,

@@ -1,4 +1,4 @@
-//! Links that break again and again, though the peers live.
+//! Detects flapping links to live peers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::time::Mono;
 
 /// Breaks are counted over this time.
 const WINDOW: Duration = Duration::from_secs(60);
-/// A restart, or a short outage, breaks a link once or twice. So many breaks within [`WINDOW`] are a fault of the way.
+/// A restart or short outage breaks a link once or twice. This many breaks within [`WINDOW`] indicate a network fault.
 const MANY: usize = 5;
 
 /// When the links to each peer broke lately.

@@ -1,4 +1,4 @@
-//! Which other gateways were refused lately, and why: for the log, which says it once for each, and for `status`.
+//! Recently refused gateways and the reasons: for the log, once per gateway, and for `status`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,14 +8,14 @@ use crate::time::Mono;
 
 /// A refusal counts as present for this long. A lost gateway is dialed again at least every ten seconds.
 const REPORTED_FOR: Duration = Duration::from_secs(45);
-/// Refusals that are remembered. More are told in the log alone.
+/// Maximum number of stored refusals. Further ones are only logged.
 const REMEMBERED_MAX: usize = 16;
 
 /// The refused peers.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     logged: BTreeSet<(NodeId, StoreId)>,
-    /// Refusals that an operator has to mend, by the name of the peer.
+    /// Refusals that an operator must fix, by peer name.
     recent: BTreeMap<NodeId, (Mono, String)>,
 }
 
@@ -25,7 +25,7 @@ impl Refusals {
         self.logged.insert(peer)
     }
 
-    /// This peer, and we, refuse each other until an operator mends it.
+    /// Records a mutual refusal that lasts until an operator fixes it.
     pub fn note(&mut self, now: Mono, peer: NodeId, why: String) {
         self.recent.retain(|_, (at, _)| now.since(*at) < REPORTED_FOR);
         if self.recent.len() < REMEMBERED_MAX || self.recent.contains_key(&peer) {
@@ -44,7 +44,7 @@ impl Refusals {
         fresh.map(|(_, why)| why.clone()).collect()
     }
 
-    /// This store belongs to another cluster from now on: all refusals have to be judged again.
+    /// This store now belongs to another cluster, so all refusals must be re-evaluated.
     pub fn clear(&mut self) {
         *self = Self::default();
     }

@@ -136,7 +136,7 @@ impl Value {
         if text.len() > VALUE_BYTES_MAX {
             return Err(ValueError::TooLong(text.len()));
         }
-        // Without an early end, many bytes are looked at by one instruction.
+        // Without an early exit, one instruction checks many bytes.
         if text.bytes().fold(u8::MAX, u8::min) < 0x20 {
             return Err(ValueError::Control);
         }

@@ -1,5 +1,4 @@
-//! The replicated state on its way: entries, and what two gateways tell each other to find those that one of them
-//! lacks.
+//! The replicated state in transit: entries, and the summaries that two gateways exchange to find missing ones.
 
 pub mod entry;
 pub mod filter;

@@ -14,7 +14,7 @@ use std::iter;
 
 use hashbrown::HashTable;
 
-/// The sum of the fingerprints that are mapped to one place.
+/// The sum of the fingerprints that map to one index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Symbol {
     /// Sum of the fingerprints, modulo 2^64.
@@ -47,7 +47,7 @@ impl Symbol {
     }
 }
 
-/// A fingerprint as a symbol of its own, and the places it is mapped to.
+/// A fingerprint as a symbol of its own, and the indexes that it maps to.
 #[derive(Clone, Copy)]
 struct Hashed {
     symbol: Symbol,
@@ -88,7 +88,7 @@ fn draw(state: &mut u64) -> f64 {
 /// Square roots and quotients are rounded alike by all IEEE 754 machines, so all nodes draw the same.
 fn after(index: i32, drawn: f64) -> i32 {
     let skip = (f64::from(index) + 1.5) * (1.0 / drawn.sqrt() - 1.0);
-    // SAFETY: `max` and `min` leave a number that fits. With `as`, the compiler takes one place at a time.
+    // SAFETY: `max` and `min` leave a number that fits. With `as`, the compiler converts one index at a time.
     let skip: i32 = unsafe { skip.max(0.0).min(SYMBOLS_MAX as f64).to_int_unchecked() };
     index.wrapping_add(1).wrapping_add(skip)
 }
@@ -97,7 +97,7 @@ impl Iterator for SymbolIndices {
     type Item = usize;
 
     fn next(&mut self) -> Option<usize> {
-        // Later places are beyond every run of symbols.
+        // Later indexes are beyond every run of symbols.
         let index = usize::try_from(self.next).ok().filter(|index| *index < SYMBOLS_MAX)?;
         self.next = after(self.next, draw(&mut self.state));
         Some(index)
@@ -233,9 +233,9 @@ pub fn union(one: Vec<Symbol>, other: &[Symbol]) -> Vec<Symbol> {
     symbols
 }
 
-/// Applies changes in rounds: one place of each change, until none has a place left among the symbols.
+/// Applies changes in rounds, one index of each per round, until all indexes are beyond the symbols.
 fn apply(symbols: &mut [Symbol], changes: &[Change]) {
-    // An array for each part, so that one instruction finds several places.
+    // One array per field, so that one instruction computes several indexes.
     let mut added = [Symbol::default(); PENDING_MAX];
     let mut states = [0; PENDING_MAX];
     let mut indices = [0; PENDING_MAX];

@@ -73,7 +73,7 @@ pub struct OutputSettings {
 pub enum SenderState {
     /// It waits for the progress of the other gateways.
     Starting,
-    /// It has stopped in order, and its progress is final.
+    /// It has shut down cleanly, and its progress is final.
     Stopped,
     /// It has another address, whose entry has taken over the progress.
     Replaced,
@@ -85,8 +85,8 @@ pub enum SenderState {
 
 /// How much of a chain of readings a target has.
 ///
-/// Live readings overtake a backlog, so the position in the chain depends on the time of a reading. The target has a reading if
-/// its piece is at or before the position for its time.
+/// Live readings overtake a backlog, so the position in the chain depends on the time of a reading. The target has a
+/// reading if its segment is at or before the position for its time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChainProgress {
     /// The gateway that has measured them.
@@ -95,7 +95,7 @@ pub struct ChainProgress {
     pub store: StoreId,
     /// The last block that need not be sent any more.
     pub block: u64,
-    /// The position that holds for all times: the incarnation of the gateway, and the number of a piece.
+    /// The position that holds for all times: the incarnation of the gateway, and the number of a segment.
     pub life: Hlc,
     pub piece: u64,
     /// Positions by time, ascending by time. Empty if all are equal.
@@ -113,7 +113,7 @@ pub struct ProgressStep {
     pub(crate) position: Position,
 }
 
-/// An incarnation, and the number of a piece in it.
+/// An incarnation, and the number of a segment in it.
 type Position = (Hlc, u64);
 
 impl ChainProgress {

@@ -126,7 +126,7 @@ pub fn fit(table: &Table<'_>) -> Fit {
         let apart: Column = line.residual.iter().zip(&residual).map(|(own, all)| Some((*own)? - (*all)?)).collect();
         unbiased * rms(&apart).unwrap_or(line.errors.corrected)
     };
-    // Weights from so short a time do not pay, so nobody counts as better than the median.
+    // Weights from so short a period do not help, so no sensor counts as better than the median.
     let least = median_of(sound.iter().map(|(_, line)| scatter(line))).unwrap_or(0.0);
     let shared_before = || median_of(table.records.iter().flatten().filter_map(|record| record.shared_sigma));
     let shared_sigma = if table.reference.is_some() { mean.map(|errors| errors.corrected) } else { shared_before() };

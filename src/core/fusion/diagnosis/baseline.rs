@@ -2,7 +2,7 @@
 //!
 //! A sensor drifts when its hourly distance from the peers stays beyond a limit around the offset.
 //!
-//! Invariant: a complete baseline never changes, so no drift becomes usual.
+//! Invariant: a complete baseline never changes, so it cannot absorb a drift.
 
 use std::time::Duration;
 
@@ -195,8 +195,8 @@ impl Tracker {
         };
     }
 
-    /// Holds back the averages in which the sensor is to one side of the baseline, so that a fault of the first days does
-    /// not become usual.
+    /// Withholds the averages in which the sensor is on one side of the baseline, so that an early fault does not
+    /// become part of it.
     fn learn(&mut self, level: f64, tolerance: &Tolerance) {
         let off = self.distance - self.offset();
         let has_crossed = self.pending.count() > 0 && off * (self.pending.means().1 - self.offset()) < 0.0;

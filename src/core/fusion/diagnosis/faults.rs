@@ -1,4 +1,4 @@
-//! Faults and how sure they are: scores that evidence raises and clean readings lower.
+//! Faults and their confidence scores, which evidence raises and clean readings lower.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,19 +10,19 @@ use crate::time::Wall;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fault {
-    /// A value that cannot be, or one that stands for "nothing measured".
+    /// An impossible value, or a sentinel for "nothing measured".
     Range,
     /// The same value again and again, while its peers move.
     Stuck,
-    /// Leaps away and comes back at once.
+    /// Jumps away and returns immediately.
     Spike,
     /// Scatters far more than it used to and than it claims to.
     Noise,
     /// Has moved away from its peers.
     Drift,
-    /// Says nothing any more.
+    /// No longer reports.
     Silent,
-    /// Its battery is low: what it says will soon be wrong.
+    /// Its battery is low, so its readings will soon be wrong.
     Battery,
 }
 
@@ -50,18 +50,18 @@ impl Fault {
     }
 }
 
-/// From this score on a fault stands.
+/// A fault becomes active at this score.
 pub const CONDEMNED: f64 = 0.5;
-/// Below this score it stands no more.
+/// A fault clears below this score.
 pub const ABSOLVED: f64 = 0.1;
 
-/// The score of each kind of fault, between 0 and 1, and since when it stands.
+/// The score of each kind of fault, from 0 to 1, and since when it is active.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Scores {
     scores: [f32; Fault::ALL.len()],
-    /// Means nothing for a fault that does not stand.
+    /// Meaningless for an inactive fault.
     since: [Wall; Fault::ALL.len()],
-    /// A bit for each fault that stands.
+    /// A bit for each active fault.
     standing: u8,
 }
 
@@ -71,7 +71,7 @@ impl Scores {
         f64::from(self.scores[fault as usize])
     }
 
-    /// The wanted fault that stands, with its score and since when. A statistical mark never hides another fault.
+    /// The wanted active fault, with its score and start. A statistical fault never hides another.
     pub fn standing(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
         let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
         let fault = stands
@@ -79,7 +79,7 @@ impl Scores {
         Some((fault, self.of(fault), self.since[fault as usize]))
     }
 
-    /// Whether a fault stands.
+    /// Whether a fault is active.
     pub fn stands(&self, fault: Fault) -> bool {
         self.standing & (1 << fault as u8) != 0
     }

@@ -1,11 +1,10 @@
-//! Values that no sensor can have measured: beyond physics, or the numbers by which devices say that they measured
-//! nothing.
+//! Values that no sensor can have measured: physically impossible ones, and devices' sentinels for "nothing measured".
 //!
 //! A number such as 85 °C or 32767 can be a true value too. It is one if the sensor was near it before.
 
 use crate::fusion::diagnosis::nature::Nature;
 
-/// Why a value cannot be.
+/// Why a value is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Impossible {
     /// Colder than absolute zero.
@@ -14,17 +13,17 @@ pub enum Impossible {
     Humidity,
     /// An angle of more than a turn either way.
     Angle,
-    /// A number that stands for "nothing measured", and who writes it.
+    /// A sentinel for "nothing measured", and the device that uses it.
     NothingMeasured(&'static str),
 }
 
-/// Humidity sensors that are a little off say so much less than 0 in dry air, or more than 100 in fog.
+/// Slightly inaccurate humidity sensors read below 0 in dry air, or above 100 in fog.
 const HUMIDITY: std::ops::RangeInclusive<f64> = -5.0..=110.0;
 const ABSOLUTE_ZERO: f64 = -273.15;
 /// A sensor that was within this part of such a number may well reach it.
 const NEAR: f64 = 0.05;
 
-/// Why `value` cannot have been measured, if it cannot. `believed` is the last value that was, if there is one.
+/// Why `value` is impossible, if it is. `believed` is the last accepted value, if any.
 pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Impossible> {
     let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
     let jumped = believed.is_some_and(far);
@@ -72,7 +71,7 @@ fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static
     }
 }
 
-/// What thermometers say instead of a temperature, in °C.
+/// Sentinel values of thermometers, in °C.
 fn thermometer(celsius: f64) -> Option<&'static str> {
     // DallasTemperature.h 4.0.5: DEVICE_DISCONNECTED_C is -127, its other faults are -251 to -254. DS18B20 data sheet:
     // the power-on reset value of the temperature register is +85 °C.
@@ -86,7 +85,7 @@ fn thermometer(celsius: f64) -> Option<&'static str> {
     }
 }
 
-/// What registers hold that have no value.
+/// Sentinel values of registers.
 fn register(value: f64) -> Option<&'static str> {
     // Vaisala HMW90 user's guide, table 41: 0x8000 is "not available", 0x7FFF "32767 or larger". Zigbee: 0x8000 is an
     // invalid temperature, 0xFFFF an invalid humidity. SunSpec: 0x8000, 0xFFFF, 0x80000000 and 0xFFFFFFFF are "not
@@ -102,7 +101,7 @@ fn register(value: f64) -> Option<&'static str> {
     }
 }
 
-/// What loggers and files hold where a value is missing.
+/// Missing-value sentinels of loggers and files.
 fn missing(value: f64) -> Option<&'static str> {
     // Campbell CR300 manual, 17.2: NAN of type FP2 appears as -7999; -6999 is that of their older loggers. Onset, tech
     // note on -888.88: the logger gets no answer from the sensor. EBAS data submission manual: a missing value is all
@@ -132,7 +131,7 @@ fn outside(value: f64, least: f64) -> bool {
     value <= least || value >= 999.0
 }
 
-/// Equal, as far as a number of 32 bits can tell.
+/// Equal within `f32` precision.
 fn is(value: f64, number: f64) -> bool {
     (value - number).abs() <= 1e-6 * number.abs()
 }

@@ -1,78 +1,78 @@
-//! Spikes: a sensor leaps away from where it was, and comes back at once.
+//! Spikes: a sensor's value jumps and returns immediately.
 //!
-//! A steady rise is foretold by its slope. A load that is switched has levels to which it returns and at which it
-//! stays. Neither is a fault: only leaps that last for a reading or two are.
+//! A steady rise is predicted from its slope. A switched load returns to known levels and stays there. Neither is a
+//! fault: only jumps that last one or two readings are.
 
 use crate::fusion::diagnosis::pace::Passed;
 use crate::fusion::diagnosis::{CONFIRMED, RECENT};
 
-/// After a silence of so many usual times between readings, any value may follow.
+/// After a gap of this many typical reading intervals, any value is accepted.
 const LONG_SILENCE: f64 = 20.0;
 
-/// Where a sensor was, and how its leaps ended.
+/// A sensor's recent levels, and how its jumps ended.
 #[derive(Clone, Copy, Debug)]
 pub struct Jumps {
-    /// The last value that was believed.
+    /// The last accepted value.
     level: f64,
     /// By how much it had changed from the one before.
     slope: f64,
-    /// The level before the last leap that was believed.
+    /// The level before the last accepted jump.
     other: f64,
-    /// The last value that was doubted.
+    /// The last suspect value.
     doubted: f64,
-    /// Readings in a row that were doubted.
+    /// Number of consecutive suspect readings.
     doubts: u8,
-    /// Readings since the last leap that was believed.
+    /// Readings since the last accepted jump.
     stayed: u8,
-    /// Share of the leaps that were back at once.
+    /// Fraction of jumps that returned immediately.
     spikes: f32,
 }
 
-/// What a reading is, beside those before it.
+/// How a reading relates to the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// As was to be expected.
     Usual,
-    /// A leap that may be true: to a known level, or to where the sensor was the last time as well.
+    /// A plausible jump: to a known level, or to the level of the previous reading.
     Switched,
-    /// A leap from nowhere.
+    /// An unexplained jump.
     Suspect,
 }
 
 impl Jumps {
-    /// Of a sensor that has just spoken for the first time.
+    /// Starts from a sensor's first reading.
     pub fn new(value: f64) -> Self {
         Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: CONFIRMED, spikes: 0.6 }
     }
 
-    /// The last value that was believed.
+    /// The last accepted value.
     pub fn level(&self) -> f64 {
         self.level
     }
 
-    /// Whether this value was doubted just before.
+    /// Whether this value was just flagged as suspect.
     pub fn doubts(&self, value: f64) -> bool {
         self.doubts > 0 && value == self.doubted
     }
 
-    /// By how much the last value leapt, if it is doubted.
+    /// The size of the last jump, if it is suspect.
     pub fn suspect_by(&self) -> Option<f64> {
         (self.doubts > 0).then_some(self.doubted - self.level)
     }
 
-    /// Takes the value that is doubted for a new level.
+    /// Accepts the suspect value as the new level.
     pub fn believe(&mut self) {
         if self.doubts > 0 {
             *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: CONFIRMED, ..*self };
         }
     }
 
-    /// Judges a value; `typical` is how far it may be from what is foretold. Also how many readings were spikes, which
-    /// is known once the sensor has come back.
+    /// Classifies a value; `typical` is its allowed distance from the prediction. Also returns how many readings were
+    /// spikes, which is known once the sensor has returned.
     pub fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
         let typical = typical * passed.turns.sqrt();
         let near = |a: f64, b: f64| (a - b).abs() <= typical;
-        // Where it was, on at the same slope, or up to twice as steep.
+        // The prediction covers no change, the same slope, and up to twice that slope.
         let foretold = |from: f64, slope: f64| {
             let ahead = 2.0 * slope * passed.turns;
             value >= from + ahead.min(0.0) - typical && value <= from + ahead.max(0.0) + typical
@@ -89,7 +89,7 @@ impl Jumps {
         }
         let known = near(value, self.other) && self.other != self.level;
         let again = self.doubts > 0 && foretold(self.doubted, self.doubted - self.level);
-        // A sensor whose leaps are mostly over at once is not believed when it leaps again, even to a known place.
+        // If a sensor's jumps are mostly spikes, a new jump is suspect even if it goes to a known level.
         let known_well = known && (self.spikes < 0.5 || self.stayed < CONFIRMED);
         let believed = again || known_well || self.doubts + 1 >= CONFIRMED;
         if !believed {
@@ -97,7 +97,7 @@ impl Jumps {
             self.doubted = value;
             return (Step::Suspect, 0);
         }
-        // Back from a place where it was for a reading or two only.
+        // Back from a level that lasted only one or two readings.
         let back = if known && self.stayed < CONFIRMED { self.stayed } else { 0 };
         if back > 0 {
             self.learn(true);

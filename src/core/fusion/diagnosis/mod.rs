@@ -1,11 +1,11 @@
-//! What is wrong with one sensor, judged reading by reading from what it says and what its peers say.
+//! Fault detection for one sensor, reading by reading, from its own values and its peers'.
 //!
-//! Reading order: [`faults`] the kinds of faults and how sure they are; [`nature`] what a quantity can do, [`impossible`]
-//! which values it cannot have; then one file for each thing that is learned of a sensor: [`pace`] how often it speaks,
-//! [`jumps`], [`scatter`], [`runs`] and [`baseline`]; [`peers`] what it is compared with; [`words`] why.
+//! Reading order: [`faults`] fault kinds and scores; [`nature`] how a quantity behaves, [`impossible`] which values it
+//! cannot have; then one file for each learned property: [`pace`] the reporting interval, [`jumps`], [`scatter`],
+//! [`runs`] and [`baseline`]; [`peers`] what a sensor is compared with; [`words`] explanations.
 //!
-//! Invariant: being far from the peers is no fault, and neither is anything that a healthy sensor does every day. What
-//! is judged is how a sensor differs from what it was.
+//! Invariant: distance from the peers is not a fault, nor is anything that a healthy sensor does daily. Only changes
+//! from a sensor's own past behaviour count.
 
 mod baseline;
 mod faults;
@@ -49,17 +49,17 @@ pub struct Limits {
     pub sigma: Option<f64>,
     /// How far its place may truly be from its peers', as a standard deviation.
     pub spread: f64,
-    /// The smallest value that can be.
+    /// The smallest possible value.
     pub min: Option<f64>,
     /// The largest.
     pub max: Option<f64>,
-    /// The time that drift is judged by, in milliseconds. A day is twice that.
+    /// The window for drift detection, in milliseconds. A day is twice that.
     pub drift_after_ms: u64,
     /// It is silent after this long, in milliseconds.
     pub silent_after_ms: u64,
 }
 
-/// A reading, as it is judged.
+/// A reading as input to the diagnosis.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Observation<'a> {
     /// Name of its channel. The last part says what is measured where the unit does not.
@@ -77,13 +77,13 @@ pub struct Observation<'a> {
 }
 
 impl<'a> Observation<'a> {
-    /// An amount without a unit, heard when it was measured.
+    /// A unitless amount that arrived when it was measured.
     pub fn live(channel: &'a str, value: f64, at: Wall) -> Self {
         Self { channel, kind: Kind::Amount, unit: None, value, time: at, arrived: at }
     }
 }
 
-/// What the peers say at the time of a reading: their estimate and its standard uncertainty, in the sensor's unit.
+/// The peers' estimate and its standard uncertainty at the time of a reading, in the sensor's unit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Peers {
     /// The estimate.
@@ -93,7 +93,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// What an estimate says in the unit of a sensor; nothing if it has no uncertainty, or its unit does not convert.
+    /// Converts an estimate to a sensor's unit; `None` if it has no uncertainty or the unit does not convert.
     pub fn of(estimate: &Estimate, unit: Option<&str>) -> Option<Self> {
         let to_own = Conversion::between(estimate.subject.unit.as_deref(), unit.unwrap_or_default()).ok()?;
         Some(Self { value: to_own.value(estimate.value?), sigma: to_own.sigma(estimate.sigma?) })
@@ -103,25 +103,25 @@ impl Peers {
 /// A fault.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Verdict {
-    /// Which.
+    /// The kind of fault.
     pub fault: Fault,
-    /// How sure it is, from 0 to 1.
+    /// Confidence, from 0 to 1.
     pub score: f64,
-    /// Since when it stands.
+    /// Since when it is active.
     pub since: Wall,
     /// Why, in words.
     pub why: String,
 }
 
-/// Before this many readings nothing is usual.
+/// Number of warm-up readings.
 const WARM: u8 = 20;
-/// Readings over which the present noise, and the share of leaps that are spikes, are averaged.
+/// Readings over which the present noise, and the share of jumps that are spikes, are averaged.
 const RECENT: f32 = 4.0;
 /// Readings over which the score of a fault, and the time between two readings, are averaged.
 const MEMORY: f32 = 8.0;
-/// What has happened so often is no chance: readings at a new level, a difference, readings that are older than the last.
+/// Repetitions that rule out chance: of readings at a new level, of a difference, or of out-of-order readings.
 const CONFIRMED: u8 = 3;
-/// A leap is farther than so many times the usual noise, ...
+/// A jump is farther than so many times the usual noise, ...
 const JUMP_NOISE: f64 = 10.0;
 /// ... and so many times what the sensor claims.
 const JUMP_CLAIMED: f64 = 5.0;
@@ -129,24 +129,24 @@ const JUMP_CLAIMED: f64 = 5.0;
 const SPIKE_COUNTS: f64 = 0.25;
 /// A reading without a spike takes this part of the score away.
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
-/// Leaps that follow each other within so many readings are noise too.
+/// Jumps that follow each other within so many readings are noise too.
 const JUMPS_APART: u8 = 1;
 
-/// What one sensor has been like, in 640 bytes at most.
+/// One sensor's learned behaviour, in at most 640 bytes.
 #[derive(Clone, Debug)]
 pub struct Diagnosis {
     unit: Option<Box<str>>,
     nature: Nature,
-    /// Readings that were possible.
+    /// Number of readings with a possible value.
     seen: u32,
-    /// When it spoke last, and when somebody looked whether it does.
+    /// When it last reported, and when that was last checked.
     last_seen: Wall,
     checked_at: Wall,
     last: f64,
     /// The least and the greatest value.
     least: f32,
     greatest: f32,
-    /// Readings since the last leap.
+    /// Readings since the last jump.
     since_jump: u8,
     pace: Pace,
     steps: Steps,
@@ -178,7 +178,7 @@ pub struct Learned {
 }
 
 impl Diagnosis {
-    /// Of a sensor that is about to say its first word; [`Diagnosis::observe`] judges it.
+    /// Creates the state for a sensor's first reading, which [`Diagnosis::observe`] then evaluates.
     pub fn new(observation: &Observation<'_>) -> Self {
         let Observation { value, time, arrived, .. } = *observation;
         Self {
@@ -203,7 +203,7 @@ impl Diagnosis {
         }
     }
 
-    /// Of a sensor that is about to say its first word after a restart. In another unit it begins anew.
+    /// Restores the state for a sensor's first reading after a restart. Starts afresh if the unit has changed.
     #[doc(hidden)]
     pub fn resume(observation: &Observation<'_>, learned: Learned) -> Self {
         let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
@@ -234,14 +234,14 @@ impl Diagnosis {
         })
     }
 
-    /// The fault that stands and could not be found again without what was learned.
+    /// The active fault that could not be detected again without the learned state.
     #[doc(hidden)]
     pub fn lasting_fault(&self) -> Option<Fault> {
         [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
     }
 
-    /// Judges the sensor by its peers, in place of the `peers` of [`Diagnosis::observe`]. Those are from before the reading,
-    /// which for a slow sensor is a whole interval earlier.
+    /// Evaluates the sensor against its peers, instead of the `peers` of [`Diagnosis::observe`]. Those predate the
+    /// reading, by a whole interval for a slow sensor.
     #[doc(hidden)]
     pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
         // One peer does not prove that a set point or a full battery should move.
@@ -258,19 +258,19 @@ impl Diagnosis {
         self.baseline
     }
 
-    /// By how much the last reading leapt, if it is doubted as a spike.
+    /// The size of the last reading's jump, if it is a suspected spike.
     #[doc(hidden)]
     pub fn suspect_jump(&self) -> Option<f64> {
         self.jumps.suspect_by()
     }
 
-    /// Whether this value is that of the last reading, and doubted.
+    /// Whether this is the last reading's value, and suspect.
     #[doc(hidden)]
     pub fn is_suspect(&self, value: Option<f64>) -> bool {
         value.is_some_and(|value| self.jumps.doubts(value))
     }
 
-    /// Takes the last reading for true, since the peers have leapt too; the fault that stands nevertheless.
+    /// Accepts the last reading, since the peers have jumped too. Returns the fault that remains active.
     #[doc(hidden)]
     pub fn share_jump(&mut self) -> Option<Verdict> {
         self.jumps.believe();
@@ -278,8 +278,8 @@ impl Diagnosis {
         self.mark()
     }
 
-    /// Judges a reading: its own fault if it has one, or else the fault of the sensor that stands. A sensor that speaks
-    /// in another unit than before begins anew.
+    /// Evaluates a reading. Returns its own fault, or else the sensor's active fault. A change of unit resets the
+    /// state.
     pub fn observe(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
         if observation.unit != self.unit.as_deref() {
             if is_same_unit(observation.unit, self.unit.as_deref()) {
@@ -304,12 +304,12 @@ impl Diagnosis {
         Some(Verdict { fault, score: self.scores.of(fault), since: observation.arrived, why })
     }
 
-    /// The fault that stands and marks the readings: any but silence.
+    /// The active fault that flags the readings: any but silence.
     fn mark(&self) -> Option<Verdict> {
         self.verdict(|fault| fault != Fault::Silent)
     }
 
-    /// Looks whether the sensor has fallen silent.
+    /// Checks whether the sensor has fallen silent.
     pub fn look(&mut self, now: Wall, limits: &Limits) {
         self.checked_at = now;
         if now.millis_after(self.last_seen) > limits.silent_after_ms as i64 {
@@ -317,12 +317,12 @@ impl Diagnosis {
         }
     }
 
-    /// Takes note of the sensor's battery.
+    /// Records the sensor's battery.
     pub fn note_battery(&mut self, at: Wall, low: bool) {
         self.scores.weigh(Fault::Battery, low, at);
     }
 
-    /// The fault that stands, of several the surest one that makes readings invalid, or else the surest.
+    /// The active fault with the highest score, preferring those that invalidate readings.
     pub fn standing(&self) -> Option<Verdict> {
         self.verdict(|_| true)
     }
@@ -332,7 +332,7 @@ impl Diagnosis {
         Some(Verdict { fault, score, since, why: Words(self.reason(fault), self.unit.as_deref()).to_string() })
     }
 
-    /// The unit in which the sensor speaks.
+    /// The sensor's unit.
     pub fn unit(&self) -> Option<&str> {
         self.unit.as_deref()
     }
@@ -353,8 +353,8 @@ impl Diagnosis {
         impossible::judge(value, self.nature, believed).map(|why| Reason::Impossible { value, why })
     }
 
-    /// Learns from a reading that is possible; why it is doubted, if it is. Nothing is learned from one that is older than
-    /// the last, or sent once more.
+    /// Learns from a possible reading, and returns why it is suspect, if so. Ignores out-of-order and duplicate
+    /// readings.
     fn learn(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
         if self.seen == 0 {
             self.begin(observation);
@@ -376,7 +376,7 @@ impl Diagnosis {
         }
         self.least = self.least.min(value as f32);
         self.greatest = self.greatest.max(value as f32);
-        // What was kept back does not compare with what the peers say now.
+        // A delayed reading cannot be compared with the peers' current values.
         if passed.live
             && let Some(peers) = peers
         {
@@ -438,7 +438,7 @@ impl Diagnosis {
         tracker.baseline(turn)
     }
 
-    /// What the peers tell: stuck and drift.
+    /// Detects the faults that need peers: stuck and drift.
     fn learn_beside(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
         if matches!(self.nature, Nature::Jumps { .. }) {
             return;
@@ -460,7 +460,7 @@ impl Diagnosis {
         self.scores.set(Fault::Drift, f64::from(baseline.drifts_since.is_some()), self.last_seen);
     }
 
-    /// Leaps and noise. Whether the value is doubted.
+    /// Detects jumps and noise. Returns whether the value is suspect.
     fn learn_jump(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
         let step = self.steps.likely(value);
         let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);

@@ -1,4 +1,4 @@
-//! What a quantity can do, as far as its kind, unit and name tell: which values it cannot have, and whether it leaps.
+//! How a quantity behaves, inferred from its kind, unit and name: which values are impossible, and whether it jumps.
 
 use crate::fusion::kind::{Kind, Measure};
 use crate::fusion::units;
@@ -27,21 +27,21 @@ pub enum Nature {
     Steady,
 }
 
-/// What is measured that leaps and may be negative, as [`units`] has it.
+/// Quantities that jump and may be negative, as named in [`units`].
 const SIGNED: [&str; 5] = ["power", "apparent power", "reactive power", "current", "flow"];
-/// What is measured that leaps and is never negative.
+/// Quantities that jump and are never negative.
 const UNSIGNED: [&str; 3] = ["sound", "weighted sound", "data rate"];
-/// What is measured of wind and light.
+/// Quantities of wind and light.
 const AMBIENT: [&str; 3] = ["illuminance", "irradiance", "speed"];
-/// How fast something turns leaps as well. The frequency of the mains does not.
+/// Rotational speed jumps too. Mains frequency does not.
 const TURNS: &str = "1/min";
-/// Parts of names of quantities that leap, for readings without a unit.
+/// Parts of names of quantities that jump, for readings without a unit.
 const SIGNED_NAMES: [&str; 4] = ["power", "current", "flow", "load"];
 const AMBIENT_NAMES: [&str; 4] = ["lux", "illumin", "wind", "gust"];
 const UNSIGNED_NAMES: [&str; 5] = ["light", "window", "speed", "usage", "sound"];
 
 impl Nature {
-    /// Tells the nature of a quantity. `channel` is the name of its channel, of which the last part counts.
+    /// Infers the nature of a quantity. Only the last part of `channel` is used.
     pub fn of(kind: Kind, channel: &str, unit: Option<&str>) -> Self {
         match kind {
             Kind::Amount => {}
@@ -72,7 +72,7 @@ impl Nature {
         }
     }
 
-    /// A change that is smaller is no leap, however still the sensor was: doors are opened, people breathe.
+    /// A change that is smaller is no jump, however still the sensor was: doors are opened, people breathe.
     pub fn smallest_jump(self, value: f64) -> f64 {
         match self {
             // Ovens are faster than rooms.
@@ -92,7 +92,7 @@ impl Nature {
         }
     }
 
-    /// Whether it changes little from one reading to the next, so that spikes, noise and drift can be told.
+    /// Whether it changes little between readings, so that spikes, noise and drift can be detected.
     pub fn is_smooth(self) -> bool {
         matches!(self, Self::Temperature(_) | Self::Humidity | Self::Steady)
     }

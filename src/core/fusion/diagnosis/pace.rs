@@ -5,12 +5,12 @@ use crate::time::Wall;
 
 /// A sensor's clock may be this much ahead of the gateway's.
 const AHEAD_MAX_MS: i64 = 60_000;
-/// Older readings than this have not been kept back: the sensor's clock was never set.
+/// Readings older than this are not merely delayed: the sensor's clock was never set.
 const OLD_MAX_MS: i64 = 366 * 86_400_000;
-/// The same value again after less than this part of the usual time between two is the same reading, sent more than once.
+/// An equal value within this fraction of the typical interval is a duplicate.
 const REPEATED: f32 = 0.125;
 
-/// When a sensor spoke last, and how often it does.
+/// When a sensor last reported, and its reporting interval.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pace {
     time: Wall,
@@ -22,20 +22,20 @@ pub struct Pace {
 /// The time since the reading before.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Passed {
-    /// How many usual times between two readings have passed between the measurements; at least 1.
+    /// Time between the measurements, in typical intervals; at least 1.
     pub turns: f64,
-    /// Whether this is what the sensor says now, and not a reading that was kept back.
+    /// Whether the reading is current rather than delayed.
     pub live: bool,
 }
 
 impl Pace {
-    /// Of a sensor that has just spoken for the first time.
+    /// Starts from a sensor's first reading.
     pub fn new(time: Wall, arrived: Wall) -> Self {
         Self { time: possible(time, arrived), arrived, typical_ms: 0.0, late: 0 }
     }
 
-    /// Takes the next reading. None if there is nothing to learn from it: it is older than the last, or the last one
-    /// sent once more. A time that cannot be is taken for that of arrival.
+    /// Records the next reading. `None` if it is out of order or a duplicate. An impossible time is replaced by the
+    /// arrival time.
     pub fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
         let time = possible(time, arrived);
         let measured = time.millis_after(self.time);

@@ -1,4 +1,4 @@
-//! What the peers of a sensor say: a level for each group that stays put when one of its sensors leaves or goes wrong.
+//! The peer reference for a sensor: a level per group that stays stable when one of its sensors leaves or fails.
 //!
 //! An estimate cannot serve for that. It moves with a faulty sensor until that is an outlier, and jumps by a part of a
 //! sensor's offset whenever one comes or goes. The level is the median of the values, each less the offset of its
@@ -39,7 +39,7 @@ pub struct Comparison {
     pub value: f64,
     /// When it was measured.
     pub time: Wall,
-    /// What the peers say.
+    /// The peers' level.
     pub peers: Peers,
     /// Identifies the group, and how many of its sensors have a value.
     pub group: (u64, usize),
@@ -104,7 +104,7 @@ struct Voter {
     tolerance: Tolerance,
     /// Whether this gateway has it.
     is_own: bool,
-    /// Whether another voter is the same device. That has one vote, and each gateway that hears it judges it.
+    /// Whether another voter is the same device. A device has one vote, and each gateway that receives it diagnoses it.
     is_copy: bool,
 }
 
@@ -337,8 +337,8 @@ fn is_of(name: &str, node: &NodeId) -> bool {
     name.split(':').next() == Some(node.as_str())
 }
 
-/// The group in which a sensor is judged: a pair only if it has no larger one. What a rule puts together belongs together
-/// more surely than what has the same name.
+/// The group in which a sensor is diagnosed: a pair only if there is no larger one. A rule's group is more reliable
+/// than one formed by channel name.
 fn group_of<'a>(groups: &'a Groups, sensor: &Sensor) -> Option<&'a (GroupKey, RegionId)> {
     let of_at_least = |size: usize| {
         groups.of(sensor).iter().rev().find(|(key, region)| {

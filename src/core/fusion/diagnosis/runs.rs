@@ -25,7 +25,7 @@ impl Steps {
     /// Takes two values that follow each other.
     pub fn next(&mut self, from: f64, to: f64) {
         let difference = (to - from).abs();
-        // Less than this is how a number of 32 bits is written, and no step.
+        // A smaller difference is `f32` rounding, not a step.
         if difference <= 1e-6 * from.abs().max(to.abs()) {
             return;
         }
@@ -50,8 +50,8 @@ impl Steps {
         self.seen >= CONFIRMED || self.changes >= CHANGES
     }
 
-    /// At most so much the step is, as far as is known. While nothing is, the coarsest that fits `value`: 21.5 may come
-    /// from a sensor of half degrees.
+    /// The known upper bound of the step. If unknown, the coarsest that fits `value`: 21.5 may come from a sensor with
+    /// half-degree steps.
     pub fn likely(&self, value: f64) -> f64 {
         if self.has_varied() {
             return self.smallest;
@@ -66,9 +66,9 @@ impl Steps {
 pub struct Runs {
     length: u32,
     since: Wall,
-    /// As long as runs of this sensor get.
+    /// The longest recent run of this sensor.
     longest: f32,
-    /// What the peers said when the run began.
+    /// The peers' level when the run began.
     peers: Option<f32>,
     /// The farthest that they have moved since.
     moved: f32,
@@ -79,12 +79,12 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Of a sensor that has just spoken for the first time.
+    /// Starts from a sensor's first reading.
     pub fn new(at: Wall) -> Self {
         Self { length: 1, since: at, longest: 1.0, peers: None, moved: 0.0, was_away: false, is_stuck: false }
     }
 
-    /// Since when the sensor says the same.
+    /// Since when the value is unchanged.
     pub fn since(&self) -> Wall {
         self.since
     }
@@ -99,19 +99,19 @@ impl Runs {
         self.length = self.length.saturating_add(1);
     }
 
-    /// Another value. What the sensor has left by itself teaches how long runs can get; a fault only doubles that.
+    /// The value has changed. A normal run updates the expected run length; a faulty one only doubles it.
     pub fn end(&mut self, at: Wall) {
         let length = if self.is_stuck { (self.length as f32).min(2.0 * self.longest) } else { self.length as f32 };
         *self = Self { longest: length.max(self.longest + (length - self.longest) / MEMORY), ..Self::new(at) };
     }
 
-    /// Takes what the peers say. Of angles, `turn` is a full turn.
+    /// Records the peers' level. For angles, `turn` is a full turn.
     pub fn beside(&mut self, peers: f64, turn: Option<f64>) {
         let moved = shortest(f64::from(peers as f32 - *self.peers.get_or_insert(peers as f32)), turn) as f32;
         self.moved = if moved.abs() > self.moved.abs() { moved } else { self.moved };
     }
 
-    /// Forgets what the peers said: their level is another one from now on.
+    /// Forgets the peers' level, since its basis has changed.
     pub fn forget_peers(&mut self) {
         self.peers = None;
     }

@@ -24,7 +24,7 @@ pub struct Scatter {
 }
 
 impl Scatter {
-    /// Of a sensor that has just spoken for the first time.
+    /// Starts from a sensor's first reading.
     pub fn new(value: f64) -> Self {
         Self { recent: [value; 2], now: 0.0, usual: 0.0, taught: 0 }
     }
@@ -39,7 +39,7 @@ impl Scatter {
         (self.taught >= WARM).then_some(self.usual)
     }
 
-    /// Goes on from another level: a leap is no noise.
+    /// Goes on from another level: a jump is no noise.
     pub fn jump(&mut self, value: f64) {
         self.recent = [value; 2];
     }

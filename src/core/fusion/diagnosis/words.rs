@@ -1,4 +1,4 @@
-//! Why a fault is one, in the words of people who look after sensors.
+//! Explanations of faults, for people who maintain sensors.
 
 use std::fmt;
 
@@ -75,7 +75,7 @@ impl fmt::Display for Amount<'_> {
     }
 }
 
-/// Two digits that count, and all those before the point.
+/// Rounds to two significant digits, keeping all before the decimal point.
 fn rounded(value: f64) -> f64 {
     let mut scale = 1.0;
     while value * scale < 10.0 && scale < 1e6 {

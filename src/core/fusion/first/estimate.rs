@@ -24,7 +24,7 @@ pub(in crate::fusion) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, 
     fresh.iter().filter_map(voter).collect()
 }
 
-/// The estimate of members, and everybody's part in it.
+/// The estimate of the members, and each one's contribution.
 pub(in crate::fusion) fn exact<'a>(
     subject: Subject,
     sorted: &Sorted<'a>,
@@ -62,7 +62,7 @@ pub(in crate::fusion) fn exact<'a>(
     (estimate, parts)
 }
 
-/// The estimate of everybody in a sketch.
+/// The estimate of all sensors in a sketch.
 pub(in crate::fusion) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
     let voters = sketch.grid.n();
     let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
@@ -105,7 +105,7 @@ fn fill(estimate: &mut Estimate, location: Location, all: &[(Interval, u64)], ag
             estimate.sigma = Some(location.sigma);
             estimate.interval = Some(agreed);
         }
-        // Nobody knows whom to believe: everything that anybody says is possible.
+        // It is unknown which sensors are right, so use the hull of all intervals.
         None => {
             let span = span(all);
             estimate.status = Status::Inconsistent;

@@ -1,8 +1,8 @@
 //! [`FusionParams`] as documents have them.
 //!
-//! Gateways of earlier versions refuse a document whose rules have a field that they do not know, and skip one beside the
-//! rules. So every newer setting stands beside them, by the place of its rule. What no estimate depends on is not
-//! written: labels, the origin of a calibration record, and a date that is only text.
+//! Earlier versions reject a document whose rules have an unknown field, but skip unknown fields next to the rules. So
+//! every newer setting is stored next to them, by rule index. Settings that affect no estimate are omitted: labels, a
+//! calibration record's origin, and a free-text date.
 
 use std::collections::BTreeMap;
 

@@ -22,7 +22,7 @@ const SWAPPING: usize = 100;
 
 /// How long a node keeps the links to other regions that it needs, after it has failed to dial a gateway there.
 pub(super) const REMOTE_HOLD: Duration = Duration::from_secs(3600);
-/// Longest wait before another gateway of another region is picked, while dials there fail and some link there stands.
+/// Maximum backoff before picking another remote gateway, while such dials fail and some cross-region link is up.
 pub(super) const FAR_RETRY_MAX: Duration = Duration::from_secs(600);
 
 impl Overlay {
@@ -81,8 +81,8 @@ impl Overlay {
         self.free(foreign).fold((0, 0), |(all, ours), (_, neighbour)| (all + 1, ours + usize::from(neighbour.ours)))
     }
 
-    /// Makes a temporary link a lasting one if it is pinned, if there is no other within the region, or if the region
-    /// is small, so that all are linked to all.
+    /// Makes a temporary link permanent if it is pinned, if it is the only one within the region, or if the region is
+    /// small enough for a full mesh.
     pub(super) fn keep_the_last(&mut self) {
         let alone = self.free(false).next().is_none() || self.is_small();
         let stays = |n: &Neighbour| n.temporary && ((alone && !n.foreign) || self.pinned.contains(&n.node));
@@ -99,7 +99,7 @@ impl Overlay {
         for node in over {
             self.wanted.remove(&node);
             let Some(link) = self.links.to(&node) else { continue };
-            // A link within the region that has become a lasting one carries trees by now, and stays.
+            // An intra-region link that has become permanent now carries trees, so it stays.
             let is_foreign = self.links.get(link).is_some_and(|neighbour| neighbour.foreign);
             if is_foreign && !self.is_temporary(link) && self.is_spare(link) && !self.is_kept(&node) {
                 self.ask_back(cx, link);
@@ -191,7 +191,7 @@ impl Overlay {
             if settled {
                 cx.rng.shuffle(&mut candidates);
                 candidates.drain(..limit);
-                // A gateway of another region that has kept its link needs it, and pays for each question.
+                // A remote gateway that has kept its link needs it, and pays for each request.
                 let may_ask = |n: &Neighbour| {
                     !foreign || n.requested_at == Mono::ZERO || n.requested_at + REMOTE_RETRY <= cx.now.mono
                 };

@@ -17,7 +17,8 @@ pub(super) struct Hubs {
 }
 
 impl Overlay {
-    /// Says whether our region is metered. A change closes all links to other regions, since they are of the other kind.
+    /// Sets whether our region is metered. A change closes all cross-region links, since they are now of the wrong
+    /// kind.
     pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
         if self.hubs.is_some() != metered {
             self.hubs = metered.then(Hubs::default);
@@ -32,13 +33,13 @@ impl Overlay {
         self.hubs.is_some()
     }
 
-    /// Says whether a member's region is metered. Call it before [`Overlay::on_member`].
+    /// Sets whether a member's region is metered. Call before [`Overlay::on_member`].
     pub fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
         self.know(node, addr, foreign);
         self.members.set_metered(node, metered);
     }
 
-    /// Says whether this gateway is to have the link, and whom it may dial for that.
+    /// Sets whether this gateway should maintain the uplink, and which nodes it may dial.
     pub fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
         let Some(hubs) = &mut self.hubs else { return };
         if hubs.is_spared == is_wanted || hubs.nodes != nodes {

@@ -1,6 +1,6 @@
 //! All other members with their addresses, sorted into pools from which one is drawn at random.
 //!
-//! It does not know who is linked: the caller says so.
+//! The caller supplies which members are linked.
 //!
 //! Invariants: each member is in one pool at most, and once. Nothing here goes through all members.
 
@@ -52,7 +52,7 @@ pub(super) enum Membership {
     Dead,
 }
 
-/// Living members of our region, or of others, in no order.
+/// Live members of our region, or of others, in no order.
 #[derive(Debug, Default)]
 struct Pool(Vec<NodeId>);
 
@@ -72,7 +72,7 @@ impl Members {
         self.all.count()
     }
 
-    /// The living members of our region.
+    /// The live members of our region.
     pub fn near(&self) -> &[NodeId] {
         &self.near.0
     }
@@ -82,7 +82,7 @@ impl Members {
         !self.dead.is_empty()
     }
 
-    /// Takes note of a member's address. Returns true if it had another one.
+    /// Records a member's address. Returns true if it had another one.
     pub fn know(&mut self, node: &NodeId, addr: &Addr, foreign: bool) -> bool {
         match self.all.get_mut(node) {
             Some(known) if known.foreign == foreign => {
@@ -102,7 +102,7 @@ impl Members {
         }
     }
 
-    /// Says whether a member's region is metered.
+    /// Sets whether a member's region is metered.
     pub fn set_metered(&mut self, node: &NodeId, metered: bool) {
         if let Some(known) = self.all.get_mut(node) {
             known.metered = metered;
@@ -146,13 +146,13 @@ impl Members {
         }
     }
 
-    /// Draws a living member without a link, from other regions if `far`.
+    /// Draws a live member without a link, from other regions if `far`.
     pub fn draw(&self, rng: &mut Rng, far: bool, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let pool = if far { &self.far } else { &self.near };
         (0..DRAWS).find_map(|_| rng.pick(&pool.0).filter(|node| !is_linked(node))).cloned()
     }
 
-    /// Draws a living member without a link, from any region.
+    /// Draws a live member without a link, from any region.
     pub fn draw_any(&self, rng: &mut Rng, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let near = self.near.0.len();
         let far = self.far.0.len();
@@ -199,7 +199,7 @@ mod tests {
         members.place(&node, place);
     }
 
-    /// How many of 200 draws gave somebody near, and somebody far.
+    /// How many of 200 draws gave a local member, and how many a remote one.
     fn drawn(near: usize, far: usize) -> (usize, usize) {
         let (mut members, mut rng) = (Members::default(), Rng::new(1));
         (0..near).for_each(|n| put(&mut members, &format!("near-{n}"), Membership::Near));

@@ -79,7 +79,7 @@ pub(super) struct Overlay {
     deaths: usize,
     /// When that check is due, if there were any.
     poll_due: Mono,
-    /// Temporary links that have become lasting ones.
+    /// Temporary links that have become permanent.
     staying: Vec<LinkId>,
     /// Neighbours whose links broke. They are dialed to learn whether they are gone or only the link (O3).
     lost: Vec<Lost>,
@@ -198,14 +198,14 @@ impl Overlay {
         }
     }
 
-    /// Marks a link as a lasting one.
+    /// Marks a link as permanent.
     pub fn on_staying(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.temporary = false;
         }
     }
 
-    /// Takes the temporary links that have become lasting ones since the last call.
+    /// Takes the temporary links that have become permanent since the last call.
     pub fn take_staying(&mut self) -> Vec<LinkId> {
         std::mem::take(&mut self.staying)
     }
@@ -240,7 +240,7 @@ impl Overlay {
         parted
     }
 
-    /// A dial succeeded. The address is not dialed again while that link stands, in use or not.
+    /// A dial succeeded. The address is not redialed while that link is open, in use or not.
     pub fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.dials.on_connected(link, addr);
     }
@@ -303,7 +303,7 @@ impl Overlay {
         }
     }
 
-    /// A member is thought to be alive, or not.
+    /// A member's liveness has changed.
     pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
         let Some(known) = self.members.get(node) else { return };
         let membership = match liveness {
@@ -321,8 +321,8 @@ impl Overlay {
         self.note_seen(node);
     }
 
-    /// Remembers the address of a living member for the next start (O10). If there is no room, a neighbour takes the
-    /// place of another member, one of our region that of a foreign one, and anybody that of a dead one.
+    /// Records a live member's address for the next start (O10). If the list is full, a neighbour evicts a
+    /// non-neighbour, a local member a remote one, and any member a dead one.
     fn note_seen(&mut self, node: &NodeId) {
         let Some(known) = self.members.get(node) else { return };
         let foreign = |node: &NodeId| self.members.get(node).is_some_and(|known| known.foreign);
@@ -379,7 +379,7 @@ impl Overlay {
         }
     }
 
-    /// Says whether this node votes. Voters keep links to other regions (O6).
+    /// Sets whether this node votes. Voters maintain links to other regions (O6).
     pub fn set_votes(&mut self, votes: bool) {
         self.votes = votes;
     }
@@ -389,7 +389,7 @@ impl Overlay {
         self.founding = false;
     }
 
-    /// Draws a living member to which there is no link, for a repair (R1): of any region, or of ours if `at_home`.
+    /// Draws a live member to which there is no link, for a repair (R1): of any region, or of ours if `at_home`.
     pub fn draw_any(&self, rng: &mut Rng, at_home: bool) -> Option<NodeId> {
         let is_linked = |node: &NodeId| self.links.has(node);
         if at_home { self.members.draw(rng, false, is_linked) } else { self.members.draw_any(rng, is_linked) }
@@ -406,7 +406,7 @@ impl Overlay {
         (self.members.len(), self.dials.len() + waits)
     }
 
-    /// When the overlay next wants attention.
+    /// The overlay's next deadline.
     pub fn deadline(&self) -> Mono {
         self.due
     }

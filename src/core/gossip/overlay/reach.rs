@@ -12,7 +12,7 @@ use crate::time::Mono;
 pub(super) const FIRST_AT_ONCE: usize = 8;
 /// They get this many times `redial_min` to answer before more are dialed.
 const FIRST_WAIT: u32 = 5;
-/// From this many deaths in a second on, a member may have lost all who watched it.
+/// With this many deaths in a second, a member may have lost all neighbours that monitored it.
 const SEVERAL: usize = 2;
 /// For each death this many members are checked, counting all nodes of the region together.
 const LOOKED_UP: f64 = 16.0;
@@ -94,8 +94,8 @@ impl Overlay {
         self.wait_for(due);
     }
 
-    /// After several deaths in a second, makes temporary links to some random members (O12). A third node may have died
-    /// with them that nobody else watched.
+    /// After several deaths in a second, opens temporary links to random members (O12). A node that only the dead ones
+    /// monitored may have died too.
     pub(super) fn look_around(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         if self.deaths == 0 {

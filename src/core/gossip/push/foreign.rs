@@ -15,7 +15,7 @@ use crate::state::entry::Scope;
 use crate::time::Mono;
 
 impl Push {
-    /// Names the voters of the region if the rule is in force, and nobody otherwise.
+    /// Sets the region's voters if the rule applies; otherwise empty.
     pub fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.sharing_voters = voters;
     }

@@ -6,8 +6,8 @@
 //! with PRUNE, and that link no longer carries the origin until a GRAFT asks for it again. What push knows of one link
 //! is its [`PushLink`].
 //!
-//! Invariants: the parent of an origin is never pruned. `prune_sent` at one end of a link equals `pruned` at the other,
-//! except for messages on their way; `prune_uncertain` holds the origins for which that is in doubt.
+//! Invariants: an origin's parent is never pruned. `prune_sent` at one end of a link equals `pruned` at the other,
+//! except for messages in flight; `prune_uncertain` has the origins for which they may differ.
 
 mod bits;
 mod busy;
@@ -47,7 +47,7 @@ const WISHES_WAIT: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
 const PRUNE_AGAIN: Duration = Duration::from_secs(5);
-/// A node that is behind pauses after it has sent entries, for this many times as long as it is behind.
+/// A lagging node pauses after sending entries, for this multiple of its lag.
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -80,7 +80,7 @@ pub(super) struct Push {
     pause: Duration,
     /// End of the last pause. It is the same for all links, so that the node is woken once for them.
     paused_until: Mono,
-    /// When to check the doubted parents again.
+    /// When to recheck suspect parents.
     parent_check_due: Mono,
     /// No link is due before this. Kept here, since it is asked for after every event.
     due: Mono,
@@ -94,11 +94,11 @@ struct Origin {
     /// The link that beat the parent with the newest entry. An older win does not count: its copies may come through us
     /// by now.
     faster_link: Option<LinkId>,
-    /// While a parent is looked for: the links that were asked and have not answered, if there are others left to ask.
+    /// During a parent search: the grafted links that have not responded, if others remain to be tried.
     requested: Vec<LinkId>,
-    /// When they were asked.
+    /// When those GRAFTs were sent.
     requested_at: Mono,
-    /// When a rival last took the parent's place.
+    /// When a faster link last replaced the parent.
     replaced: Option<Mono>,
     /// When an entry was first missed that the parent should have brought; `NEVER` if none is.
     missed_at: Mono,
@@ -204,7 +204,7 @@ impl Push {
         self.note_work(link);
     }
 
-    /// The numbers of the nodes at this end of a link and at the other, and the link's lane.
+    /// The origin numbers of the local and remote ends of a link, and its `PushLink`.
     fn ends(&mut self, link: LinkId) -> Option<(u32, u32, &mut PushLink)> {
         let peer = self.push_links.get(&link)?.node.clone();
         let own = self.number(&self.params.node.clone());
@@ -212,7 +212,7 @@ impl Push {
         Some((own, number, self.push_links.get_mut(&link)?))
     }
 
-    /// A temporary link becomes a lasting one: own entries of both ends flow over it.
+    /// A temporary link becomes permanent: it carries both ends' own entries.
     pub fn on_staying(&mut self, link: LinkId) {
         let Some((own, number, push_link)) = self.ends(link) else { return };
         push_link.temporary = false;
@@ -239,7 +239,7 @@ impl Push {
         self.replace_lost_parents(now, link, gone.foreign)
     }
 
-    /// Takes note that `link` carries an origin, and returns the origin's number.
+    /// Records that `link` carries an origin, and returns the origin's number.
     fn number_carried(&mut self, now: Mono, link: LinkId, origin: &NodeId) -> u32 {
         let number = self.number(origin);
         if let Some(push_link) = self.push_links.get_mut(&link) {
@@ -325,7 +325,7 @@ impl Push {
         }
     }
 
-    /// Makes the rival the parent, but not too often: two links may take turns in being faster.
+    /// Makes the faster link the parent. Rate-limited, since two links may alternate in being faster.
     fn replace_parent(&mut self, now: Mono, number: u32) -> bool {
         let origin = &mut self.origins[number as usize];
         let Some(faster_link) = origin.faster_link.take() else { return false };
@@ -344,8 +344,8 @@ impl Push {
 
     /// Makes `link` the parent, and tells it by GRAFT unless it has pruned the origin (P5).
     ///
-    /// It may have chosen us as its parent at the same time, and then both would wait for each other. A node that its
-    /// own parent asks looks for another one.
+    /// The peer may have chosen us as its parent at the same time, and each would wait for the other. A node that gets
+    /// a GRAFT from its own parent searches for a new one.
     fn claim(&mut self, link: LinkId, number: u32) {
         self.adopt(link, number);
         if let Some(push_link) = self.push_links.get_mut(&link)
@@ -388,7 +388,7 @@ impl Push {
         true
     }
 
-    /// An origin says when it started. After a new start its tree is learned anew (P10).
+    /// Records an origin's start time. After a restart its tree is relearned (P10).
     pub fn on_start(&mut self, origin: &NodeId, start: Hlc) {
         let number = self.number(origin);
         let known = std::mem::replace(&mut self.origins[number as usize].start, start);
@@ -400,7 +400,7 @@ impl Push {
         }
     }
 
-    /// A peer does not want these origins from us. What waits for it of them is dropped.
+    /// A peer has pruned these origins. Drops their entries from its outbox.
     pub fn on_prune(&mut self, link: LinkId, prune: &Prune) {
         for origin in &prune.origins {
             let number = self.number(origin);
@@ -457,7 +457,7 @@ impl Push {
         };
         // What has overtaken the tree is on its way to the parent anyway (P14).
         let parent = if mark.repaired { self.origins[number as usize].parent } else { None };
-        // An objection to a suspicion must arrive in time (L3), so system channels wait for no pause (P15).
+        // A refutation must arrive in time (L3), so system channels skip the pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);
         for (link, push_link) in &mut self.push_links {
             if Some(*link) == from {
@@ -483,7 +483,8 @@ impl Push {
         }
     }
 
-    /// The node is woken this much too late. A message costs several times what an entry does, so it sends fewer (P15).
+    /// Records the node's scheduling lag. A message costs several times as much as an entry, so a lagging node sends
+    /// fewer (P15).
     pub fn on_behind(&mut self, by: Duration) {
         self.pause = by.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
     }

@@ -105,7 +105,7 @@ impl Outbox {
                 entries.push(KeyedEntry { confirm, repaired, ..KeyedEntry::new(&key, entry) });
             }
             if !is_one_round {
-                // The peer finds their places sooner.
+                // Sorted entries are faster for the peer to look up.
                 entries[first..].sort_by(|a, b| (&a.origin, &a.channel).cmp(&(&b.origin, &b.channel)));
             }
         }

@@ -1,4 +1,4 @@
-//! A lane: which origins the two ends of one link want from each other, and what waits to be sent.
+//! Per-link push state: which origins each end wants from the other, and what is queued.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub(super) struct PushLink {
     pub next_flush: Mono,
     /// Entries of others are collected until then, since the node is behind (P15).
     pub paused_until: Mono,
-    /// False if the link was not part of the shared tree when that was last looked at (P19).
+    /// False if the link was not part of the shared tree at the last check (P19).
     pub is_shared: bool,
 }
 
@@ -87,7 +87,7 @@ impl PushLink {
         }
     }
 
-    /// We hear of a new origin.
+    /// A new origin has become known.
     pub fn on_origin(&mut self, number: u32) {
         if self.prune_all_at.is_some() {
             self.prune_uncertain.set(number);

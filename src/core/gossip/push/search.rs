@@ -24,12 +24,12 @@ impl Push {
         let orphans: Vec<u32> = (0..).zip(&self.origins).filter_map(is_lost).collect();
         let partner = orphans.iter().find_map(|number| self.those_without_us(*number).first().copied());
         let partner = partner.or_else(|| self.push_links.keys().next().copied());
-        // Only few links lead to other regions, so everybody is asked.
+        // Few links lead to other regions, so graft all neighbours.
         orphans.iter().for_each(|number| self.find_parent(now, *number, was_foreign, None));
         if orphans.is_empty() { None } else { partner }
     }
 
-    /// Lasting links within the region to neighbours that do not depend on us for an origin: neither end sends it to
+    /// Permanent links within the region to neighbours that do not depend on us for an origin: neither end sends it to
     /// the other.
     fn those_without_us(&self, number: u32) -> Vec<LinkId> {
         let lasts = |push_link: &PushLink| !push_link.foreign && !push_link.temporary;
@@ -49,7 +49,7 @@ impl Push {
         self.with_push_links(|_, push_link| push_link.revoke_prune(number));
     }
 
-    /// Changes every lane, and takes note of those that have something to send.
+    /// Applies `act` to every link, and records those that have something to send.
     fn with_push_links(&mut self, mut act: impl FnMut(LinkId, &mut PushLink)) {
         for (link, push_link) in &mut self.push_links {
             act(*link, push_link);
@@ -94,8 +94,8 @@ impl Push {
         });
     }
 
-    /// A peer asks us for an origin, so it has no better source than us. If it was our parent, or the last one that we
-    /// have asked, we have no source either and search again.
+    /// A peer grafts an origin, so it has no better source than us. If it was our parent or our last candidate, we have
+    /// no source either and search again.
     pub(super) fn on_request(&mut self, now: Mono, link: LinkId, number: u32) {
         let origin = &mut self.origins[number as usize];
         origin.faster_link = origin.faster_link.filter(|faster_link| *faster_link != link);
@@ -134,8 +134,8 @@ impl Push {
 
     /// A repair on `link` brought an entry of `origin` that push should have brought, `lag` after it was written (P9).
     ///
-    /// If push is quick, the tree does not reach us, and everybody is asked. If push is late, the tree may still work:
-    /// only `link` is asked, and the others if the parent stays silent.
+    /// If push lag is low, the tree does not reach us, so all neighbours are grafted. If it is high, the tree may still
+    /// work: only `link` is grafted, and the others if the parent stays silent.
     pub fn on_missed(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
         let number = self.number(origin);
         let is_quick = self.lag.is_quick();
@@ -157,7 +157,7 @@ impl Push {
         self.note_work(link);
     }
 
-    /// Gives up doubted parents that have brought nothing in time.
+    /// Drops suspect parents that have delivered nothing in time.
     pub(super) fn check_parents(&mut self, now: Mono) {
         if self.parent_check_due > now {
             return;

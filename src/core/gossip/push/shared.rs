@@ -26,7 +26,7 @@ const ROOT_PAUSE: Duration = Duration::from_millis(40);
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(60);
-/// The tree is used for this long after the root has said so.
+/// How long the tree is used after the root's announcement.
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
 const RECENT_FOR: Duration = Duration::from_secs(3);
@@ -139,7 +139,7 @@ impl SharedTree {
 }
 
 impl Push {
-    /// `root` has said at `stamp` whether its tree is to be used.
+    /// `root` announced at `stamp` whether to use its tree.
     pub fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
         let announced = Some((stamp, root.clone()));
         if announced <= self.shared.announced {
@@ -152,7 +152,7 @@ impl Push {
         self.follow_shared_tree(now);
     }
 
-    /// Names the next gateways on the way to the roots of other regions.
+    /// Sets the next hops towards the roots of other regions.
     pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
         self.shared.backbone = next_hops;
     }

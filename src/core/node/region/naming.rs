@@ -1,8 +1,8 @@
-//! Which chains of sealed readings a checkpoint names. Whoever holds that checkpoint can tell that no block has changed
-//! since: the newest one names all before it.
+//! Selects the chains of sealed readings that a checkpoint references. The checkpoint proves that no block has changed
+//! since, because the newest block links to all earlier ones.
 //!
-//! The first document of each day names every chain, because only that one is kept for good. All others name the chains
-//! that have grown since. A new leader does not know which these are, and names all of them once more.
+//! The first document of each day names every chain, because only that one is retained permanently. All others name the
+//! chains that have grown since. A new leader does not know which these are, and names all of them once more.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::time::Wall;
 const CHAINS_MAX: usize = 1024;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// How far each chain went when this leader has named it last.
+/// The length of each chain when this leader last referenced it.
 #[derive(Debug, Default)]
 pub(super) struct Named(BTreeMap<Voter, u64>);
 
@@ -26,7 +26,7 @@ impl Named {
         let mut first = 0;
         if anchor.is_followed(taken_at) {
             self.0.clear();
-            // If there are too many for one document, those that are kept for good take turns.
+            // If one document cannot fit all chains, the permanently retained documents rotate through them.
             if stored.len() > CHAINS_MAX {
                 first = (taken_at.as_millis() / DAY_MS) as usize * CHAINS_MAX % stored.len();
             }
@@ -40,7 +40,7 @@ impl Named {
     }
 }
 
-/// The chains that these gateways say they hold, each as far as any of them has it.
+/// The chains that these gateways announce, each at its greatest length.
 pub(super) fn newest<'a>(announced: impl Iterator<Item = (&'a NodeId, &'a Entry)>) -> BTreeMap<Voter, Chain> {
     let mut newest: BTreeMap<Voter, Chain> = BTreeMap::new();
     for head in

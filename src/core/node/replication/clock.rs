@@ -32,14 +32,14 @@ pub(super) struct Timekeeper {
     unused: bool,
     /// By how much our own wall clock was ahead of our monotonic one at the last event.
     lead: i64,
-    /// Marks on their way to disk.
+    /// Clock watermarks being written to disk.
     marks: VecDeque<(PersistSeq, Hlc)>,
     mark_due: Mono,
-    /// No mark is written before this, and so no stamp is issued after a reset.
+    /// No watermark is written before this time, so no stamp is issued after a reset.
     held_until: Mono,
-    /// True from a step forward of the clock until a mark on disk has caught up with it.
+    /// True from a forward clock step until the persisted watermark has caught up.
     has_stepped_forward: bool,
-    /// The believed time at the last event.
+    /// The trusted time at the last event.
     seen: Option<Now>,
 }
 
@@ -143,7 +143,7 @@ impl Timekeeper {
         self.clock.observe(own);
     }
 
-    /// True if a stamp issued now says the present time.
+    /// True if a stamp issued now would have the current time.
     pub(super) fn is_current(&self, cx: &Cx<'_>) -> bool {
         self.clock.is_current(cx.now.wall)
     }
@@ -169,7 +169,7 @@ impl Timekeeper {
         cx.now = self.believed(cx.raw_now());
     }
 
-    /// Issues a stamp; `None` while the clock's mark is not on disk yet.
+    /// Issues a stamp; `None` until the clock watermark is on disk.
     pub(super) fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
         // A stamp from before the step would let others accept a reading whose time is far in their future.
         self.has_stepped_forward &= !self.is_current(cx);
@@ -180,7 +180,7 @@ impl Timekeeper {
         stamp
     }
 
-    /// Writes the next mark to disk, if it is due. No stamp is issued above the mark on disk, so a restart cannot issue
+    /// Persists the next watermark, if due. No stamp is issued above the persisted watermark, so a restart cannot issue
     /// one twice.
     pub(super) fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         if self.mark_due <= cx.now.mono {
@@ -199,7 +199,7 @@ impl Timekeeper {
         }
     }
 
-    /// A write is durable. Stamps may be issued up to the newest mark on disk.
+    /// A write is durable. Stamps may be issued up to the newest persisted watermark.
     pub(super) fn on_persisted(&mut self, cx: &Cx<'_>) {
         while let Some((_, mark)) = self.marks.front().copied().filter(|(write, _)| cx.writes.is_durable(*write)) {
             self.marks.pop_front();

@@ -35,7 +35,7 @@ impl Replication {
         Some(Box::new(fused))
     }
 
-    /// The newest summary of each region, of those that were published and those that were `received` to this node alone.
+    /// The newest summary of each region, among those published and those `received` by this node alone.
     pub fn summaries(&self, received: impl Iterator<Item = Summary>) -> Vec<Summary> {
         let channel = system::channel(system::SUMMARY);
         let announced = self.replica.of_channel(channel.as_str());

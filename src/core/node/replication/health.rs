@@ -1,4 +1,4 @@
-//! What is wrong with each node, as it says itself (`@health`), so that `status` knows it from anywhere.
+//! Each node's self-reported problems (`@health`), so that `status` can show them on any node.
 
 use std::time::Duration;
 
@@ -9,18 +9,18 @@ use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Health;
 
-/// Reasons that are published; and characters of each.
+/// Maximum number of published reasons, and of characters in each.
 const REASONS_MAX: usize = 16;
 const REASON_LENGTH_MAX: usize = 400;
 /// If only numbers have changed, such as how long a disk has been silent, they are published again after this time.
 const NUMBERS_AGAIN: Duration = Duration::from_secs(60);
 
 impl Replication {
-    /// Publishes what is wrong with this node, if that is news.
+    /// Publishes this node's problems, if they have changed.
     pub fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
         let short = |reason: String| reason.chars().take(REASON_LENGTH_MAX).collect();
         let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
-        // What an earlier life of this node has said may have come back from the others.
+        // Peers may have sent back the entry of an earlier incarnation.
         let key = Key::new(self.me.node.clone(), system::channel(system::HEALTH));
         let stored = self.replica.get(&key);
         let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
@@ -32,7 +32,7 @@ impl Replication {
         self.publish(cx, key.channel, Value::of(&Health { reasons }));
     }
 
-    /// What is wrong with a node, as it has said last.
+    /// The problems that a node last reported.
     pub fn ailments_of(&self, node: &NodeId) -> Vec<String> {
         let key = Key::new(node.clone(), system::channel(system::HEALTH));
         let health = self.replica.get(&key).and_then(|entry| entry.value.read::<Health>().ok());

@@ -67,7 +67,7 @@ impl HubClock {
         self.chosen.is_some()
     }
 
-    /// True if the believed time is to be sent now, which this notes.
+    /// True if the trusted time is due to be sent. Records it as sent.
     pub fn take_due(&mut self, now: Now) -> bool {
         let is_due =
             self.sent.is_none_or(|(sent, at)| sent.abs_diff(lead(now)) > STEP_MS || at + SEND_INTERVAL <= now.mono);

@@ -24,7 +24,7 @@ impl Replication {
         self.gossip.is_metered()
     }
 
-    /// Says whether our region is metered, and tells the others of a change.
+    /// Sets whether our region is metered, and publishes a change.
     pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool, part: Part) {
         if self.is_metered() != metered {
             self.gossip.set_metered(cx, metered);

@@ -73,7 +73,7 @@ pub(super) struct Replication {
     /// When old entries are searched for next.
     age_due: Mono,
     sketches_due: Mono,
-    /// When entries were last looked at for their age.
+    /// When entries were last checked for expiry.
     aged: Wall,
     /// Since when the gateway has run without a sleep or a step of its clock.
     awake_since: Wall,
@@ -122,7 +122,7 @@ impl Replication {
             let (key, entry) = keyed.into_parts();
             self.replica.insert_own(key, entry);
         }
-        // Entries of nodes that we have forgotten must not come back, since nobody will tell us again.
+        // Entries of forgotten nodes must not come back, since the forget will not be announced again.
         for (node, up_to) in self.own_forgets() {
             self.replica.forget(&node, up_to);
         }
@@ -163,7 +163,7 @@ impl Replication {
 
     /// The known nodes of our region.
     pub fn members_at_home(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
-        // Reading an entry takes much longer than this look.
+        // Decoding an entry is much slower than this check.
         let near = self.replica.of_channel(system::NODE).filter(|(node, _)| !self.gossip.is_foreign(node));
         let near = near.filter_map(|(node, entry)| Some((node, entry.value.read::<NodeInfo>().ok()?)));
         near.filter(|(_, info)| info.region == self.params.region)
@@ -174,7 +174,7 @@ impl Replication {
         self.gossip.is_foreign(node)
     }
 
-    /// What a node says of itself.
+    /// A node's published `@node` information.
     pub fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.replica.get(&Key::new(node.clone(), system::node_channel()))?.value.read().ok()
     }
@@ -195,13 +195,13 @@ impl Replication {
             .collect()
     }
 
-    /// The nodes of our region that confirm pieces of the history.
+    /// The nodes of our region that acknowledge history segments.
     pub fn confirming(&self) -> BTreeSet<NodeId> {
         let able = self.members_at_home().filter(|(_, info)| info.confirms);
         able.map(|(node, _)| node.clone()).collect()
     }
 
-    /// What the nodes of our region say about the history that they hold.
+    /// The entries in which our region's nodes announce their stored history.
     pub fn chains_of_region(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
         self.replica.of_channel(system::HISTORY).filter(|(node, _)| !self.is_remote(node))
     }
@@ -227,7 +227,7 @@ impl Replication {
         self.gossip.on_disconnected(now, link);
     }
 
-    /// A dial failed; `refused` if nobody listens there.
+    /// A dial failed; `refused` if the connection was refused.
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
         let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
         if self.has_many_regions && self.is_remote(&node) {
@@ -242,7 +242,7 @@ impl Replication {
         self.gossip.on_self_dialed(addr);
     }
 
-    /// The node is woken this much too late.
+    /// Records the node's scheduling lag.
     pub fn on_behind(&mut self, by: Duration) {
         self.gossip.on_behind(by);
     }
@@ -310,7 +310,7 @@ impl Replication {
             .min(signatures)
     }
 
-    /// Does everything that is due, except the clock's mark, which goes first (see [`Replication::keep_time`]).
+    /// Does all due work except the clock watermark, which goes first (see [`Replication::keep_time`]).
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
         if self.sketches_due <= cx.now.mono {
             self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
@@ -318,7 +318,7 @@ impl Replication {
         }
         self.gossip.on_deadline(cx, &self.replica);
         self.liveness.on_deadline(cx, &self.me.node);
-        // After a sleep, what is published before the clock's mark is on disk would be too old at once.
+        // After a sleep, entries published before the clock watermark is on disk would expire immediately.
         if self.age_due <= cx.now.mono && self.clock.is_current(cx) {
             self.age_due = cx.now.mono + (self.params.retain / 64).min(AGE_INTERVAL_MAX);
             self.let_age(cx, part);
@@ -383,7 +383,8 @@ impl Replication {
                 Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
-                // Without it a gateway is nobody's keeper, however long it has had nothing to seal.
+                // Without this entry a gateway is not chosen as a history replica, so renew it even if nothing was
+                // sealed.
                 Ok(SystemValue::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
                 // Nodes of older versions may publish what it hides again.
                 Ok(SystemValue::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
@@ -419,7 +420,7 @@ impl Replication {
         }
     }
 
-    /// A suspicion must reach its suspect, or that could never object (L2). Other regions may rely on it, too (L10).
+    /// A suspicion must reach the suspect so that it can refute it (L2). Other regions may rely on it too (L10).
     fn scope_of_suspicion(&self, channel: &Channel, part: Part) -> Scope {
         let suspect = channel.as_str().strip_prefix(system::SUSPECT).and_then(|name| NodeId::new(name).ok());
         let published =
@@ -462,7 +463,7 @@ impl Replication {
     pub fn on_suspicion(&mut self, cx: &mut Cx<'_>, by: &NodeId, stamp: Hlc, node: &NodeId, suspicion: &Suspicion) {
         let own = self.replica.get(&Key::new(self.me.node.clone(), system::node_channel()));
         let own = (&self.me.node, own.map(|entry| entry.stamp));
-        // The suspect may have objected to an old suspicion long ago, and we may not know it yet (L6).
+        // The suspect may have refuted an old suspicion long ago without our knowing yet (L6).
         let is_news = self.filled && self.own.began().is_some_and(|began| began <= stamp.wall());
         self.liveness.on_suspicion(cx, own, by, node, suspicion.clone(), is_news);
     }
@@ -530,7 +531,7 @@ impl Replication {
         stamp.filter(|stamp| *stamp > before || was_ahead(stamp)).unwrap_or(before.next())
     }
 
-    /// `now` with the wall clock that this node believes.
+    /// `now` with the wall clock that this node trusts.
     pub fn believed(&self, now: Now) -> Now {
         self.clock.believed(now)
     }
@@ -561,7 +562,7 @@ impl Replication {
         &mut self.clock.hub
     }
 
-    /// Writes the next mark of the clock to disk, if that is due.
+    /// Persists the next clock watermark, if due.
     pub fn keep_time(&mut self, cx: &mut Cx<'_>) {
         self.clock.on_deadline(cx);
     }

@@ -36,7 +36,7 @@ pub(super) struct Own {
     /// Channels whose newest entry is still to be written to disk.
     unwritten: Unwritten,
     flush_due: Mono,
-    /// Values that wait for a stamp, until the clock's mark is on disk.
+    /// Values that wait for a stamp until the clock watermark is on disk.
     unstamped: BTreeMap<Channel, (Value, Scope)>,
     /// Readings of the local sensors that wait for a stamp, the newest of each channel.
     unstamped_readings: BTreeMap<Channel, Reading>,
@@ -71,7 +71,7 @@ impl Own {
     }
 }
 
-/// Own entries that were stamped while our clock was ahead. Everybody refuses them, so they are taken back.
+/// Own entries stamped while our clock was ahead. All peers reject them, so they are retracted.
 pub(in crate::node) struct TakenBack {
     /// All entries with later stamps were taken back.
     pub bound: Hlc,
@@ -91,7 +91,7 @@ impl Replication {
         self.own.start
     }
 
-    /// Issues a stamp; `None` while the clock's mark is not on disk yet.
+    /// Issues a stamp; `None` until the clock watermark is on disk.
     pub fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
         self.clock.issue(cx)
     }
@@ -101,9 +101,9 @@ impl Replication {
         self.clock.last()
     }
 
-    /// Takes a reading of our own from a checkpoint, if the disk has none or an older one. A stamp above the clock's
-    /// mark was issued while the clock was ahead, and was replaced by a lower one since. Such a reading is taken only
-    /// if the disk has none.
+    /// Restores an own reading from a checkpoint, if the disk has none or an older one. A stamp above the clock
+    /// watermark was issued while the clock was ahead, and has since been replaced by a lower one. Such a reading is
+    /// restored only if the disk has none.
     pub(super) fn restore_agreed(&mut self, cx: &Cx<'_>, keyed: KeyedEntry) {
         let (key, entry) = keyed.into_parts();
         let taken = match self.replica.held(&key) {
@@ -224,7 +224,7 @@ impl Replication {
         self.on_sensed(cx, readings.into_iter().collect());
     }
 
-    /// Says who and where this node is: at its start, on change, to refute, and to leave.
+    /// Publishes this node's identity and address: at start, on change, to refute, and to leave.
     pub fn publish_self(&mut self, cx: &mut Cx<'_>, part: Part, left: bool) {
         let Some(start) = self.own.start else { return };
         let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
@@ -261,34 +261,33 @@ impl Replication {
         let channel = system::node_channel();
         let scope = self.scope_of_self(part);
         if scope == Scope::Region && self.is_known_remotely() {
-            // It votes no more: other regions will hear nothing of it from now on, and must not hold it for what it
-            // was.
+            // The node no longer votes: other regions get no further updates, and must not keep its old state.
             let gone = NodeInfo { left: true, ..info.clone() };
             self.publish_scoped(cx, channel.clone(), Value::of(&gone), Scope::Global);
         }
         self.publish_scoped(cx, channel, Value::of(&info), scope);
     }
 
-    /// Whether the newest that other regions know of us is that we are there.
+    /// Whether our latest `@node` entry in other regions shows this node as present.
     fn is_known_remotely(&self) -> bool {
         let key = Key::new(self.me.node.clone(), system::node_channel());
         let newest = self.replica.shared_entries(&key, Share::Global).max_by_key(|entry| entry.stamp);
         newest.is_some_and(|entry| entry.value.read::<NodeInfo>().is_ok_and(|info| !info.left))
     }
 
-    /// Says who this node is again when another part in its region has changed who is to know.
+    /// Republishes `@node` when a role change has changed its scope.
     pub fn republish_self(&mut self, cx: &mut Cx<'_>, part: Part) {
         let key = Key::new(self.me.node.clone(), system::node_channel());
         let due = self.scope_of_self(part);
         let changed = self.replica.get(&key).is_some_and(|entry| entry.scope != due);
-        // What it said as a voter in an earlier life may have come back since.
+        // The entry of an earlier incarnation, in which it voted, may have come back since.
         if changed || (due == Scope::Region && self.is_known_remotely()) {
             self.publish_self(cx, part, false);
         }
     }
 
-    /// This start may have another scope than the one before: says own readings anew that are of the other. Regions
-    /// that were shown one and are no more are told so, instead of holding the last that they saw.
+    /// Republishes own readings whose scope has changed since the previous start. Regions that no longer get a reading
+    /// are notified, so that they do not keep its last value.
     pub fn rescope_own(&mut self, cx: &mut Cx<'_>) {
         let scope = self.params.scope;
         let own = self.replica.of_origin(&self.me.node);
@@ -307,7 +306,7 @@ impl Replication {
         }
     }
 
-    /// Publishes everything live anew, above what somebody has shown us.
+    /// Republishes all live entries, with stamps above the one received from a peer.
     pub(super) fn publish_live_again(&mut self, cx: &mut Cx<'_>, part: Part) {
         let own = self.replica.of_origin(&self.me.node);
         let live: Vec<Channel> =
@@ -368,7 +367,7 @@ impl Replication {
     pub(super) fn put_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, confirm: bool) {
         let mut keys = Vec::with_capacity(entries.len());
         self.insert_own(cx, entries, &mut keys);
-        // What an outpost confirms must be able to go on from there, also if this node is lost now.
+        // An outpost must be able to forward what it confirms, even if this node fails now.
         let batches = self.sign(cx, confirm);
         self.insert_own(cx, batches, &mut keys);
         // Keys that come in order are appended to the outboxes without a search.
@@ -407,9 +406,9 @@ impl Replication {
         self.put_own(cx, batch.entries, false);
     }
 
-    /// Publishes readings of a client. One that is older than the newest of its channel is left out, and has the stamp
-    /// of that one, which covers it. With `confirm`, neighbours confirm that they hold them. Returns `None`, and
-    /// publishes nothing, while the clock's mark is not on disk yet.
+    /// Publishes a client's readings. One older than the newest of its channel is skipped, and gets the stamp of the
+    /// newest, which covers it. With `confirm`, neighbours confirm receipt. Returns `None` and publishes nothing until
+    /// the clock watermark is on disk.
     pub fn put(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>, confirm: bool) -> Option<Stamped> {
         let mut batch = Batch::with_capacity(readings.len());
         let mut stamps = Vec::with_capacity(readings.len());
@@ -438,7 +437,7 @@ impl Replication {
             return is_late(cx, reading.time, *time).then_some(*stamp);
         }
         let stored = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()))?;
-        // No reading is from after its stamp, so that most need not be looked into.
+        // No reading is later than its stamp, so most need not be decoded.
         let is_older = reading.time < stored.stamp.wall() && is_late(cx, reading.time, stored.value.reading()?.time);
         is_older.then_some(stored.stamp)
     }
@@ -449,8 +448,8 @@ impl Replication {
         self.gossip.confirm_with(cx, &self.replica, link, &keys);
     }
 
-    /// Tells all nodes to drop the entries of a dead node. Returns `None`, and does nothing, while the clock's mark is
-    /// not on disk yet.
+    /// Makes all nodes drop a dead node's entries. Returns `None` and does nothing until the clock watermark is on
+    /// disk.
     pub fn publish_forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, part: Part) -> Option<PersistSeq> {
         let newest = self.replica.newest_of(node);
         let now = self.issue(cx)?;
@@ -460,7 +459,7 @@ impl Replication {
         Some(self.write_own(cx))
     }
 
-    /// Tells all nodes to hide this entry. Returns `None`, and does nothing, while the clock's mark is not on disk yet.
+    /// Makes all nodes hide this entry. Returns `None` and does nothing until the clock watermark is on disk.
     pub fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<PersistSeq> {
         let up_to = entry.stamp;
         let time = entry.value.reading().map(|reading| reading.time);
@@ -535,7 +534,7 @@ impl Batch {
     }
 }
 
-/// A reading of a clock that is a little fast has its own time in the history alone: no entry is from after its stamp.
+/// A reading from a slightly fast clock retains its own time only in the history: no entry is later than its stamp.
 fn published_time(cx: &Cx<'_>, time: Wall) -> Wall {
     let now = cx.now.wall.max(cx.raw_wall);
     if now < time && time <= now + FAST_MAX { now } else { time }

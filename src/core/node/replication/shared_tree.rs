@@ -22,12 +22,12 @@ impl Replication {
         self.gossip.shared_tree(now)
     }
 
-    /// Names the voters of the region if they put system entries of other regions on the shared tree (P20), or else nobody.
+    /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.
     pub fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.gossip.share_foreign(voters);
     }
 
-    /// Names the next gateways on the way to the roots of other regions (P18).
+    /// Sets the next hops towards the roots of other regions (P18).
     pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
         self.gossip.set_backbone(next_hops);
     }
@@ -38,7 +38,7 @@ impl Replication {
         self.recall_shared_tree(cx);
     }
 
-    /// Takes note of our own entry, which may be from before this start.
+    /// Records our own entry, which may be from before this start.
     pub fn recall_shared_tree(&mut self, cx: &Cx<'_>) {
         let key = Key::new(self.me.node.clone(), system::channel(system::SHARED_TREE));
         if let Some((stamp, Ok(tree))) = self.replica.get(&key).map(|entry| (entry.stamp, entry.value.read())) {
@@ -46,7 +46,7 @@ impl Replication {
         }
     }
 
-    /// `root` has said at `stamp` whether to use its tree.
+    /// `root` announced at `stamp` whether to use its tree.
     pub fn on_shared_tree(&mut self, cx: &Cx<'_>, root: &NodeId, stamp: Hlc, tree: &SharedTree) {
         let is_fresh = stamp.wall() >= cx.now.wall - AGE_MAX;
         self.gossip.on_shared_tree(cx.now.mono, root, stamp, tree.used && is_fresh);

@@ -1,4 +1,4 @@
-//! Holds back what an outpost passes on in another's name, until a signature of that gateway covers it (G3, G4).
+//! Buffers entries that an outpost forwards for another gateway, until that gateway's signature covers them (G3, G4).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
