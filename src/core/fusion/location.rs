@@ -52,7 +52,7 @@ const SCALE_MIN: f64 = 0.7;
 
 /// The middle of data of which no more than `tolerated` sensors are wrong; `None` if too few are left to tell.
 ///
-/// - A value is left out if it is further from the median than three joint uncertainties (more among many sensors, and more where
+/// - Excluded values lie further from the median than three joint uncertainties (more among many sensors, and more where
 ///   all scatter by more than they claim), again and again until nobody is. The median's own uncertainty counts, so that
 ///   a precise sensor is not thrown out by imprecise ones.
 /// - The rest is averaged by weight, from six sensors on after Huber. No sensor gets more than the median weight.
