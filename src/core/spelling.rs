@@ -32,11 +32,10 @@ pub fn written(name: &str) -> Cow<'_, str> {
     let mut rest = name;
     while !rest.is_empty() {
         let bytes: Vec<u8> = rest.as_bytes().chunks(3).map_while(byte).collect();
-        let notifications =
-            std::str::from_utf8(&bytes).ok().filter(|text| !text.is_empty() && text.chars().all(is_letter));
-        let end = match notifications {
-            Some(notifications) => {
-                written.push_str(notifications);
+        let letters = std::str::from_utf8(&bytes).ok().filter(|text| !text.is_empty() && text.chars().all(is_letter));
+        let end = match letters {
+            Some(letters) => {
+                written.push_str(letters);
                 bytes.len() * 3
             }
             None => {

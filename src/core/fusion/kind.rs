@@ -109,33 +109,33 @@ impl Measure {
 /// The kind implied by the last known word in one part of a name: `front_door`, `front-door`, `frontDoor` and `door2`
 /// are doors.
 fn hint(part: &str) -> Option<Kind> {
-    let notifications = part.as_bytes();
-    let mut end = notifications.len();
+    let letters = part.as_bytes();
+    let mut end = letters.len();
     while end > 0 {
         let mut start = end - 1;
-        let begins = |at: usize| notifications[at - 1].is_ascii_lowercase() && notifications[at].is_ascii_uppercase();
-        while start > 0 && notifications[start - 1].is_ascii_alphanumeric() && !begins(start) {
+        let begins = |at: usize| letters[at - 1].is_ascii_lowercase() && letters[at].is_ascii_uppercase();
+        while start > 0 && letters[start - 1].is_ascii_alphanumeric() && !begins(start) {
             start -= 1;
         }
-        if let Some(kind) = word(&notifications[start..end]) {
+        if let Some(kind) = word(&letters[start..end]) {
             return Some(kind);
         }
         end = start;
-        while end > 0 && !notifications[end - 1].is_ascii_alphanumeric() {
+        while end > 0 && !letters[end - 1].is_ascii_alphanumeric() {
             end -= 1;
         }
     }
     None
 }
 
-fn word(notifications: &[u8]) -> Option<Kind> {
+fn word(letters: &[u8]) -> Option<Kind> {
     let mut small = [0; LETTERS_MAX];
-    let small = small.get_mut(..notifications.len())?;
-    small.copy_from_slice(notifications);
+    let small = small.get_mut(..letters.len())?;
+    small.copy_from_slice(letters);
     small.make_ascii_lowercase();
     let find = |word: &[u8]| WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1);
     // `co2` is no `co`: a number belongs to so short a name.
-    let name = small.iter().rposition(|notification| !notification.is_ascii_digit()).map_or(0, |last| last + 1);
+    let name = small.iter().rposition(|letter| !letter.is_ascii_digit()).map_or(0, |last| last + 1);
     find(small).or_else(|| if name > 2 { find(&small[..name]) } else { None })
 }
 

@@ -342,14 +342,13 @@ impl Rules {
         for (group, rule) in self.params.groups.iter().enumerate() {
             let name = &rule.name;
             for text in &rule.channels {
-                if let Some(notification) = impossible(text) {
-                    let hint = match notification {
+                if let Some(letter) = impossible(text) {
+                    let hint = match letter {
                         ',' => "; write each pattern as a text of its own: [\"a/temp\", \"b/temp\"]",
                         ':' => "; gateways belong into nodes = [...]",
                         _ => "",
                     };
-                    let text =
-                        format!("group {name:?}: no channel has {notification:?}, so {text:?} matches none{hint}");
+                    let text = format!("group {name:?}: no channel has {letter:?}, so {text:?} matches none{hint}");
                     warnings.push(RuleWarning { group, setting: "channels", text });
                 }
             }
@@ -567,12 +566,9 @@ impl Rules {
 /// A character in a pattern that no channel can contain.
 fn impossible(pattern: &str) -> Option<char> {
     let filled = Template::parse(pattern).and_then(Result::ok).map(|template| template.fill(|_| "x".into()));
-    let of_globs = |notification: &char| "*?[]!".contains(*notification);
+    let of_globs = |letter: &char| "*?[]!".contains(*letter);
     let plain = filled.unwrap_or_else(|| pattern.to_owned());
-    plain
-        .chars()
-        .filter(|notification| !of_globs(notification))
-        .find(|notification| Channel::new(&notification.to_string()).is_err())
+    plain.chars().filter(|letter| !of_globs(letter)).find(|letter| Channel::new(&letter.to_string()).is_err())
 }
 
 fn fits(globs: &[Glob], text: &str) -> bool {

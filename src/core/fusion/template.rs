@@ -36,7 +36,7 @@ impl Template {
         let mut tokens = Vec::new();
         let mut names = Vec::new();
         let mut rest = text;
-        while let Some(notification) = rest.chars().next() {
+        while let Some(letter) = rest.chars().next() {
             let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('/');
             if let Some(after) = rest.strip_prefix("**") {
                 if !begins_part || !(after.is_empty() || after.starts_with('/')) {
@@ -46,17 +46,15 @@ impl Template {
                 rest = after.strip_prefix('/').unwrap_or(after);
                 continue;
             }
-            rest = &rest[notification.len_utf8()..];
-            tokens.push(match notification {
+            rest = &rest[letter.len_utf8()..];
+            tokens.push(match letter {
                 '*' => Token::Piece,
                 '?' => Token::One,
                 '[' | ']' => return Err("a pattern with {names} cannot have [brackets]".into()),
                 '}' => return Err("} without {".into()),
                 '{' => {
                     let (name, after) = rest.split_once('}').ok_or("{ without }")?;
-                    let plain = |notification: char| {
-                        notification.is_alphanumeric() || notification == '_' || notification == '-'
-                    };
+                    let plain = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '-';
                     if name.is_empty() || !name.chars().all(plain) {
                         return Err(format!("{{{name}}} is no name; write for instance {{room}}"));
                     }
@@ -67,7 +65,7 @@ impl Template {
                     }
                     Token::Name(at)
                 }
-                notification => Token::Letter(notification),
+                letter => Token::Letter(letter),
             });
         }
         Ok(Self { tokens, names })
@@ -88,7 +86,7 @@ impl Template {
     /// The text with `value(name)` in place of each name.
     pub fn fill(&self, value: impl Fn(&str) -> String) -> String {
         let write = |token: &Token| match token {
-            Token::Letter(notification) => notification.to_string(),
+            Token::Letter(letter) => letter.to_string(),
             Token::One => "?".to_owned(),
             Token::Piece => "*".to_owned(),
             Token::Parts => "**/".to_owned(),
@@ -106,10 +104,10 @@ fn fit<'a>(tokens: &[Token], text: &'a str, found: &mut Vec<Option<&'a str>>) ->
         (from..=part).filter(|at| text.is_char_boundary(*at))
     };
     match token {
-        Token::Letter(notification) => text.strip_prefix(*notification).is_some_and(|rest| fit(tokens, rest, found)),
+        Token::Letter(letter) => text.strip_prefix(*letter).is_some_and(|rest| fit(tokens, rest, found)),
         Token::One => {
-            let notification = text.chars().next().filter(|notification| *notification != '/');
-            notification.is_some_and(|notification| fit(tokens, &text[notification.len_utf8()..], found))
+            let letter = text.chars().next().filter(|letter| *letter != '/');
+            letter.is_some_and(|letter| fit(tokens, &text[letter.len_utf8()..], found))
         }
         Token::Piece => ends(0).any(|end| fit(tokens, &text[end..], found)),
         Token::Parts if tokens.is_empty() => !text.is_empty(),

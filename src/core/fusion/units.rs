@@ -320,8 +320,8 @@ fn seldom(text: &str) -> Option<Unit> {
 /// for raised and lowered ones, `deg` for all that looks like a degree sign, `ohm` for Ω.
 fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len() + 4);
-    for notification in text.chars() {
-        match notification {
+    for letter in text.chars() {
+        match letter {
             ' ' | '\u{a0}' | '\u{202f}' | '\u{2009}' | '·' | '⋅' | '*' | '^' | '_' => {}
             '\u{b5}' | '\u{3bc}' => plain.push('u'),
             '⁰' | '₀' => plain.push('0'),

@@ -164,8 +164,8 @@ impl FromStr for Token {
         // A terminal that wraps lines may put ends of lines into what is copied.
         let text: String = text.split_whitespace().collect();
         let begins = text.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX));
-        let notifications = if begins { &text[PREFIX.len()..] } else { return Err(TokenError::Other) };
-        let bytes = BASE32_NOPAD_NOCASE.decode(notifications.as_bytes()).map_err(|_| TokenError::Incomplete)?;
+        let letters = if begins { &text[PREFIX.len()..] } else { return Err(TokenError::Other) };
+        let bytes = BASE32_NOPAD_NOCASE.decode(letters.as_bytes()).map_err(|_| TokenError::Incomplete)?;
         let (payload, found) = bytes.split_last_chunk::<CHECK_BYTES>().ok_or(TokenError::Incomplete)?;
         if check(payload) != *found {
             return Err(TokenError::Incomplete);

@@ -72,20 +72,18 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
     let mut found: Vec<_> = of_groups.collect();
     for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
-            if let Some(notification) = impossible(text, |notification| NodeId::new(notification).is_ok()) {
-                let why = format!(
-                    "group {:?}: no gateway has {notification:?} in its name, so {text:?} matches none",
-                    group.name
-                );
+            if let Some(letter) = impossible(text, |letter| NodeId::new(letter).is_ok()) {
+                let why =
+                    format!("group {:?}: no gateway has {letter:?} in its name, so {text:?} matches none", group.name);
                 found.push((at(&["group", &index.to_string(), "nodes"]), why));
             }
         }
     }
-    let is_channel = |notification: &str| Channel::new(notification).is_ok();
+    let is_channel = |letter: &str| Channel::new(letter).is_ok();
     for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
-        if let Some(notification) = impossible(channel, is_channel) {
-            let why = format!("sensor: no channel has {notification:?}, so {:?} matches none", rule.sensors);
+        if let Some(letter) = impossible(channel, is_channel) {
+            let why = format!("sensor: no channel has {letter:?}, so {:?} matches none", rule.sensors);
             found.push((at(&["sensor", &index.to_string(), "sensors"]), why));
         }
     }
@@ -99,8 +97,8 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
         }
     }
     for (index, text) in r.exclude.iter().enumerate() {
-        if let Some(notification) = impossible(text, is_channel) {
-            let why = format!("exclude: no channel has {notification:?}, so {text:?} excludes none");
+        if let Some(letter) = impossible(text, is_channel) {
+            let why = format!("exclude: no channel has {letter:?}, so {text:?} excludes none");
             found.push((at(&["exclude", &index.to_string()]), why));
         }
     }
@@ -109,7 +107,7 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
 
 /// A letter of a glob that `is_letter` does not allow in a name.
 fn impossible(glob: &str, is_letter: impl Fn(&str) -> bool) -> Option<char> {
-    glob.chars().find(|notification| !"*?[]!".contains(*notification) && !is_letter(&notification.to_string()))
+    glob.chars().find(|letter| !"*?[]!".contains(*letter) && !is_letter(&letter.to_string()))
 }
 
 /// The list that contains a rejected rule, and its index there.

@@ -138,7 +138,7 @@ impl Replication {
             }
         }
         let mut batches = Vec::new();
-        for (scope, notification) in [(Scope::Global, 'g'), (Scope::Region, 'r')] {
+        for (scope, letter) in [(Scope::Global, 'g'), (Scope::Region, 'r')] {
             for part in digests[scope as usize].chunks(BATCH_MAX) {
                 let Some(stamp) = self.issue(cx) else {
                     part.iter().for_each(|(channel, _)| self.signing.note(channel));
@@ -148,7 +148,7 @@ impl Replication {
                 for (channel, _) in part {
                     self.signing.coverage(channel).batches[scope as usize] = Some(number);
                 }
-                let key = Key::new(self.me.node.clone(), system::channel(&format!("{SIGNED}{notification}{number}")));
+                let key = Key::new(self.me.node.clone(), system::channel(&format!("{SIGNED}{letter}{number}")));
                 let digests: Vec<Digest> = part.iter().map(|(_, digest)| *digest).collect();
                 let value = Value::of(&Batch::sign(&*signer, key.borrowed(), stamp, scope, &digests));
                 batches.push((key.channel, Entry { value, stamp, scope }));
