@@ -87,14 +87,11 @@ pub async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     let mut gateways =
         (0..addrs.len()).map(|index| Gateway::start(&args, &addrs, index)).collect::<Result<Vec<_>, _>>()?;
     tokio::time::sleep(START).await;
+    gateways.iter_mut().try_for_each(Gateway::check_running)?;
     let device_before = device_bytes(&args.dir);
     let process_before = gateways[0].written()?;
     tokio::time::sleep(Duration::from_secs(60) * args.minutes).await;
-    for gateway in &mut gateways {
-        if let Some(status) = gateway.process.try_wait()? {
-            return Err(CliError::failed(format!("a gateway has ended during the measurement: {status}")));
-        }
-    }
+    gateways.iter_mut().try_for_each(Gateway::check_running)?;
     let at_device = device_bytes(&args.dir).zip(device_before).map(|(after, before)| after - before);
     let process_bytes = gateways[0].written()? - process_before;
     drop(gateways);
@@ -144,7 +141,8 @@ impl Gateway {
         fs::create_dir(&dir)?;
         let names: Vec<String> = (1..=addrs.len()).map(|number| format!("gw-{number}")).collect();
         let mut text = format!("[node]\nid = {:?}\nlisten = {:?}\napi = \"\"\n", names[index], addrs[index]);
-        text += &format!("[cluster]\nbootstrap = {:?}\n[cluster.voters]\nmain = {names:?}\n", &addrs[..index]);
+        let others = [&addrs[..index], &addrs[index + 1..]].concat();
+        text += &format!("[cluster]\nbootstrap = {others:?}\n[cluster.voters]\nmain = {names:?}\n");
         for n in 1..=args.sensors {
             let seed = index as u32 * args.sensors + n;
             text += &format!("[[sources]]\nkind = \"simulated\"\nname = \"s{n}\"\nchannel = \"s{n}/temp\"\n");
@@ -160,6 +158,13 @@ impl Gateway {
             .stdout(Stdio::null())
             .stderr(Stdio::null());
         Ok(Self { process: command.spawn()?, dir })
+    }
+
+    fn check_running(&mut self) -> Result<(), CliError> {
+        match self.process.try_wait()? {
+            Some(status) => Err(CliError::failed(format!("a gateway has ended during the measurement: {status}"))),
+            None => Ok(()),
+        }
     }
 
     /// Bytes that it has had written: see proc(5) on `/proc/pid/io`.

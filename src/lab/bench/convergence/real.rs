@@ -87,7 +87,7 @@ fn shares_a_tree(setting: &Setting) -> bool {
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
 pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
-    let index = match (setting.transport, setting.processes) {
+    let hosting = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
         (Transport::Sim | Transport::Model | Transport::Live, _) => unreachable!("these start no real nodes"),
         (Transport::Tcp, 0) => Hosting::Here,
@@ -97,7 +97,7 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     let plan = PoolPlan {
         nodes: setting.nodes,
         regions: setting.regions,
-        place: index,
+        place: hosting,
         voters,
         checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
         top_checkpoint_ms: None,
