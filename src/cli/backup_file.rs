@@ -187,7 +187,7 @@ pub(crate) fn read_file(
 mod tests {
     use super::*;
     use sensorctl_core::id::{StoreId, Voter};
-    use sensorctl_core::keeping::Piece;
+    use sensorctl_core::keeping::Segment;
 
     #[test]
     fn an_endless_file_is_refused() {
@@ -197,7 +197,7 @@ mod tests {
     #[test]
     fn a_history_comes_back_whole_or_is_refused() {
         let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
-        let pieces = vec![Piece { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
+        let pieces = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
         let mut bytes = b"{}\n".to_vec();
         let mut writer = HistoryWriter::new(&mut bytes);
         writer.tail(HistoryReturn { chain: chain.clone(), pieces: pieces.clone() }).unwrap();

@@ -1,6 +1,6 @@
 //! The persistent part of a history: what the driver writes, and what it returns when a node starts.
 //!
-//! A gateway's newest readings are its *tail*, in numbered segments ([`Piece`]). Each hour they are sealed into a
+//! A gateway's newest readings are its *tail*, in numbered segments ([`Segment`]). Each hour they are sealed into a
 //! [`Block`], the next in its store's *chain*.
 
 mod identity;
@@ -38,7 +38,7 @@ impl TailPosition {
 
 /// About a second of a tail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct Segment {
     /// Its position in the tail.
     pub place: TailPosition,
     /// The samples: see [`unpack`](crate::series::unpack).
@@ -85,11 +85,11 @@ pub struct Head {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Keep {
     /// More of this store's own tail.
-    Tail(Vec<Arc<Piece>>),
+    Tail(Vec<Arc<Segment>>),
     /// A block, of its own or of another chain. Segments of the own tail that an own block covers may go.
     Block(Arc<Block>),
     /// More of the tail of another store.
-    Copy { chain: Voter, pieces: Vec<Arc<Piece>> },
+    Copy { chain: Voter, pieces: Vec<Arc<Segment>> },
     /// These segments of another store's tail may go.
     Release { chain: Voter, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
@@ -103,9 +103,9 @@ pub struct RecoveredHistory {
     /// The head of each chain.
     pub heads: BTreeMap<Voter, Head>,
     /// Segments of the own tail that no block covers.
-    pub tail: Vec<Arc<Piece>>,
+    pub tail: Vec<Arc<Segment>>,
     /// Segments of the tails of other stores.
-    pub copies: BTreeMap<Voter, Vec<Arc<Piece>>>,
+    pub copies: BTreeMap<Voter, Vec<Arc<Segment>>>,
     #[doc(hidden)]
     pub inventory: Inventory,
 }
@@ -114,8 +114,8 @@ pub struct RecoveredHistory {
 #[derive(Clone, Debug, Default)]
 pub struct MemoryHistory {
     pub blocks: BTreeMap<(Voter, u64), Arc<Block>>,
-    pub tail: Vec<Arc<Piece>>,
-    pub copies: BTreeMap<(Voter, TailPosition), Arc<Piece>>,
+    pub tail: Vec<Arc<Segment>>,
+    pub copies: BTreeMap<(Voter, TailPosition), Arc<Segment>>,
     #[doc(hidden)]
     pub inventory: Inventory,
 }
@@ -127,17 +127,17 @@ impl MemoryHistory {
             match item {
                 Keep::Tail(pieces) => {
                     // After a failed write the tail comes again as a whole.
-                    self.tail.retain(|stored| pieces.iter().all(|piece| piece.place != stored.place));
+                    self.tail.retain(|stored| pieces.iter().all(|segment| segment.place != stored.place));
                     self.tail.extend(pieces);
                 }
                 Keep::Block(block) => {
                     if block.chain() == *me {
-                        self.tail.retain(|piece| piece.place > block.covers);
+                        self.tail.retain(|segment| segment.place > block.covers);
                     }
                     self.blocks.insert((block.chain(), block.header.number), block);
                 }
                 Keep::Copy { chain, pieces } => {
-                    self.copies.extend(pieces.into_iter().map(|piece| ((chain.clone(), piece.place), piece)));
+                    self.copies.extend(pieces.into_iter().map(|segment| ((chain.clone(), segment.place), segment)));
                 }
                 Keep::Inventory(inventory) => self.inventory = inventory,
                 Keep::Release { chain, places } => {
@@ -188,8 +188,8 @@ impl MemoryHistory {
         // The last block of a chain comes last.
         let heads = self.blocks.iter().map(|((chain, _), block)| (chain.clone(), block.head())).collect();
         let mut copies: BTreeMap<Voter, Vec<_>> = BTreeMap::new();
-        for ((chain, _), piece) in &self.copies {
-            copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
+        for ((chain, _), segment) in &self.copies {
+            copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }
         RecoveredHistory { heads, tail: self.tail.clone(), copies, inventory: self.inventory.clone() }
     }

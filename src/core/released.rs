@@ -40,7 +40,9 @@ pub mod fusion {
 }
 
 pub mod keeping {
-    pub use crate::keeping::{MemoryHistory as Past, RecoveredHistory as Found, TailPosition as Place, *};
+    pub use crate::keeping::{
+        MemoryHistory as Past, RecoveredHistory as Found, Segment as Piece, TailPosition as Place, *,
+    };
 }
 
 pub mod message {

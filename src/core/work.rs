@@ -13,7 +13,7 @@ use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, Index, NodeId, RegionId};
-use crate::keeping::Piece;
+use crate::keeping::Segment;
 use crate::ledger::body::{Body, BodyError, text_len};
 use crate::ledger::difference;
 use crate::ledger::document::Counts;
@@ -34,10 +34,10 @@ pub enum Work {
     /// Find the entries of one node in a body.
     Find { body: Body, origin: NodeId },
     /// Make the payloads of new blocks from these segments of a tail.
-    Seal { pieces: Vec<Arc<Piece>> },
+    Seal { pieces: Vec<Arc<Segment>> },
     /// The same, with separate blocks for the channels that these rules retain in this region.
     #[doc(hidden)]
-    SealRetained { pieces: Vec<Arc<Piece>>, rules: Arc<Rules>, region: RegionId },
+    SealRetained { pieces: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
     Look(Box<Sights>),
 }
@@ -124,8 +124,8 @@ pub enum Done {
     Looked(Looked),
 }
 
-fn seal(pieces: &[Arc<Piece>], retention: impl Fn(&series::Source) -> Option<u64>) -> Done {
-    Done::Sealed { sealed: series::seal(pieces.iter().map(|piece| piece.samples.as_slice()), retention) }
+fn seal(segments: &[Arc<Segment>], retention: impl Fn(&series::Source) -> Option<u64>) -> Done {
+    Done::Sealed { sealed: series::seal(segments.iter().map(|segment| segment.samples.as_slice()), retention) }
 }
 
 /// A checkpoint's body and estimates.
@@ -183,7 +183,7 @@ impl Work {
             Self::Find { body, .. } => body.text_len() * 3,
             // By `cargo bench --bench series`: a sample is read and written in 100 ns, and has a byte or more.
             Self::Seal { pieces } | Self::SealRetained { pieces, .. } => {
-                pieces.iter().map(|piece| piece.samples.len()).sum::<usize>() * 100
+                pieces.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
             // Each is put into its group, and estimated there.
             Self::Look(observations) => {

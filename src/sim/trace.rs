@@ -120,7 +120,7 @@ impl Trace {
             }
             Work::Seal { pieces } | Work::SealRetained { pieces, .. } => {
                 self.number(6);
-                pieces.iter().for_each(|piece| self.bytes(&piece.samples));
+                pieces.iter().for_each(|segment| self.bytes(&segment.samples));
             }
             Work::Find { body, .. } | Work::Compare { body, .. } => {
                 self.number(5);

@@ -85,7 +85,7 @@ impl Part<'_> {
 fn bytes_of(item: &Keep) -> u64 {
     match item {
         Keep::Block(block) => HEADER_BYTES + block.payload.as_ref().map_or(0, |payload| payload.len() as u64),
-        Keep::Copy { pieces, .. } => pieces.iter().map(|piece| piece.samples.len() as u64).sum(),
+        Keep::Copy { pieces, .. } => pieces.iter().map(|segment| segment.samples.len() as u64).sum(),
         _ => 0,
     }
 }

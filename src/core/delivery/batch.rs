@@ -59,15 +59,15 @@ impl Batch {
         }
         let mut count = 0;
         let sealed = batch.covers;
-        for piece in task.pieces.iter().filter(|piece| position(piece.place) > sealed) {
+        for segment in task.pieces.iter().filter(|segment| position(segment.place) > sealed) {
             if count >= BATCH_READINGS {
                 return batch;
             }
-            let place = position(piece.place);
+            let place = position(segment.place);
             let is_missing = |sample: &Sample| {
-                task.progress.position_at(sample.time) < place && !task.has_original(piece, sample.time)
+                task.progress.position_at(sample.time) < place && !task.has_original(segment, sample.time)
             };
-            match decode(&piece.samples, selection, is_missing, &mut batch.readings) {
+            match decode(&segment.samples, selection, is_missing, &mut batch.readings) {
                 Ok(added) => count += added,
                 Err(_) => batch.lost += 1,
             }
@@ -146,13 +146,13 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
 fn sent_as_pieces(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> Series {
     let progress = &task.progress;
     let mut sent = Series::new();
-    for piece in &task.sealed {
-        let place = position(piece.place);
-        let is_copy = piece.is_copy() && place <= seal.covers;
+    for segment in &task.sealed {
+        let place = position(segment.place);
+        let is_copy = segment.is_copy() && place <= seal.covers;
         if place > seal.after && (is_copy || progress.has_position_in(place..seal.covers)) {
-            let is_sent = |it: &Sample| progress.position_at(it.time) >= place || task.has_original(piece, it.time);
+            let is_sent = |it: &Sample| progress.position_at(it.time) >= place || task.has_original(segment, it.time);
             // The readings of a segment that cannot be decoded are sent again.
-            let _ = decode(&piece.samples, selection, is_sent, &mut sent);
+            let _ = decode(&segment.samples, selection, is_sent, &mut sent);
         }
     }
     sent.values_mut().for_each(series::arrange);

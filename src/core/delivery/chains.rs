@@ -8,7 +8,7 @@ use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
 use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 use crate::node::Node;
 use crate::pattern::Pattern;
 use crate::state::entry::KeyRef;
@@ -38,28 +38,28 @@ pub struct ChainTask {
     /// The newest block.
     pub(super) head: u64,
     /// The segments after all blocks that the target may lack.
-    pub(super) pieces: Vec<Arc<Piece>>,
+    pub(super) pieces: Vec<Arc<Segment>>,
     /// Segments that were sealed while the target had only some of them. Blocks do not record which segment a reading
     /// was in.
-    pub(super) sealed: Vec<Arc<Piece>>,
+    pub(super) sealed: Vec<Arc<Segment>>,
     /// What the target has of the chains from which segments were adopted or returned.
     pub(super) originals: Vec<ChainProgress>,
 }
 
 impl ChainTask {
     /// True if the segment is a copy, and the target got its readings of this time from the original.
-    pub(super) fn has_original(&self, piece: &Piece, time: Wall) -> bool {
+    pub(super) fn has_original(&self, segment: &Segment, time: Wall) -> bool {
         self.originals.iter().any(|progress| {
-            let (store, original) = piece.id(self.progress.store);
+            let (store, original) = segment.id(self.progress.store);
             let (incarnation, number) = progress.position_at(time);
             // Progress in a later incarnation says nothing about segments lost at the end of an earlier one.
-            piece.is_copy() && store == progress.store && incarnation == original.life && number >= original.number
+            segment.is_copy() && store == progress.store && incarnation == original.life && number >= original.number
         })
     }
 
     fn with_originals(mut self, table: &Table) -> Self {
-        let copies = self.pieces.iter().chain(&self.sealed).filter(|piece| piece.is_copy());
-        let stores: BTreeSet<_> = copies.map(|piece| piece.id(self.progress.store).0).collect();
+        let copies = self.pieces.iter().chain(&self.sealed).filter(|segment| segment.is_copy());
+        let stores: BTreeSet<_> = copies.map(|segment| segment.id(self.progress.store).0).collect();
         self.originals = table.readings.values().filter(|it| stores.contains(&it.store)).cloned().collect();
         self
     }
@@ -69,15 +69,15 @@ impl ChainTask {
         let chain = progress.chain();
         let (head, covers) = history.heads().get(&chain).map(|head| (head.number, head.covers)).unwrap_or_default();
         let sent = TailPosition { life: progress.life, number: progress.piece };
-        let pieces = history.pieces_following(&chain, covers.max(sent));
-        Self { progress, sensors: None, head, pieces, sealed: Vec::new(), originals: Vec::new() }
+        let segments = history.pieces_following(&chain, covers.max(sent));
+        Self { progress, sensors: None, head, pieces: segments, sealed: Vec::new(), originals: Vec::new() }
     }
 
     /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy holds nothing up.
     pub fn again(history: &History, chain: &Voter, progress: Option<ChainProgress>) -> Self {
         let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
-        let pieces = history.pieces_after(chain, TailPosition { life: progress.life, number: progress.piece });
-        Self { pieces, ..Self::after(history, progress) }
+        let segments = history.pieces_after(chain, TailPosition { life: progress.life, number: progress.piece });
+        Self { pieces: segments, ..Self::after(history, progress) }
     }
 
     /// True if the chain has blocks after those that the target has.
@@ -100,9 +100,9 @@ struct ChainState {
     claimed: Option<Mono>,
     /// Since when the chain's gateway seems to restart.
     restarting: Option<Mono>,
-    unsealed: Vec<Arc<Piece>>,
+    unsealed: Vec<Arc<Segment>>,
     /// Sealed segments, by the position that their blocks cover.
-    seals: Vec<(Position, Vec<Arc<Piece>>)>,
+    seals: Vec<(Position, Vec<Arc<Segment>>)>,
 }
 
 impl Chains {
@@ -131,7 +131,7 @@ impl Chains {
                 let settings = table.entries.get(owner).and_then(|entry| entry.settings.as_ref());
                 let task = ChainTask {
                     sensors: if owner == me { None } else { settings.map(|settings| settings.sensors.clone()) },
-                    sealed: state.seals.iter().flat_map(|(_, pieces)| pieces).cloned().collect(),
+                    sealed: state.seals.iter().flat_map(|(_, segments)| segments).cloned().collect(),
                     ..ChainTask::after(history, progress)
                 };
                 tasks.push(task.with_originals(table));
@@ -150,16 +150,16 @@ impl ChainState {
     fn remember_pieces(&mut self, history: &History, progress: &ChainProgress) {
         let chain = progress.chain();
         let covers = history.heads().get(&chain).map(|head| head.covers).unwrap_or_default();
-        let sealed = self.unsealed.partition_point(|piece| piece.place <= covers);
+        let sealed = self.unsealed.partition_point(|segment| segment.place <= covers);
         if sealed > 0 {
             self.seals.push((position(covers), self.unsealed.drain(..sealed).collect()));
         }
-        let last = self.unsealed.last().map_or(covers, |piece| piece.place);
+        let last = self.unsealed.last().map_or(covers, |segment| segment.place);
         self.unsealed.extend(history.pieces_after(&chain, last));
         let recent = self.seals.iter().rev().take(RECENT_SEALS).map(|(end, _)| *end).min().unwrap_or_default();
-        self.seals.retain(|(end, pieces)| {
+        self.seals.retain(|(end, segments)| {
             let is_recent_and_unsent = *end >= recent && (progress.life, progress.piece) < *end;
-            is_recent_and_unsent || progress.has_position_in(position(pieces[0].place)..*end)
+            is_recent_and_unsent || progress.has_position_in(position(segments[0].place)..*end)
         });
     }
 }
@@ -177,7 +177,7 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 /// or now if the gateway has run since before that.
 fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
-    let newest = history.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place);
+    let newest = history.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place);
     let place = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
     ChainProgress::at(chain, position(place))
 }

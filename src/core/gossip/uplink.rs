@@ -244,7 +244,7 @@ impl Uplinks {
     pub fn queue(&mut self, link: LinkId, mut message: Message) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
-            uplink.bytes += tail.pieces.iter().map(|piece| piece.samples.len()).sum::<usize>();
+            uplink.bytes += tail.pieces.iter().map(|segment| segment.samples.len()).sum::<usize>();
         }
         let is_merged = uplink.messages.iter_mut().any(|waiting| match (waiting, &mut message) {
             (Message::News(NewsMessage::RegionNews(old)), Message::News(NewsMessage::RegionNews(new))) => {
@@ -256,8 +256,8 @@ impl Uplinks {
                 Message::History(HistoryMessage::HistoryTail(new)),
             ) => {
                 old.pieces.append(&mut new.pieces);
-                old.pieces.sort_by_key(|piece| piece.place);
-                old.pieces.dedup_by_key(|piece| piece.place);
+                old.pieces.sort_by_key(|segment| segment.place);
+                old.pieces.dedup_by_key(|segment| segment.place);
                 true
             }
             _ => false,

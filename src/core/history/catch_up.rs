@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, Part};
 use crate::time::Mono;
@@ -23,7 +23,7 @@ impl History {
 
     fn newest_stored(&self, chain: &Voter) -> TailPosition {
         let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
-        self.pieces_after(chain, covered).last().map_or(covered, |piece| piece.place)
+        self.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place)
     }
 
     /// Asks the other replicas of dead gateways for newer segments.
@@ -45,24 +45,24 @@ impl History {
 
     /// Another replica asks for our copy after this segment. It gets one message of it, and asks again.
     pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
-        let mut pieces = self.pieces_after(&chain, after);
+        let mut segments = self.pieces_after(&chain, after);
         let mut bytes = 0;
-        pieces.retain(|piece| {
+        segments.retain(|segment| {
             let fits = bytes < MESSAGE_BYTES;
-            bytes += piece.samples.len();
+            bytes += segment.samples.len();
             fits
         });
-        if !pieces.is_empty() && self.ring.has(from) {
-            self.send_tail(from.clone(), chain, pieces);
+        if !segments.is_empty() && self.ring.has(from) {
+            self.send_tail(from.clone(), chain, segments);
         }
     }
 
     /// Another replica sends segments of its copy.
-    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut pieces: Vec<Arc<Piece>>) {
+    pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored(chain);
-        pieces.retain(|piece| piece.place > newest);
-        if !pieces.is_empty() && self.ring.has(from) && self.keeps_dead(&chain.node) {
-            self.extend_copy(chain, pieces);
+        segments.retain(|segment| segment.place > newest);
+        if !segments.is_empty() && self.ring.has(from) && self.keeps_dead(&chain.node) {
+            self.extend_copy(chain, segments);
             self.keep_soon(cx);
         }
     }

@@ -14,7 +14,7 @@ use crate::history::keepers::COPIES;
 use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryFetch, HistoryReturn, HistoryTail, Medium, Part};
 use crate::series;
@@ -28,7 +28,7 @@ const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 /// The tail of another gateway.
 #[derive(Debug, Default)]
 pub(super) struct Copy {
-    pieces: BTreeMap<TailPosition, Arc<Piece>>,
+    pieces: BTreeMap<TailPosition, Arc<Segment>>,
     bytes: usize,
     /// Everything up to here is in a block.
     covered: TailPosition,
@@ -47,18 +47,18 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    pub fn recovered(pieces: Vec<Arc<Piece>>) -> Self {
+    pub fn recovered(segments: Vec<Arc<Segment>>) -> Self {
         let mut copy = Self { is_recovered: true, ..Self::default() };
-        pieces.into_iter().for_each(|piece| copy.insert(piece));
+        segments.into_iter().for_each(|segment| copy.insert(segment));
         copy.unwritten.clear();
         copy
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = &Arc<Piece>> {
+    pub fn pieces(&self) -> impl Iterator<Item = &Arc<Segment>> {
         self.pieces.values()
     }
 
-    pub fn take_unwritten(&mut self) -> Vec<Arc<Piece>> {
+    pub fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
         std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.pieces.get(position)).cloned().collect()
     }
 
@@ -68,11 +68,11 @@ impl Copy {
 
     /// A block covers all that its gateway has up to here. Returns the dropped positions, and what the gateway may have
     /// lost: segments of earlier incarnations whose recovery it has not reported yet.
-    fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Piece>>) {
+    fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Segment>>) {
         self.covered = self.covered.max(up_to);
         let forgotten = self.forgotten(up_to.life, up_to);
         let covered: Vec<_> = self.pieces.extract_if(..=up_to, |_, _| true).collect();
-        self.bytes -= covered.iter().map(|(_, piece)| piece.samples.len()).sum::<usize>();
+        self.bytes -= covered.iter().map(|(_, segment)| segment.samples.len()).sum::<usize>();
         (covered.into_iter().map(|(position, _)| position).collect(), forgotten)
     }
 
@@ -85,11 +85,11 @@ impl Copy {
         (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
     }
 
-    fn insert(&mut self, piece: Arc<Piece>) {
-        if !self.has(piece.place) && self.bytes + piece.samples.len() <= COPY_BYTES_MAX {
-            self.bytes += piece.samples.len();
-            self.unwritten.insert(piece.place);
-            self.pieces.insert(piece.place, piece);
+    fn insert(&mut self, segment: Arc<Segment>) {
+        if !self.has(segment.place) && self.bytes + segment.samples.len() <= COPY_BYTES_MAX {
+            self.bytes += segment.samples.len();
+            self.unwritten.insert(segment.place);
+            self.pieces.insert(segment.place, segment);
         }
     }
 
@@ -113,7 +113,7 @@ impl Copy {
 
     /// The segments from before `incarnation` that their gateway may have lost, given that it has the segment
     /// `remembered`. Each is reported once, and stays until a block covers its position.
-    fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Piece>> {
+    fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Segment>> {
         let settled = self.settled;
         if settled >= incarnation {
             return Vec::new();
@@ -127,8 +127,8 @@ impl Copy {
         let ends: Vec<TailPosition> = std::iter::successors(Some(remembered), previous).collect();
         let is_remembered =
             |position: TailPosition| ends.iter().any(|end| end.life == position.life && position <= *end);
-        let earlier = self.pieces().filter(|piece| (settled..incarnation).contains(&piece.place.life));
-        earlier.filter(|piece| !is_remembered(piece.place)).cloned().collect()
+        let earlier = self.pieces().filter(|segment| (settled..incarnation).contains(&segment.place.life));
+        earlier.filter(|segment| !is_remembered(segment.place)).cloned().collect()
     }
 }
 
@@ -139,25 +139,26 @@ impl History {
     }
 
     /// The segments after this one of a chain's tail.
-    pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Piece>> {
+    pub fn pieces_after(&self, chain: &Voter, after: TailPosition) -> Vec<Arc<Segment>> {
         let copy = self.copies.get(chain).into_iter().flat_map(Copy::pieces);
         let own = self.tail.iter().filter(|_| *chain == self.me);
-        own.chain(copy).filter(|piece| piece.place > after).cloned().collect()
+        own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
     }
 
     /// All that is in no block yet, by chain. The newest own samples are a segment that is numbered 0.
     #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let tail = |chain: &Voter| {
-            let mut pieces = self.pieces_after(chain, TailPosition::default());
-            pieces.extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, piece)| Arc::clone(piece)));
-            pieces.sort_by_key(|piece| piece.place);
-            pieces.dedup_by_key(|piece| piece.place);
+            let mut segments = self.pieces_after(chain, TailPosition::default());
+            segments
+                .extend(self.returns.pieces().filter(|(of, _)| *of == chain).map(|(_, segment)| Arc::clone(segment)));
+            segments.sort_by_key(|segment| segment.place);
+            segments.dedup_by_key(|segment| segment.place);
             if *chain == self.me && !self.fresh.is_empty() {
                 let position = TailPosition { life: self.last.life.next(), number: 0 };
-                pieces.push(Arc::new(Piece { place: position, samples: series::pack(&self.fresh) }));
+                segments.push(Arc::new(Segment { place: position, samples: series::pack(&self.fresh) }));
             }
-            HistoryReturn { chain: chain.clone(), pieces }
+            HistoryReturn { chain: chain.clone(), pieces: segments }
         };
         let mut chains = self.held();
         chains.extend(self.returns.pieces().map(|(chain, _)| chain));
@@ -165,15 +166,15 @@ impl History {
     }
 
     /// The segments after this one of a chain's tail, as far as none is missing in between.
-    pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Piece>> {
-        let mut pieces = self.pieces_after(chain, after);
-        let Some(copy) = self.copies.get(chain) else { return pieces };
-        let follows = |piece: &&Arc<Piece>| {
-            let begins_incarnation = piece.place.number == 1 && copy.is_whole;
-            std::mem::replace(&mut after, piece.place).next() == piece.place || begins_incarnation
+    pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Segment>> {
+        let mut segments = self.pieces_after(chain, after);
+        let Some(copy) = self.copies.get(chain) else { return segments };
+        let follows = |segment: &&Arc<Segment>| {
+            let begins_incarnation = segment.place.number == 1 && copy.is_whole;
+            std::mem::replace(&mut after, segment.place).next() == segment.place || begins_incarnation
         };
-        pieces.truncate(pieces.iter().take_while(follows).count());
-        pieces
+        segments.truncate(segments.iter().take_while(follows).count());
+        segments
     }
 
     /// There is a new link to that gateway.
@@ -195,7 +196,7 @@ impl History {
         if chain.node != *from || chain == self.me {
             return;
         }
-        let Some(last) = pieces.last().map(|piece| piece.place) else {
+        let Some(last) = pieces.last().map(|segment| segment.place) else {
             return;
         };
         let covered = self.heads.get(&chain).map(|head| head.covers).unwrap_or_default();
@@ -204,8 +205,8 @@ impl History {
         }
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
         let forgotten = copy.forgotten(last.life, before);
-        let mut positions: Vec<TailPosition> = pieces.iter().map(|piece| piece.place).collect();
-        pieces.into_iter().for_each(|piece| copy.insert(piece));
+        let mut positions: Vec<TailPosition> = pieces.iter().map(|segment| segment.place).collect();
+        pieces.into_iter().for_each(|segment| copy.insert(segment));
         positions.retain(|position| copy.has(*position));
         let gap = copy.gap(last.life, before);
         copy.is_whole = gap.is_none();
@@ -240,11 +241,11 @@ impl History {
     }
 
     /// Adds segments that have not come from their own gateway, so nothing tells whether others are missing.
-    pub(super) fn extend_copy(&mut self, chain: &Voter, pieces: Vec<Arc<Piece>>) {
+    pub(super) fn extend_copy(&mut self, chain: &Voter, segments: Vec<Arc<Segment>>) {
         let covered = self.heads.get(chain).map(|head| head.covers).unwrap_or_default();
         let copy = self.copies.entry(chain.clone()).or_insert_with(|| Copy { covered, ..Copy::default() });
-        copy.is_whole &= pieces.iter().all(|piece| piece.place.life == copy.contiguous.life);
-        pieces.into_iter().for_each(|piece| copy.insert(piece));
+        copy.is_whole &= segments.iter().all(|segment| segment.place.life == copy.contiguous.life);
+        segments.into_iter().for_each(|segment| copy.insert(segment));
     }
 
     /// Blocks of another gateway's chain cover its tail up to this segment.
@@ -257,18 +258,18 @@ impl History {
 
     /// A replica asks for the tail after this segment.
     pub(super) fn on_tail_request(&mut self, from: &NodeId, after: TailPosition) {
-        let mut pieces = Vec::new();
+        let mut segments = Vec::new();
         let mut bytes = 0;
-        for piece in self.tail.iter().filter(|piece| piece.place > after).cloned().collect::<Vec<_>>() {
-            bytes += piece.samples.len();
-            pieces.push(piece);
+        for segment in self.tail.iter().filter(|segment| segment.place > after).cloned().collect::<Vec<_>>() {
+            bytes += segment.samples.len();
+            segments.push(segment);
             if bytes >= MESSAGE_BYTES {
-                self.send_tail(from.clone(), self.me.clone(), std::mem::take(&mut pieces));
+                self.send_tail(from.clone(), self.me.clone(), std::mem::take(&mut segments));
                 bytes = 0;
             }
         }
-        if !pieces.is_empty() {
-            self.send_tail(from.clone(), self.me.clone(), pieces);
+        if !segments.is_empty() {
+            self.send_tail(from.clone(), self.me.clone(), segments);
         }
     }
 
@@ -307,10 +308,10 @@ impl History {
         let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
             self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());
-            let pieces: Vec<_> =
+            let segments: Vec<_> =
                 self.copies.remove(&chain).into_iter().flat_map(|it| it.pieces.into_values()).collect();
-            self.returns.add(cx.now.mono, &chain, &pieces);
-            self.release(cx, &chain, pieces.iter().map(|piece| piece.place).collect());
+            self.returns.add(cx.now.mono, &chain, &segments);
+            self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
         }
     }
 }

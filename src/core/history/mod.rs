@@ -1,6 +1,6 @@
 //! History: a gateway's readings, stored locally and on two replicas.
 //!
-//! Readings are collected in *segments* (`Piece`) of about a second. The replicas ([`keepers`]) get each segment
+//! Readings are collected in *segments* (`Segment`) of about a second. The replicas ([`keepers`]) get each segment
 //! immediately, and [write](storing) it to disk within a minute, or at once for waiting [`writers`]. Each hour the
 //! segments are [sealed](seal) into the next block of the gateway's chain, which replicas [`fetch`] in the background.
 //! A replica [`returns`] what the gateway has lost, or adopts it into its own history: see [`copies`].
@@ -30,7 +30,7 @@ use crate::cx::Cx;
 use crate::fusion::params::Rules;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId, RegionId, RequestId, Voter};
-use crate::keeping::{Block, Head, Inventory, Piece, RecoveredHistory, TailPosition};
+use crate::keeping::{Block, Head, Inventory, RecoveredHistory, Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::params::HistoryParams;
@@ -52,16 +52,16 @@ use writers::Writers;
 pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
 
 /// Readings gather for this long before they go to the replicas.
-const PIECE_INTERVAL: Duration = Duration::from_secs(1);
+const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// If no other segment follows, the newest goes to the replicas again after this time.
 const RESEND_AFTER: Duration = Duration::from_secs(10);
 /// A segment with this many readings goes at once,
-const PIECE_SAMPLES_MAX: usize = 8192;
+const SEGMENT_SAMPLES_MAX: usize = 8192;
 /// unless it has fewer than this for each channel: packing a channel costs as much as packing many of its readings.
 const CHANNEL_SAMPLES_MIN: usize = 32;
 /// Such a segment grows to this many times the readings, while its names and notes are shorter than the second number.
-const PIECE_GROWTH_MAX: usize = 4;
-const PIECE_TEXT_BYTES_MAX: usize = 256 << 10;
+const SEGMENT_GROWTH_MAX: usize = 4;
+const SEGMENT_TEXT_BYTES_MAX: usize = 256 << 10;
 /// Gateways seal within this time after the full hour, not all at once.
 const SEAL_SPREAD: Duration = Duration::from_secs(120);
 /// Others that begin at the same time are waited for this long before replicas are chosen.
@@ -93,11 +93,11 @@ pub struct History {
     fresh: Series,
     fresh_len: usize,
     fresh_text_bytes: usize,
-    piece_due: Mono,
+    segment_due: Mono,
     /// When the newest segment goes to the replicas once more.
     again_due: Mono,
     /// Segments that no durable block covers.
-    tail: VecDeque<Arc<Piece>>,
+    tail: VecDeque<Arc<Segment>>,
     tail_bytes: usize,
     tail_samples: usize,
     /// The segments that are in our blocks.
@@ -160,15 +160,15 @@ impl History {
         let covered = found.heads.get(me).map(|head| head.covers).unwrap_or_default();
         let mut tail = VecDeque::from(found.tail);
         // A tail that was on its way to the disk may have been written after its block.
-        tail.retain(|piece| piece.place > covered);
-        let last = tail.back().map_or(covered, |piece| piece.place);
-        let bytes = tail.iter().map(|piece| piece.samples.len()).sum();
-        let tail_samples = tail.iter().map(|piece| series::count(&piece.samples)).sum();
+        tail.retain(|segment| segment.place > covered);
+        let last = tail.back().map_or(covered, |segment| segment.place);
+        let bytes = tail.iter().map(|segment| segment.samples.len()).sum();
+        let tail_samples = tail.iter().map(|segment| series::count(&segment.samples)).sum();
         let mut inventory = found.inventory;
         inventory.insert_up_to((me.store, covered));
         let mut copies = VecMap::new();
-        for (chain, pieces) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
-            copies.insert(chain, Copy::recovered(pieces));
+        for (chain, segments) in found.copies.into_iter().filter(|(chain, _)| chain != me) {
+            copies.insert(chain, Copy::recovered(segments));
         }
         Self {
             me: me.clone(),
@@ -176,7 +176,7 @@ impl History {
             fresh: Series::new(),
             fresh_len: 0,
             fresh_text_bytes: 0,
-            piece_due: Mono::NEVER,
+            segment_due: Mono::NEVER,
             again_due: Mono::NEVER,
             tail,
             tail_bytes: bytes,
@@ -221,7 +221,7 @@ impl History {
         self.last = TailPosition { life: start.max(self.last.life.next()), number: 0 };
         self.has_begun = true;
         // The first segment is sent immediately, even if empty: it shows the replicas what we have lost.
-        self.piece_due = Mono::ZERO;
+        self.segment_due = Mono::ZERO;
         self.members_due = Mono::ZERO;
     }
 
@@ -240,11 +240,11 @@ impl History {
         self.fresh_len += stored.len() - before;
         self.fresh_text_bytes +=
             stored[before..].iter().filter_map(|sample| sample.note.as_deref()).map(str::len).sum::<usize>();
-        self.piece_due = self.piece_due.min(cx.now.mono + PIECE_INTERVAL);
+        self.segment_due = self.segment_due.min(cx.now.mono + SEGMENT_INTERVAL);
         let may_grow = self.fresh_len
-            < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(PIECE_SAMPLES_MAX * PIECE_GROWTH_MAX)
-            && self.fresh_text_bytes < PIECE_TEXT_BYTES_MAX;
-        if self.fresh_len >= PIECE_SAMPLES_MAX && !may_grow {
+            < (self.fresh.len() * CHANNEL_SAMPLES_MIN).min(SEGMENT_SAMPLES_MAX * SEGMENT_GROWTH_MAX)
+            && self.fresh_text_bytes < SEGMENT_TEXT_BYTES_MAX;
+        if self.fresh_len >= SEGMENT_SAMPLES_MAX && !may_grow {
             self.cut(cx);
         }
     }
@@ -256,14 +256,14 @@ impl History {
 
     /// When something is due.
     pub fn deadline(&self) -> Mono {
-        let own = [self.members_due, self.piece_due, self.again_due, self.seal_due];
+        let own = [self.members_due, self.segment_due, self.again_due, self.seal_due];
         let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
     }
 
     /// Does what is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
-        if self.piece_due <= cx.now.mono {
+        if self.segment_due <= cx.now.mono {
             self.cut(cx);
         }
         if self.again_due <= cx.now.mono {
@@ -276,7 +276,7 @@ impl History {
             self.remind_keepers(cx, false);
         }
         if self.returns.due <= cx.now.mono {
-            self.return_pieces(cx);
+            self.return_segments(cx);
         }
         if self.seal_due <= cx.now.mono {
             self.seal(cx);
@@ -293,7 +293,7 @@ impl History {
 
     /// Makes a segment of the newest samples. Returns false if there are none.
     fn cut_unsent(&mut self, cx: &mut Cx<'_>) -> bool {
-        self.piece_due = Mono::NEVER;
+        self.segment_due = Mono::NEVER;
         if !self.has_begun {
             return false;
         }
@@ -306,19 +306,19 @@ impl History {
         let position = self.last.next();
         let samples = series::pack(&fresh);
         if position.number == 1 {
-            self.push(cx, Piece::first(position, samples, (self.me.store, self.before)));
+            self.push(cx, Segment::first(position, samples, (self.me.store, self.before)));
         } else {
-            self.push(cx, Piece { place: position, samples });
+            self.push(cx, Segment { place: position, samples });
         }
         true
     }
 
     /// Appends the next segment to the tail.
-    fn push(&mut self, cx: &mut Cx<'_>, piece: Piece) {
-        self.last = piece.place;
-        self.tail_bytes += piece.samples.len();
-        self.tail_samples += series::count(&piece.samples);
-        self.tail.push_back(Arc::new(piece));
+    fn push(&mut self, cx: &mut Cx<'_>, segment: Segment) {
+        self.last = segment.place;
+        self.tail_bytes += segment.samples.len();
+        self.tail_samples += series::count(&segment.samples);
+        self.tail.push_back(Arc::new(segment));
         self.notify_host();
         self.again_due = cx.now.mono + RESEND_AFTER;
         // The first is written immediately, so that no later incarnation reuses its position.
@@ -349,16 +349,16 @@ impl History {
         self.again_due = cx.now.mono + again_after;
     }
 
-    fn send_tail(&mut self, to: NodeId, chain: Voter, pieces: Vec<Arc<Piece>>) {
+    fn send_tail(&mut self, to: NodeId, chain: Voter, segments: Vec<Arc<Segment>>) {
         let before = if chain == self.me { self.before } else { TailPosition::default() };
-        let tail = HistoryTail { chain, before, pieces, confirm: None };
+        let tail = HistoryTail { chain, before, pieces: segments, confirm: None };
         self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryTail(tail) });
     }
 
     fn drop_covered(&mut self, up_to: TailPosition) {
-        while let Some(piece) = self.tail.pop_front_if(|piece| piece.place <= up_to) {
-            self.tail_bytes -= piece.samples.len();
-            self.tail_samples -= series::count(&piece.samples);
+        while let Some(segment) = self.tail.pop_front_if(|segment| segment.place <= up_to) {
+            self.tail_bytes -= segment.samples.len();
+            self.tail_samples -= series::count(&segment.samples);
         }
         if self.sealing.is_some_and(|sealing| sealing <= up_to) {
             self.sealing = None;
@@ -391,8 +391,9 @@ impl History {
     }
 
     /// Everything that is in no block yet: segments of all tails, and the newest samples of our own.
-    pub fn recent(&self) -> (Vec<Arc<Piece>>, &Series) {
-        let copies = self.copies.values().flat_map(Copy::pieces).chain(self.returns.pieces().map(|(_, piece)| piece));
+    pub fn recent(&self) -> (Vec<Arc<Segment>>, &Series) {
+        let copies =
+            self.copies.values().flat_map(Copy::pieces).chain(self.returns.pieces().map(|(_, segment)| segment));
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
     }
 

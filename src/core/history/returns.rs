@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::history::{Fact, History, MESSAGE_BYTES};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryReturn, Medium};
 use crate::series;
@@ -32,7 +32,7 @@ pub(super) struct Returns {
 
 #[derive(Debug)]
 struct Pending {
-    pieces: BTreeMap<TailPosition, Arc<Piece>>,
+    pieces: BTreeMap<TailPosition, Arc<Segment>>,
     since: Mono,
 }
 
@@ -48,14 +48,14 @@ impl Returns {
         self.chains.contains_key(chain)
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Piece>)> {
-        self.chains.iter().flat_map(|(chain, pending)| pending.pieces.values().map(move |piece| (chain, piece)))
+    pub fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Segment>)> {
+        self.chains.iter().flat_map(|(chain, pending)| pending.pieces.values().map(move |segment| (chain, segment)))
     }
 
-    pub fn add(&mut self, now: Mono, chain: &Voter, pieces: &[Arc<Piece>]) {
-        for piece in pieces.iter().filter(|piece| series::count(&piece.samples) > 0) {
+    pub fn add(&mut self, now: Mono, chain: &Voter, segments: &[Arc<Segment>]) {
+        for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
             let pending = self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now });
-            pending.pieces.insert(piece.place, Arc::clone(piece));
+            pending.pieces.insert(segment.place, Arc::clone(segment));
             self.due = Mono::ZERO;
         }
     }
@@ -63,7 +63,7 @@ impl Returns {
 
 impl History {
     /// Sends each gateway the first segments that it has lost.
-    pub(super) fn return_pieces(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn return_segments(&mut self, cx: &mut Cx<'_>) {
         if self.has_begun {
             self.adopt_overdue(cx);
         }
@@ -72,13 +72,13 @@ impl History {
             |node: &NodeId| *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
         for (chain, pending) in self.returns.chains.iter().filter(|(chain, _)| can_take(&chain.node)) {
             let mut bytes = 0;
-            let fits = |piece: &&Arc<Piece>| {
+            let fits = |segment: &&Arc<Segment>| {
                 let before = bytes;
-                bytes += piece.samples.len();
+                bytes += segment.samples.len();
                 before < MESSAGE_BYTES
             };
-            let pieces = pending.pieces.values().take_while(fits).cloned().collect();
-            let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces });
+            let segments = pending.pieces.values().take_while(fits).cloned().collect();
+            let message = HistoryMessage::HistoryReturn(HistoryReturn { chain: chain.clone(), pieces: segments });
             self.facts.push(Fact::Send { to: chain.node.clone(), message });
         }
     }
@@ -104,16 +104,16 @@ impl History {
         &mut self,
         cx: &mut Cx<'_>,
         chain: &Voter,
-        pieces: impl IntoIterator<Item = &'a Arc<Piece>>,
+        segments: impl IntoIterator<Item = &'a Arc<Segment>>,
         sender: Option<&NodeId>,
     ) {
         self.cut(cx);
         let before = self.last;
-        let mut unsealed: BTreeSet<_> = self.tail.iter().map(|piece| piece.id(self.me.store)).collect();
-        for piece in pieces {
-            let id = piece.id(chain.store);
+        let mut unsealed: BTreeSet<_> = self.tail.iter().map(|segment| segment.id(self.me.store)).collect();
+        for segment in segments {
+            let id = segment.id(chain.store);
             if !self.inventory.contains(id) && unsealed.insert(id) {
-                self.push(cx, piece.copied_to(self.last.next(), chain.store));
+                self.push(cx, segment.copied_to(self.last.next(), chain.store));
             }
         }
         for keeper in self.keepers().chain(sender).cloned().collect::<BTreeSet<_>>() {
@@ -128,7 +128,7 @@ impl History {
             return;
         }
         self.take_pieces(cx, &chain, &pieces, Some(from));
-        let positions = pieces.iter().map(|piece| piece.place).collect();
+        let positions = pieces.iter().map(|segment| segment.place).collect();
         self.keep_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
     }
 
@@ -139,7 +139,7 @@ impl History {
         confirm.places.iter().for_each(|position| drop(pieces.remove(position)));
         if pieces.len() < before {
             self.returns.chains.retain(|_, pending| !pending.pieces.is_empty());
-            self.return_pieces(cx);
+            self.return_segments(cx);
         }
     }
 }

@@ -46,23 +46,23 @@ impl History {
         }
         self.seal_due = Mono::NEVER;
         self.is_seal_waiting = false;
-        let mut pieces = Vec::new();
+        let mut segments = Vec::new();
         let mut samples = 0;
         let mut bytes = 0;
-        for piece in &self.tail {
+        for segment in &self.tail {
             if samples >= SEAL_SAMPLES || bytes >= SEAL_BYTES_MAX {
                 self.seal_due = cx.now.mono + self.params.try_again;
                 break;
             }
-            samples += series::count(&piece.samples);
-            bytes += piece.samples.len();
-            pieces.push(Arc::clone(piece));
+            samples += series::count(&segment.samples);
+            bytes += segment.samples.len();
+            segments.push(Arc::clone(segment));
         }
-        if let Some(last) = pieces.last() {
+        if let Some(last) = segments.last() {
             self.sealing = Some(last.place);
             let work = match self.retention.clone() {
-                Some((rules, region)) => Work::SealRetained { pieces, rules, region },
-                None => Work::Seal { pieces },
+                Some((rules, region)) => Work::SealRetained { pieces: segments, rules, region },
+                None => Work::Seal { pieces: segments },
             };
             cx.fx.push(Effect::Compute { work });
         }
@@ -102,10 +102,10 @@ impl History {
     /// Adds the tail up to here to the inventory. Returns that if it says more than the head of the chain will.
     fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
         let mut has_news = false;
-        for piece in self.tail.iter().take_while(|piece| piece.place <= up_to) {
-            self.inventory.insert((self.me.store, piece.place));
-            self.inventory.insert(piece.id(self.me.store));
-            has_news |= piece.place.number == 1 || piece.is_copy();
+        for segment in self.tail.iter().take_while(|segment| segment.place <= up_to) {
+            self.inventory.insert((self.me.store, segment.place));
+            self.inventory.insert(segment.id(self.me.store));
+            has_news |= segment.place.number == 1 || segment.is_copy();
         }
         has_news.then(|| self.inventory.clone())
     }

@@ -112,7 +112,7 @@ impl History {
         if !self.fresh.is_empty() {
             self.cut(cx);
         }
-        let first = self.tail.partition_point(|piece| piece.place <= self.storing.requested);
+        let first = self.tail.partition_point(|segment| segment.place <= self.storing.requested);
         let new: Vec<_> = self.tail.range(first..).cloned().collect();
         let Some(last) = new.last() else { return Vec::new() };
         self.storing.requested = last.place;
@@ -121,7 +121,10 @@ impl History {
 
     fn unwritten_copies(&mut self) -> Vec<Keep> {
         let unwritten = self.copies.iter_mut().map(|(chain, copy)| (chain.clone(), copy.take_unwritten()));
-        unwritten.filter(|(_, pieces)| !pieces.is_empty()).map(|(chain, pieces)| Keep::Copy { chain, pieces }).collect()
+        unwritten
+            .filter(|(_, segments)| !segments.is_empty())
+            .map(|(chain, segments)| Keep::Copy { chain, pieces: segments })
+            .collect()
     }
 
     fn write(&mut self, cx: &mut Cx<'_>, items: Vec<Keep>, confirm: Option<(NodeId, HistoryConfirm)>) {

@@ -10,7 +10,7 @@ use crate::cx::Cx;
 use crate::history::keepers::COPIES;
 use crate::history::{Fact, History};
 use crate::id::{NodeId, RequestId};
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
 use crate::time::Mono;
@@ -45,7 +45,7 @@ pub(super) struct Writers {
 #[derive(Debug)]
 struct Writer {
     safety: Safety,
-    pieces: Vec<Arc<Piece>>,
+    pieces: Vec<Arc<Segment>>,
     /// Position of its last segment.
     last: TailPosition,
     confirmed: BTreeMap<NodeId, BTreeSet<TailPosition>>,
@@ -84,11 +84,11 @@ impl History {
             // The replicas get the segment with the request to confirm it.
             self.cut_unsent(cx);
         }
-        let first = self.tail.partition_point(|piece| piece.place <= after);
-        let pieces = self.tail.range(first..).filter(|_| safety.copies > 0).cloned().collect();
+        let first = self.tail.partition_point(|segment| segment.place <= after);
+        let segments = self.tail.range(first..).filter(|_| safety.copies > 0).cloned().collect();
         let began = cx.now.mono;
         let confirmed = BTreeMap::new();
-        let writer = Writer { safety, pieces, last: self.last, confirmed, began, ask_due: began };
+        let writer = Writer { safety, pieces: segments, last: self.last, confirmed, began, ask_due: began };
         self.writers.waiting.insert(request, writer);
         self.ask_keepers(cx, request);
         self.answer_writers(cx);
@@ -117,9 +117,9 @@ impl History {
             return;
         }
         for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_with(keeper)) {
-            let pieces = writer.pieces.clone();
+            let segments = writer.pieces.clone();
             let confirm = Some(writer.safety.medium);
-            let tail = HistoryTail { chain: self.me.clone(), before: self.before, pieces, confirm };
+            let tail = HistoryTail { chain: self.me.clone(), before: self.before, pieces: segments, confirm };
             self.facts.push(Fact::Send { to: to.clone(), message: HistoryMessage::HistoryTail(tail) });
         }
     }
@@ -127,8 +127,8 @@ impl History {
     /// A replica holds segments of our tail.
     pub(super) fn on_confirmed(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &HistoryConfirm) {
         for writer in self.writers.waiting.values_mut().filter(|writer| writer.safety.medium <= confirm.medium) {
-            for piece in writer.pieces.iter().filter(|piece| confirm.places.contains(&piece.place)) {
-                writer.confirmed.entry(from.clone()).or_default().insert(piece.place);
+            for segment in writer.pieces.iter().filter(|segment| confirm.places.contains(&segment.place)) {
+                writer.confirmed.entry(from.clone()).or_default().insert(segment.place);
             }
         }
         self.answer_writers(cx);

@@ -1,6 +1,6 @@
 //! The identity of a segment of a tail, which stays the same when the segment is copied into another tail.
 //!
-//! A [`Piece`] may end with a trailer, behind the payload, where released versions do not look:
+//! A [`Segment`] may end with a trailer, behind the payload, where released versions do not look:
 //!
 //! ```text
 //! store, life, number    16, 8 and 8 bytes, little-endian
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hlc::Hlc;
 use crate::id::StoreId;
-use crate::keeping::{Piece, TailPosition};
+use crate::keeping::{Segment, TailPosition};
 
 const COPY_OF: &[u8; 8] = b"copy-of1";
 const FOLLOWS: &[u8; 8] = b"follows1";
@@ -21,7 +21,7 @@ const RANGES_MAX: usize = 256;
 /// The store in which a segment was made, and its position there.
 pub(crate) type SegmentId = (StoreId, TailPosition);
 
-impl Piece {
+impl Segment {
     /// The first segment after a start. `previous` is the last one that the store has recovered.
     pub(crate) fn first(position: TailPosition, samples: Vec<u8>, previous: SegmentId) -> Self {
         Self { place: position, samples }.with_trailer(previous, FOLLOWS)
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_copy_of_a_copy_has_the_identity_of_the_original() {
-        let original = Piece::first(at(2, 1), pack(&Series::new()), (StoreId(1), at(1, 9)));
+        let original = Segment::first(at(2, 1), pack(&Series::new()), (StoreId(1), at(1, 9)));
         let copy = original.copied_to(at(5, 7), StoreId(1)).copied_to(at(6, 3), StoreId(2));
         assert_eq!(original.previous(), Some(at(1, 9)));
         assert_eq!(copy.id(StoreId(3)), original.id(StoreId(1)));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base64_bytes;
 use crate::id::Voter;
-use crate::keeping::{Block, Piece, TailPosition};
+use crate::keeping::{Block, Segment, TailPosition};
 
 /// The newest readings of the sender, as soon as there are some, or those that were asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,7 +17,7 @@ pub struct HistoryTail {
     #[serde(default)]
     pub before: TailPosition,
     /// The segments, in their order.
-    pub pieces: Vec<Arc<Piece>>,
+    pub pieces: Vec<Arc<Segment>>,
     /// If set, a writer waits for the receiver to confirm that it has the segments on this medium.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confirm: Option<Medium>,
@@ -48,7 +48,7 @@ pub struct HistoryConfirm {
 pub struct HistoryReturn {
     /// The store in whose tail they were.
     pub chain: Voter,
-    pub pieces: Vec<Arc<Piece>>,
+    pub pieces: Vec<Arc<Segment>>,
 }
 
 /// Asks for a part of a chain.

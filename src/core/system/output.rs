@@ -122,13 +122,13 @@ impl ChainProgress {
     pub const ALL_TIMES: Range<Wall> = Wall::from_millis(0)..Wall::from_millis(u64::MAX);
 
     /// The progress of a target that needs nothing up to `position`.
-    pub(crate) fn at(chain: &Voter, (incarnation, piece): Position) -> Self {
+    pub(crate) fn at(chain: &Voter, (incarnation, segment): Position) -> Self {
         Self {
             node: chain.node.clone(),
             store: chain.store,
             block: 0,
             life: incarnation,
-            piece,
+            piece: segment,
             steps: Vec::new(),
             newest: None,
         }

@@ -125,11 +125,11 @@ impl History {
         let mut covered = None;
         for item in items {
             match item {
-                Keep::Tail(new) => own.extend(new.iter().map(|piece| ((), Arc::clone(piece)))),
+                Keep::Tail(new) => own.extend(new.iter().map(|segment| ((), Arc::clone(segment)))),
                 Keep::Block(block) => {
                     if block.chain() == self.0.me && covered.replace(block.covers) != Some(block.covers) {
                         tails.own.cover(block.covers);
-                        own.retain(|((), piece)| piece.place > block.covers);
+                        own.retain(|((), segment)| segment.place > block.covers);
                     }
                 }
                 Keep::Copy { chain, pieces } => copies.extend(pieces.iter().map(|it| (chain.clone(), Arc::clone(it)))),

@@ -54,12 +54,12 @@ impl History {
         // The store may be new, and the tail that of the one before.
         newest.values().filter(|block| block.header.node == me.node).for_each(|block| tails.own.cover(block.covers));
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
-        let tail = tails.own.pieces().map(|((), piece)| Arc::clone(piece)).collect();
+        let tail = tails.own.pieces().map(|((), segment)| Arc::clone(segment)).collect();
         let inventory = folder.read(INVENTORY).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let mut found =
             RecoveredHistory { heads, tail, copies: BTreeMap::new(), inventory: inventory.unwrap_or_default() };
-        for (chain, piece) in tails.copies.pieces() {
-            found.copies.entry(chain.clone()).or_default().push(Arc::clone(piece));
+        for (chain, segment) in tails.copies.pieces() {
+            found.copies.entry(chain.clone()).or_default().push(Arc::clone(segment));
         }
         let after_holes = index.after_holes();
         let index = Mutex::new(index);

@@ -26,7 +26,7 @@ const PART_SAMPLES: u64 = 200_000;
 enum Place {
     /// The latest incarnation of its chain, and its number.
     Block(Hlc, u64),
-    Piece(usize),
+    Segment(usize),
 }
 
 /// The earliest samples that were found so far.
@@ -187,7 +187,7 @@ impl History {
         for part in 0..unsealed.len() {
             let within = (from, found.to);
             unsealed
-                .each(part, within, wanted, |of, source, samples| found.add(of, Place::Piece(part), source, samples));
+                .each(part, within, wanted, |of, source, samples| found.add(of, Place::Segment(part), source, samples));
         }
         found.finish()
     }

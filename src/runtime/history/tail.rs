@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::history::folder::Folder;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{NodeId, StoreId, Voter};
-use sensorctl_core::keeping::{Piece, TailPosition};
+use sensorctl_core::keeping::{Segment, TailPosition};
 
 /// The smallest write of a flash card.
 pub(super) const PAGE_BYTES: usize = 4096;
@@ -74,7 +74,7 @@ impl Owner for Voter {
 
 /// A pair of files, open for writing.
 pub(super) struct Tail<O> {
-    pieces: BTreeMap<(O, TailPosition), Arc<Piece>>,
+    pieces: BTreeMap<(O, TailPosition), Arc<Segment>>,
     round: u64,
     /// Where the next record goes; `None` if it begins the other file.
     end: Option<usize>,
@@ -118,14 +118,14 @@ impl<O: Owner> Tail<O> {
         }
         tail.round = records.iter().map(|(round, _)| *round).max().unwrap_or(0);
         for (_, packed) in records.into_iter().filter(|(round, _)| O::READS_ALL_ROUNDS || *round == tail.round) {
-            tail.pieces.extend(unpack(packed).into_iter().map(|(owner, piece)| ((owner, piece.place), piece)));
+            tail.pieces.extend(unpack(packed).into_iter().map(|(owner, segment)| ((owner, segment.place), segment)));
         }
         tail
     }
 
     /// The stored segments, with their owners.
-    pub fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Piece>)> {
-        self.pieces.iter().map(|((owner, _), piece)| (owner, piece))
+    pub fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Segment>)> {
+        self.pieces.iter().map(|((owner, _), segment)| (owner, segment))
     }
 
     /// Omits a segment from later writes. Returns false if it is not stored.
@@ -137,17 +137,17 @@ impl<O: Owner> Tail<O> {
 
     /// Whether to switch files at this length.
     fn is_full(&self, length: usize) -> bool {
-        length > FILE_BYTES_MAX && length / 4 > self.pieces.values().map(|piece| piece.samples.len()).sum()
+        length > FILE_BYTES_MAX && length / 4 > self.pieces.values().map(|segment| segment.samples.len()).sum()
     }
 
     /// Adds segments, and returns the number of bytes written.
     ///
     /// # Errors
     /// Any I/O error. The segments may be found by the next start, or not.
-    pub fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Piece>)>) -> io::Result<usize> {
-        self.pieces.extend(new.iter().map(|(owner, piece)| ((owner.clone(), piece.place), Arc::clone(piece))));
+    pub fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
+        self.pieces.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
-            Some(end) => (self.round, end, pack(new.iter().map(|(owner, piece)| (owner, piece)))),
+            Some(end) => (self.round, end, pack(new.iter().map(|(owner, segment)| (owner, segment)))),
             None => (self.round + 1, 0, pack(self.pieces())),
         };
         let mut bytes = [&[0; 8][..], &round.to_le_bytes(), &(packed.len() as u32).to_le_bytes(), &packed].concat();
@@ -178,9 +178,9 @@ fn record(bytes: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// Each segment repeats the channel names, so packing them together halves the size.
-fn pack<'a, O: Owner + 'a>(pieces: impl Iterator<Item = (&'a O, &'a Arc<Piece>)>) -> Vec<u8> {
+fn pack<'a, O: Owner + 'a>(segments: impl Iterator<Item = (&'a O, &'a Arc<Segment>)>) -> Vec<u8> {
     let mut bytes = Vec::new();
-    for (owner, Piece { place, samples }) in pieces.map(|(owner, piece)| (owner, &**piece)) {
+    for (owner, Segment { place, samples }) in segments.map(|(owner, segment)| (owner, &**segment)) {
         owner.put(&mut bytes);
         bytes.extend(place.life.bits().to_le_bytes());
         bytes.extend(place.number.to_le_bytes());
@@ -190,7 +190,7 @@ fn pack<'a, O: Owner + 'a>(pieces: impl Iterator<Item = (&'a O, &'a Arc<Piece>)>
     lz4_flex::block::compress_prepend_size(&bytes)
 }
 
-fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Piece>)> {
+fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Segment>)> {
     let bytes = lz4_flex::block::decompress_size_prepended(packed).unwrap_or_default();
     let mut rest = &bytes[..];
     let mut next = || {
@@ -202,7 +202,7 @@ fn unpack<O: Owner>(packed: &[u8]) -> Vec<(O, Arc<Piece>)> {
         rest = after;
         let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
         let position = TailPosition { life: incarnation, number: u64::from_le_bytes(*number) };
-        Some((owner, Arc::new(Piece { place: position, samples: samples.to_vec() })))
+        Some((owner, Arc::new(Segment { place: position, samples: samples.to_vec() })))
     };
     std::iter::from_fn(&mut next).collect()
 }

@@ -9,7 +9,7 @@ use super::*;
 use crate::storage::Depth;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, Hash, NodeId, StoreId};
-use sensorctl_core::keeping::{MemoryHistory, Piece, RecoveredHistory, TailPosition};
+use sensorctl_core::keeping::{MemoryHistory, RecoveredHistory, Segment, TailPosition};
 use sensorctl_core::series;
 use sensorctl_core::series::{Due, Header, Kind, Sample, Sealed, Series, Table};
 
@@ -60,8 +60,8 @@ fn keep_block(history: &History, block: &Block) {
     history.keep(&[Keep::Block(Arc::new(block.clone()))]).unwrap();
 }
 
-fn piece(number: u64) -> Arc<Piece> {
-    Arc::new(Piece { place: TailPosition { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
+fn piece(number: u64) -> Arc<Segment> {
+    Arc::new(Segment { place: TailPosition { life: Hlc::from_bits(1), number }, samples: vec![number as u8; 50] })
 }
 
 fn keep_tail(history: &History, numbers: std::ops::RangeInclusive<u64>) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::history::read::SeriesFilter;
 use sensorctl_core::id::NodeId;
-use sensorctl_core::keeping::Piece;
+use sensorctl_core::keeping::Segment;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::{self, Picker, Sample, Source};
 use sensorctl_core::time::Wall;
@@ -22,7 +22,7 @@ struct Part {
     /// Its earliest and its latest time.
     from: Wall,
     to: Wall,
-    piece: Arc<Piece>,
+    piece: Arc<Segment>,
     unpacked: Option<Vec<(Source, Vec<Sample>)>>,
 }
 
@@ -32,14 +32,14 @@ impl Unsealed {
         let mut count = 0;
         let mut parts = Vec::new();
         for HistoryReturn { chain, pieces } in tails {
-            for piece in pieces {
-                let samples = picker.unpack(&piece.samples).unwrap_or_default();
+            for segment in pieces {
+                let samples = picker.unpack(&segment.samples).unwrap_or_default();
                 let times =
                     || samples.values().flat_map(|all| all.first().into_iter().chain(all.last())).map(|it| it.time);
                 let (Some(from), Some(to)) = (times().min(), times().max()) else { continue };
                 count += samples.values().map(Vec::len).sum::<usize>();
                 let unpacked = (count <= UNPACKED_MAX).then(|| samples.into_iter().collect());
-                parts.push(Part { of: chain.node.clone(), from, to, piece, unpacked });
+                parts.push(Part { of: chain.node.clone(), from, to, piece: segment, unpacked });
             }
         }
         parts.sort_by_key(|part| part.piece.place);

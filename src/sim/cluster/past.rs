@@ -79,9 +79,9 @@ impl Cluster {
         let member = &self.members[m];
         let past = &member.disk.past;
         let tails = member.node.as_ref().and_then(|node| Some(node.history()?.recent().0));
-        let pieces = tails.iter().flatten().chain(&past.tail).chain(past.copies.values());
+        let segments = tails.iter().flatten().chain(&past.tail).chain(past.copies.values());
         let raw = past.blocks.values().filter(|block| block.header.kind == Kind::Raw);
-        pieces.map(|piece| piece.samples.clone()).chain(raw.filter_map(|block| block.payload.clone())).collect()
+        segments.map(|segment| segment.samples.clone()).chain(raw.filter_map(|block| block.payload.clone())).collect()
     }
 
     /// The newest readings of a gateway, which are in no payload yet.

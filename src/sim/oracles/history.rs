@@ -161,7 +161,7 @@ impl History {
         for item in items {
             match item {
                 Keep::Tail(pieces) | Keep::Copy { pieces, .. } => {
-                    pieces.iter().try_for_each(|piece| self.invented(&piece.samples))?;
+                    pieces.iter().try_for_each(|segment| self.invented(&segment.samples))?;
                 }
                 Keep::Release { .. } | Keep::Inventory(_) => {}
                 Keep::Block(block) => {
@@ -184,7 +184,7 @@ impl History {
     pub(crate) fn copied(&mut self, keeper: &Voter, items: &[Keep]) {
         for item in items {
             if let Keep::Copy { chain, pieces } = item {
-                self.copied.extend(pieces.iter().map(|piece| (keeper.clone(), chain.clone(), piece.place)));
+                self.copied.extend(pieces.iter().map(|segment| (keeper.clone(), chain.clone(), segment.place)));
             }
         }
     }
@@ -211,7 +211,7 @@ impl History {
     pub(crate) fn duplicate(&self, store: &Voter, past: &MemoryHistory) -> Option<String> {
         let blocks = || past.blocks.values().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
         let covered = blocks().map(|block| block.covers).max().unwrap_or_default();
-        let tail = past.tail.iter().filter(|piece| piece.place > covered).map(|piece| piece.samples.as_slice());
+        let tail = past.tail.iter().filter(|segment| segment.place > covered).map(|segment| segment.samples.as_slice());
         let mut counts = BTreeMap::<_, usize>::new();
         for reading in blocks().filter_map(|block| block.payload.as_deref()).chain(tail).flat_map(times) {
             *counts.entry(reading).or_default() += 1;

@@ -36,7 +36,7 @@ pub struct Payload {
 
 enum Content {
     Block(Box<Header>),
-    Piece(Vec<u8>),
+    Segment(Vec<u8>),
 }
 
 impl Payload {
@@ -52,7 +52,7 @@ impl Payload {
         Some(Self {
             times: times().min()?..times().max()?.saturating_add(1),
             count: times().count() as u64,
-            content: Content::Piece(bytes.to_vec()),
+            content: Content::Segment(bytes.to_vec()),
         })
     }
 }
@@ -81,7 +81,7 @@ pub async fn find(
             let mut all = Series::new();
             for (index, payload) in within(start..end) {
                 let bytes = match &payload.content {
-                    Content::Piece(bytes) => bytes,
+                    Content::Segment(bytes) => bytes,
                     Content::Block(_) if fetched.contains_key(&index) => &fetched[&index],
                     Content::Block(header) => {
                         &*fetched.entry(index).or_insert(fetch(header).await?.unwrap_or_default())

@@ -23,7 +23,7 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
         match client.get::<Tails>(&format!("{via}/v1/history/tails"), TIMEOUT).await {
             Ok(found) => {
                 for HistoryReturn { chain, pieces } in found.tails {
-                    all.entry(chain).or_default().extend(pieces.into_iter().map(|piece| (piece.place, piece)));
+                    all.entry(chain).or_default().extend(pieces.into_iter().map(|segment| (segment.place, segment)));
                 }
             }
             Err(_) => silent.push(node.id.clone()),

@@ -203,7 +203,7 @@ async fn verify_region(
     let tails = tails(client).await?.0;
     verified
         .corrections
-        .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|piece| corrections(&piece.samples)));
+        .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
     // Their newest corrections may be missing.
     let silent = incomplete(client, &wanted.home).await;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
@@ -251,11 +251,11 @@ async fn verify_region(
         }
     }
     for tail in &tails {
-        let pieces = tail
+        let segments = tail
             .pieces
             .iter()
             .filter_map(|it| Payload::piece(&it.samples, |node, channel| wanted.names(node, channel)));
-        payloads.entry(&tail.chain.node).or_default().extend(pieces);
+        payloads.entry(&tail.chain.node).or_default().extend(segments);
     }
     for (origin, payloads) in payloads {
         let fetch = async |header: &Header| {

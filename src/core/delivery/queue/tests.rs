@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::hlc::Hlc;
 use crate::id::{Hash, StoreId, Voter};
-use crate::keeping::{Block, MemoryHistory, Piece, TailPosition};
+use crate::keeping::{Block, MemoryHistory, Segment, TailPosition};
 use crate::reading::Reading;
 use crate::series::{Header, Kind, Sample};
 
@@ -60,7 +60,7 @@ fn of_adopted_pieces_only_those_are_sent_that_the_target_may_lack() {
         sender.originals = vec![ChainProgress::at(&lost, (Hlc::from_bits(7), 2))];
         for (life, number) in [(6, 1), (7, 1), (7, 2), (7, 3)] {
             let place = TailPosition { life: Hlc::from_bits(life), number };
-            let piece = Piece { place, samples: sender.pack([life * 10 + number]) };
+            let piece = Segment { place, samples: sender.pack([life * 10 + number]) };
             sender.last = sender.last.next();
             sender.tail.push(Arc::new(piece.copied_to(sender.last, lost.store)));
         }
@@ -99,8 +99,8 @@ proptest! {
 /// One chain, its queue, and the times that a target has received.
 struct Sender {
     store: MemoryHistory,
-    tail: Vec<Arc<Piece>>,
-    sealed: Vec<Arc<Piece>>,
+    tail: Vec<Arc<Segment>>,
+    sealed: Vec<Arc<Segment>>,
     originals: Vec<ChainProgress>,
     last: TailPosition,
     covers: TailPosition,
@@ -132,7 +132,7 @@ impl Sender {
 
     fn measure(&mut self, times: impl IntoIterator<Item = u64>) {
         self.last = self.last.next();
-        self.tail.push(Arc::new(Piece { place: self.last, samples: self.pack(times) }));
+        self.tail.push(Arc::new(Segment { place: self.last, samples: self.pack(times) }));
     }
 
     fn seal(&mut self) {

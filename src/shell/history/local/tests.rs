@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use sensorctl_core::id::{Hash, RegionId, StoreId, Voter};
-use sensorctl_core::keeping::{Block, Keep, Piece, TailPosition};
+use sensorctl_core::keeping::{Block, Keep, Segment, TailPosition};
 use sensorctl_core::reading::Quality;
 use sensorctl_core::series::{Header, Sample, Sealed, pack};
 use sensorctl_runtime::runner::LiveRules;
@@ -15,7 +15,7 @@ struct Past {
     store: History,
     chain: Voter,
     blocks: u64,
-    tail: Vec<Arc<Piece>>,
+    tail: Vec<Arc<Segment>>,
 }
 
 fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
@@ -123,7 +123,7 @@ fn readings_come_in_pages_and_what_is_struck_out_is_in_no_answer() {
     assert_eq!((past.ask(None, 7), past.ask(None, 7).len()), (past.ask(None, 5000), 1000));
     let struck =
         Series::from([(both.keys().last().unwrap().clone(), vec![Sample::struck(Wall::from_millis(START + 4900))])]);
-    past.tail.push(Piece { place: TailPosition::default(), samples: pack(&struck) }.into());
+    past.tail.push(Segment { place: TailPosition::default(), samples: pack(&struck) }.into());
     for step in 0..3 {
         assert_eq!((past.ask(None, 7).len(), past.values("1d", 9)), (999, vec![4.0, 4.0]), "step {step}");
         if past.tail.pop().is_some() { past.seal(&struck) } else { past.sum_up() }
