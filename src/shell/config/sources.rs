@@ -58,12 +58,12 @@ pub trait Source {
     }
 
     /// The setting that names a file, a folder or a program, if it has one.
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         None
     }
 
     /// Files and programs of the source that are missing or unusable. They may appear later.
-    fn warnings(&self, _folder: &FsPath) -> Vec<Setting> {
+    fn doubts(&self, _folder: &FsPath) -> Vec<Setting> {
         Vec::new()
     }
 
@@ -246,7 +246,7 @@ impl SourceConfig {
 
     /// Missing or unusable files and programs, each with its setting. They may appear later.
     pub(super) fn warnings(&self, folder: &FsPath) -> Vec<Setting> {
-        self.source().warnings(folder)
+        self.source().doubts(folder)
     }
 
     /// Expands its file to the full path, if the file is in `folder` and not in the working directory.
@@ -255,7 +255,7 @@ impl SourceConfig {
     /// The setting and what is wrong with it.
     pub(super) fn settle(&mut self, folder: &FsPath) -> Result<(), (&'static str, String)> {
         let is_command = matches!(self, Self::Exec(_));
-        let Some((key, text)) = self.source_mut().path_mut().filter(|(_, text)| !text.is_empty()) else {
+        let Some((key, text)) = self.source_mut().place().filter(|(_, text)| !text.is_empty()) else {
             return Ok(());
         };
         let path = if is_command && !text.contains('/') {

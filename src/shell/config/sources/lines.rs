@@ -72,11 +72,11 @@ impl Source for ExecSource {
         ]
     }
 
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         self.command.first_mut().map(|program| ("command", program))
     }
 
-    fn warnings(&self, folder: &Path) -> Vec<Setting> {
+    fn doubts(&self, folder: &Path) -> Vec<Setting> {
         command_warnings(&self.command, folder).map(|why| ("command", why)).into_iter().collect()
     }
 
@@ -171,11 +171,11 @@ impl Source for FileSource {
         vec![interval(self.interval), path(&self.path)]
     }
 
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("path", &mut self.path))
     }
 
-    fn warnings(&self, _folder: &Path) -> Vec<Setting> {
+    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         if self.path.is_empty() {
             return Vec::new();
         }
@@ -263,11 +263,11 @@ impl Source for ReplaySource {
         vec![path(&self.path), not_negative("speed", self.speed)]
     }
 
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("path", &mut self.path))
     }
 
-    fn warnings(&self, _folder: &Path) -> Vec<Setting> {
+    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         let prefixes = self.nodes.values().filter(|prefix| !prefix.is_empty());
         let refused = prefixes.filter_map(|prefix| Channel::new(prefix).err());
         let refused = refused.map(|why| ("nodes", format!("makes channels that are refused: {why}")));

@@ -178,11 +178,11 @@ impl Source for HwmonSource {
         vec![interval(self.interval)]
     }
 
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("root", &mut self.root))
     }
 
-    fn warnings(&self, _folder: &Path) -> Vec<Setting> {
+    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         let why = || ("root", format!("names {:?}, and there is no such folder", self.root));
         (!Path::new(&self.root).is_dir()).then(why).into_iter().collect()
     }

@@ -280,11 +280,11 @@ impl Source for ModbusSource {
         ]
     }
 
-    fn path_mut(&mut self) -> Option<(&'static str, &mut String)> {
+    fn place(&mut self) -> Option<(&'static str, &mut String)> {
         Some(("serial", &mut self.serial))
     }
 
-    fn warnings(&self, _folder: &Path) -> Vec<Setting> {
+    fn doubts(&self, _folder: &Path) -> Vec<Setting> {
         // Holding registers from 30000 on are the plain addresses of many inverters.
         let warning = |register: &Register| {
             let (table, first) = register.place()?;
