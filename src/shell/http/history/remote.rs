@@ -55,7 +55,11 @@ pub(super) async fn ask(
         .collect::<Vec<_>>();
     let others = regions::matching(api, Some(&request.pattern)).await?;
     let of_region = |region: &RegionId| path(request, &request.pattern.for_region(region.as_str()), request.until);
-    let hosted: Vec<_> = others.iter().filter_map(|region| Some((region.id.clone(), region.hosted.clone()?))).collect();
+    let hosted: Vec<_> = others
+        .iter()
+        .filter_map(|region| Some((region.id.clone(), region.hosted.clone()?)))
+        .filter(|(region, guest)| request.pattern.matches_node(region.as_str(), guest.as_str()))
+        .collect();
     let (near, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
     let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
     let hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
