@@ -176,12 +176,12 @@ fn mistakes_in_the_settings_are_named() {
     }
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
     assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
-    let warnings = settings(1, 1, "{ holding = 40011, channel = \"a\" }").warnings(std::path::Path::new(""));
+    let warnings = settings(1, 1, "{ holding = 40011, channel = \"a\" }").doubts(std::path::Path::new(""));
     assert_eq!(
         warnings,
         [("read", "has holding 40011; if the manual counts from 40001, write holding = 10".to_owned())]
     );
-    assert_eq!(settings(1, 1, "{ holding = 32080, channel = \"a\" }").warnings(std::path::Path::new("")), []);
+    assert_eq!(settings(1, 1, "{ holding = 32080, channel = \"a\" }").doubts(std::path::Path::new("")), []);
     for (text, meant) in
         [("plc", ("plc", 502)), ("plc:1502", ("plc", 1502)), ("[::1]:1502", ("::1", 1502)), ("::1", ("::1", 502))]
     {
