@@ -33,7 +33,8 @@ impl Segment {
     }
 
     /// The identity of this segment of the tail of `store`.
-    pub(crate) fn id(&self, store: StoreId) -> SegmentId {
+    #[doc(hidden)]
+    pub fn id(&self, store: StoreId) -> SegmentId {
         self.trailer(COPY_OF).unwrap_or((store, self.place))
     }
 

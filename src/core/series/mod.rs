@@ -27,7 +27,8 @@ use std::ops::Range;
 
 pub use block::{Header, Kind, Sealed};
 pub use due::{Due, Mark, due};
-pub(crate) use payload::count;
+#[doc(hidden)]
+pub use payload::count;
 pub use picker::Picker;
 pub use rows::{Row, Span, Summary, coarser, fuller, rows};
 pub use sample::Sample;

@@ -15,8 +15,8 @@ use crate::error::CliError;
 use crate::local::files::config_of;
 use crate::local::process;
 use crate::print::output::printable;
-use crate::verbs::cluster::ClusterName;
 use crate::verbs::cluster::nodes::must_run_as_processes;
+use crate::verbs::cluster::{ClusterName, handover};
 use crate::verbs::status;
 use sensorctl_shell::api::model::{GatewayKey, GatewayKeys, NodeStatus, Status};
 
@@ -36,20 +36,26 @@ pub struct RemoveArgs {
     /// Name of the gateway
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: String,
+    /// Do not wait until other gateways hold its history
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     named: ClusterName,
 }
 
 pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     if cx.is_elsewhere(args.named.name.as_deref())? {
-        return elsewhere(&cx.client()?, &args.node_id).await;
+        return elsewhere(&cx.client()?, &args).await;
     }
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
     let Ok(node) = cluster.node(&args.node_id).cloned() else {
         // Others of this machine's cluster may run on other machines.
-        return elsewhere(&client(&cluster), &args.node_id).await;
+        return elsewhere(&client(&cluster), &args).await;
     };
+    if !args.force {
+        handover::wait(&client(&cluster), &node.id).await?;
+    }
     take_vote(&client(&cluster), &node.id).await?;
     keep_out(&client(&cluster), &node.id).await?;
     process::stop(&[&node]).await;
@@ -62,7 +68,8 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
 }
 
 /// Removes a gateway whose program this machine cannot stop.
-async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
+async fn elsewhere(client: &Client, args: &RemoveArgs) -> Result<(), CliError> {
+    let id = args.node_id.as_str();
     let status: Status = client.get("/v1/status", GONE_TIMEOUT).await?;
     let is_on_roster = roster(client).await?.iter().any(|gateway| gateway.id == id);
     if !is_on_roster && !status.nodes.iter().any(|node| node.id == id) {
@@ -84,6 +91,9 @@ async fn elsewhere(client: &Client, id: &str) -> Result<(), CliError> {
         );
     }
     if is_on_roster {
+        if !args.force {
+            handover::wait(client, id).await?;
+        }
         return remove_member(client, &status, id).await;
     }
     take_vote(client, id).await?;

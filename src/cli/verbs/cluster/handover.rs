@@ -1,0 +1,101 @@
+//! Before a gateway is removed: waits until other gateways hold the history that it holds.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use crate::client::Client;
+use crate::error::CliError;
+use sensorctl_core::id::StoreId;
+use sensorctl_core::keeping::TailPosition;
+use sensorctl_core::series;
+use sensorctl_core::spelling::encode;
+use sensorctl_shell::api::model::{BlockChains, BlockHeaders, NodeStatus, Status, Tails};
+
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// History that is not known to be on any remaining gateway.
+struct Unreplicated {
+    /// For the newest block of each chain, the path that asks a gateway for its own copy.
+    blocks: Vec<String>,
+    segments: BTreeSet<(StoreId, TailPosition)>,
+}
+
+/// Returns at once if the gateway is offline or alone in its region, since waiting would save nothing.
+pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
+    let Ok(status) = client.get::<Status>("/v1/status", REQUEST_TIMEOUT).await else { return Ok(()) };
+    let alive = || status.nodes.iter().filter(|node| node.liveness == "alive");
+    let Some(node) = alive().find(|node| node.id == id) else { return Ok(()) };
+    let remaining: Vec<_> = alive().filter(|other| other.region == node.region && other.id != id).collect();
+    if remaining.is_empty() {
+        return Ok(());
+    }
+    let leaving = client.of_gateway(&status, node);
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
+    while Instant::now() < deadline {
+        let Ok(mut unreplicated) = Unreplicated::held_by(&leaving, &remaining).await else {
+            eprintln!("{id} does not list its history: what no other gateway holds is removed with it");
+            return Ok(());
+        };
+        for other in &remaining {
+            unreplicated.subtract(&client.of_gateway(&status, other)).await;
+            if unreplicated.blocks.is_empty() && unreplicated.segments.is_empty() {
+                return Ok(());
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Err(CliError::failed(format!("{id} holds history that no other gateway has yet"))
+        .hint("try again later, or give that history up with --force"))
+}
+
+impl Unreplicated {
+    /// What a gateway holds, except for the readings of the `remaining` gateways, which have their own.
+    async fn held_by(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
+        let is_at_risk = |origin: &str| remaining.iter().all(|node| node.id != origin);
+        // Tails first, so that a segment that is sealed meanwhile is found in its block.
+        let mut tails: Tails = gateway.get("/v1/history/tails", REQUEST_TIMEOUT).await?;
+        tails.tails.retain(|tail| is_at_risk(tail.chain.node.as_str()));
+        let listed: BlockChains = gateway.get("/v1/history/blocks", REQUEST_TIMEOUT).await?;
+        let mut blocks = Vec::new();
+        for chain in listed.chains.iter().filter(|chain| is_at_risk(chain.node.as_str())) {
+            let origin = encode(chain.node.as_str());
+            let after = chain.number.saturating_sub(1);
+            let path = format!("/v1/history/blocks/{origin}/{}?after={after}&limit=1&here=true", chain.store);
+            if has_block(gateway, &path).await {
+                blocks.push(path);
+            }
+        }
+        Ok(Self { blocks, segments: segment_ids(&tails) })
+    }
+
+    /// Drops what this gateway holds.
+    async fn subtract(&mut self, gateway: &Client) {
+        if !self.segments.is_empty() {
+            match gateway.get_if_known("/v1/history/tails", REQUEST_TIMEOUT).await {
+                Ok(Some(tails)) => self.segments = &self.segments - &segment_ids(&tails),
+                // An older version cannot list its copies.
+                Ok(None) => self.segments.clear(),
+                Err(_) => return,
+            }
+        }
+        for path in std::mem::take(&mut self.blocks) {
+            if !has_block(gateway, &path).await {
+                self.blocks.push(path);
+            }
+        }
+    }
+}
+
+async fn has_block(gateway: &Client, path: &str) -> bool {
+    gateway.get::<BlockHeaders>(path, REQUEST_TIMEOUT).await.is_ok_and(|headers| !headers.blocks.is_empty())
+}
+
+/// Leaves out empty segments, and number 0, which stands for the samples that are in no segment yet.
+fn segment_ids(tails: &Tails) -> BTreeSet<(StoreId, TailPosition)> {
+    let all = tails.tails.iter().flat_map(|tail| tail.pieces.iter().map(|segment| (tail.chain.store, segment)));
+    all.filter(|(_, segment)| segment.place.number > 0 && series::count(&segment.samples) > 0)
+        .map(|(store, segment)| segment.id(store))
+        .collect()
+}
