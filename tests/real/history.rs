@@ -129,3 +129,32 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "restart", keeper])));
     c.until("the others still have what was sealed", || verify("gw-2")["ok"].as_bool().filter(|ok| *ok));
 }
+
+#[test]
+fn history_survives_several_removals_in_a_row() {
+    let c = Cluster::of(5);
+    for n in 1..=5 {
+        c.ok(&["put", "temp", &n.to_string(), "--node", &format!("gw-{n}"), "--ack", "disk"]);
+    }
+    for gateway in ["gw-5", "gw-4", "gw-3", "gw-2"] {
+        c.ok(&["remove", gateway]);
+    }
+    let mut stored = values(&c.json(&["get", "temp", "--since", "1h", "--node", "gw-1"]));
+    stored.sort_by(f64::total_cmp);
+    assert_eq!(stored, [1.0, 2.0, 3.0, 4.0, 5.0]);
+}
+
+#[test]
+fn consecutive_batches_without_times_overwrite_nothing() {
+    let c = Cluster::start();
+    let batch = |first: u32| (first..first + 300).map(|value| json!({ "channel": "counter", "value": value }));
+    for first in [0, 300] {
+        let body = Value::from_iter(batch(first)).to_string();
+        assert_eq!(crate::alone::ask(&c.apis[0], "POST", "/v1/readings", HOST, &body).unwrap().0, 200);
+    }
+    fs::write(c.file(), batch(600).map(|line| line.to_string() + "\n").collect::<String>()).unwrap();
+    let mut put = c.command(&["put", "--lines", "--node", "gw-1", "--ack", "disk"]);
+    assert!(put.stdin(fs::File::open(c.file()).unwrap()).output().unwrap().status.success());
+    let stored = values(&c.json(&["get", "counter", "--since", "1h", "--node", "gw-1"]));
+    assert_eq!(stored, (0..900).map(f64::from).collect::<Vec<_>>());
+}

@@ -1,46 +1,138 @@
-//! Times for readings that bring none. The history keeps one reading for each channel and millisecond, so those of one
-//! channel that arrive together are moved a millisecond apart.
+//! Timestamps for readings that have none. The history stores one reading per channel and millisecond, so no channel may
+//! get the same millisecond twice.
 
-use crate::formats::Readings;
+use std::time::Duration;
+
+use crate::formats::json::BATCH_MAX;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
+use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
-/// Moves the readings whose time is `now` apart, in their order. The last of each channel keeps that time, unless the first
-/// would then be at or before `previous`, when the same sender was last given times. Returns the latest time that was given,
-/// or `previous`. If that is after `now`, the caller waits for it.
-pub fn spread(readings: &mut Readings, now: Wall, previous: Wall) -> Wall {
-    let mut later: Lookup<&Channel, u64> = Lookup::with_capacity(readings.len());
-    let mut moved = Vec::with_capacity(readings.len());
-    let mut most = 0;
-    for (channel, reading) in readings.iter_mut().rev().filter(|(_, reading)| reading.time == now) {
-        let count = later.get(&&*channel).copied().unwrap_or(0);
-        later.insert(channel, count + 1);
-        moved.push((&mut reading.time, count));
-        most = most.max(count + 1);
+const STEP: Duration = Duration::from_millis(1);
+/// How far the first reading of the largest batch is backdated. Older timestamps need not be remembered.
+const BACKDATED_MAX: Duration = Duration::from_millis(BATCH_MAX as u64);
+
+/// The last timestamp that each channel was assigned.
+#[derive(Debug, Default)]
+pub struct Arrivals {
+    channels: Lookup<Channel, Slot>,
+    /// All timestamps are later than this.
+    floor: Wall,
+    /// The latest timestamp of all channels.
+    latest: Wall,
+    clock: Wall,
+    pruned: Wall,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Slot {
+    last: Wall,
+    /// Readings of the current batch that have no timestamp yet.
+    pending: u32,
+}
+
+impl Arrivals {
+    /// Backdates nothing to `floor` or before, where another process may have assigned timestamps.
+    pub fn after(floor: Wall) -> Self {
+        Self { floor, clock: floor, ..Self::default() }
     }
-    if most <= 1 {
-        return if most == 0 { previous } else { now.max(previous) };
+
+    /// Forgets the timestamps that cannot collide any more, and all of them if the clock was set back.
+    pub fn advance(&mut self, now: Wall) {
+        if now < self.clock {
+            *self = Self::default();
+        }
+        self.clock = now;
+        if self.pruned + BACKDATED_MAX <= now {
+            self.pruned = now;
+            let all = std::mem::take(&mut self.channels);
+            for (channel, slot) in all.items().iter().filter(|(_, slot)| now <= slot.last + BACKDATED_MAX) {
+                self.channels.insert(channel.clone(), *slot);
+            }
+        }
     }
-    let last = now.as_millis().max(previous.as_millis() + most);
-    moved.into_iter().for_each(|(time, back)| *time = Wall::from_millis(last.saturating_sub(back)));
-    Wall::from_millis(last)
+
+    /// The latest timestamp of these channels, if it is in the future.
+    pub(crate) fn reserved_until<'a>(&self, channels: impl Iterator<Item = &'a Channel>) -> Option<Wall> {
+        if self.latest <= self.clock {
+            return None;
+        }
+        channels
+            .filter_map(|channel| self.channels.get(channel))
+            .map(|slot| slot.last)
+            .max()
+            .filter(|last| self.clock < *last)
+    }
+
+    /// Replaces the arrival times of a batch by unused timestamps, in order. The last of each channel keeps its time if
+    /// there is room before it. Returns the latest timestamp, for which the caller waits if it is in the future.
+    pub fn assign<'a>(&mut self, batch: impl Iterator<Item = (&'a Channel, &'a mut Wall)>) -> Wall {
+        let mut times = Vec::new();
+        for (channel, time) in batch {
+            let index = self.channels.position(channel).unwrap_or_else(|| {
+                self.channels.insert(channel.clone(), Slot { last: self.floor, pending: 0 });
+                self.channels.count() - 1
+            });
+            self.channels.value_at(index).pending += 1;
+            times.push((index, time));
+        }
+        let mut latest = Wall::default();
+        for (index, time) in times {
+            let slot = self.channels.value_at(index);
+            slot.pending -= 1;
+            slot.last = (*time - STEP * slot.pending).max(slot.last + STEP);
+            *time = slot.last;
+            latest = latest.max(slot.last);
+        }
+        self.latest = self.latest.max(latest);
+        latest
+    }
+}
+
+/// The channels and times of the readings that have their time of arrival.
+pub(crate) fn untimed(
+    readings: &mut [(Channel, Reading)],
+    arrived: Wall,
+) -> impl Iterator<Item = (&Channel, &mut Wall)> {
+    readings
+        .iter_mut()
+        .map(|(channel, reading)| (&*channel, &mut reading.time))
+        .filter(move |(_, time)| **time == arrived)
+}
+
+/// Sleeps if `time` is later than `now`.
+pub async fn wait_until(time: Wall, now: Wall) {
+    if now < time {
+        tokio::time::sleep(Duration::from_millis(time.millis_after(now).unsigned_abs())).await;
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use sensorctl_core::reading::Reading;
+
+    fn assign(arrivals: &mut Arrivals, now: u64) -> [u64; 5] {
+        let reading = |(name, time)| (Channel::new(name).unwrap(), Reading::new(1.0, Wall::from_millis(time)));
+        let mut readings = [("a", now), ("b", now), ("a", 7), ("a", now), ("a", now)].map(reading);
+        arrivals.advance(Wall::from_millis(now));
+        arrivals.assign(untimed(&mut readings, Wall::from_millis(now)));
+        readings.map(|(_, reading)| reading.time.as_millis())
+    }
 
     #[test]
-    fn readings_of_one_channel_get_times_of_their_own_after_those_given_before() {
-        let times = |previous| {
-            let of = |(name, time)| (Channel::new(name).unwrap(), Reading::new(1.0, Wall::from_millis(time)));
-            let mut readings: Readings = [("a", 100), ("b", 100), ("a", 7), ("a", 100), ("a", 100)].map(of).into();
-            let last = spread(&mut readings, Wall::from_millis(100), Wall::from_millis(previous));
-            (readings.iter().map(|(_, reading)| reading.time.as_millis()).collect::<Vec<_>>(), last.as_millis())
-        };
-        assert_eq!(times(0), (vec![98, 100, 7, 99, 100], 100));
-        assert_eq!(times(99), (vec![100, 102, 7, 101, 102], 102));
+    fn consecutive_batches_do_not_overlap() {
+        let mut arrivals = Arrivals::default();
+        assert_eq!(assign(&mut arrivals, 100), [98, 100, 7, 99, 100]);
+        assert_eq!(assign(&mut arrivals, 101), [101, 101, 7, 102, 103]);
+        let reserved = |name| arrivals.reserved_until([Channel::new(name).unwrap()].iter()).map(Wall::as_millis);
+        assert_eq!((reserved("a"), reserved("b")), (Some(103), None));
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_causes_no_wait() {
+        let mut arrivals = Arrivals::after(Wall::from_millis(9000));
+        assert_eq!(assign(&mut arrivals, 9001), [9001, 9001, 7, 9002, 9003]);
+        assert_eq!(assign(&mut arrivals, 100), [98, 100, 7, 99, 100]);
     }
 }

@@ -214,11 +214,23 @@ pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
 
 const TIME: &[u8] = b"\"time\":";
 
+/// A fast check that recognizes most lines with a timestamp.
+fn has_time(line: &[u8]) -> bool {
+    line.windows(TIME.len()).any(|part| part == TIME)
+}
+
+/// The channel of a line, if it is a valid reading without a timestamp.
+pub fn untimed_channel(line: &[u8], now: Wall) -> Option<Channel> {
+    if has_time(line) {
+        return None;
+    }
+    let (channel, reading) = parse_line(line).ok()?.check(now).ok()?;
+    (reading.time == now).then_some(channel)
+}
+
 /// Adds a timestamp to a line, if it is a reading without one.
 pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
-    // A fast check that recognizes most lines with a timestamp.
-    let has_time = line.windows(TIME.len()).any(|part| part == TIME);
-    if has_time {
+    if has_time(line) {
         return line.into();
     }
     let Some(text) = json(line).ok() else { return line.into() };
@@ -236,11 +248,14 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
 /// # Errors
 /// What is wrong with the first invalid reading.
 pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
-    let mut readings = read_plain(body, now, BATCH_MAX).map_or_else(|| read_any_batch(body, now), Ok)?;
-    if readings.len() > 1 {
-        arrival::spread(&mut readings, now, Wall::default());
-    }
+    let mut readings = parse_batch(body, now)?;
+    arrival::Arrivals::default().assign(arrival::untimed(&mut readings, now));
     Ok(readings)
+}
+
+/// Like [`read_batch`], but all readings without a time get `now`.
+pub(crate) fn parse_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
+    read_plain(body, now, BATCH_MAX).map_or_else(|| read_any_batch(body, now), Ok)
 }
 
 fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, String> {

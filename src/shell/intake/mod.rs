@@ -24,6 +24,9 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 /// How long the delay of the last readings counts, if no more come.
 const DELAY_REPORTED_FOR: Duration = Duration::from_secs(60);
 
+/// A request gets its timestamps once those of earlier requests reach no further into the future than this.
+const RESERVED_MAX: Duration = Duration::from_secs(1);
+
 /// How long the disk may take.
 const DISK_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -55,6 +58,7 @@ pub enum SourceQuery {
 pub struct Intake {
     node: NodeHandle,
     diagnoser: Diagnoser,
+    arrivals: Arc<Mutex<arrival::Arrivals>>,
     units: crate::config::units::UnitRules,
     /// When the last readings of the sources reached the node, and how long they took.
     last_sensed: Arc<Mutex<Option<(Mono, Duration)>>>,
@@ -63,7 +67,7 @@ pub struct Intake {
 impl Intake {
     /// Takes readings into `node`, which `diagnoser` watches.
     pub fn new(node: NodeHandle, diagnoser: Diagnoser) -> Self {
-        Self { node, diagnoser, units: Default::default(), last_sensed: Arc::default() }
+        Self { node, diagnoser, arrivals: Arc::default(), units: Default::default(), last_sensed: Arc::default() }
     }
 
     /// The same intake, which gives readings without a unit that of their rule.
@@ -104,12 +108,24 @@ impl Intake {
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
     }
 
-    /// Moves readings apart that arrived together at `now`, and after the `previous` ones of their sender: see
-    /// [`arrival::spread`]. Waits while that takes them into the future.
-    pub(crate) async fn spread(&self, readings: &mut Readings, now: Wall, previous: &mut Wall) {
-        *previous = arrival::spread(readings, now, (*previous).min(now));
-        if *previous > now {
-            tokio::time::sleep(Duration::from_millis(previous.millis_after(now).unsigned_abs())).await;
+    /// Assigns unused timestamps to the readings that have only the time at which they `arrived`. Waits while those are in
+    /// the future, which limits a channel to 1,000 such readings a second.
+    pub(crate) async fn assign_times(&self, readings: &mut Readings, arrived: Wall) {
+        loop {
+            let (now, until, is_assigned) = {
+                let mut arrivals = self.arrivals.lock().expect("no holder panics");
+                let now = self.node.clock().now().wall.max(arrived);
+                arrivals.advance(now);
+                // Requests that time out must not reserve ever later timestamps.
+                match arrivals.reserved_until(arrival::untimed(readings, arrived).map(|(channel, _)| channel)) {
+                    Some(until) if now + RESERVED_MAX < until => (now, until - RESERVED_MAX, false),
+                    _ => (now, arrivals.assign(arrival::untimed(readings, arrived)), true),
+                }
+            };
+            arrival::wait_until(until, now).await;
+            if is_assigned {
+                return;
+            }
         }
     }
 

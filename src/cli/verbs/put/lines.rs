@@ -27,7 +27,8 @@ use sensorctl_core::event::RefusedCommand;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::AskError;
 use sensorctl_shell::api::model::{RefusedLines, StreamReply};
-use sensorctl_shell::formats::json::{BATCH_MAX, with_time};
+use sensorctl_shell::formats::arrival::{Arrivals, wait_until};
+use sensorctl_shell::formats::json::{BATCH_MAX, untimed_channel, with_time};
 use sensorctl_shell::formats::lines::{Line, Lines};
 
 /// Bytes that are read at a time.
@@ -40,8 +41,6 @@ const BESIDE_AFTER: Duration = Duration::from_millis(100);
 const WAITING_MAX: usize = 16;
 /// How much longer an answer may take than the gateway may wait for its acknowledgement.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How far a line without a time is backdated.
-const ROOM: Duration = Duration::from_millis(10);
 /// The gateway reports its time to the second. Within this difference the local clock may be more accurate.
 const CLOCKS_DIFFER_MS: i64 = 2000;
 /// The gateway's message for a normal end of input.
@@ -103,9 +102,10 @@ pub async fn send(
     let (client, answer) = cx.client()?.settled().await?;
     let path = format!("/v1/readings/stream?{query}");
     let patience = Patience::default();
-    let way = BatchSender { client, path, timeout, patience, ahead_ms: Cell::new(0), last: Cell::default() };
+    let way = BatchSender { client, path, timeout, patience, ahead_ms: Cell::new(0) };
     way.compare_clocks(&answer);
     let mut lines = Lines::default();
+    let mut arrivals = Arrivals::after(way.now());
     let mut batch = Batch::default();
     let mut total = Total::default();
     let mut input = pin!(input);
@@ -129,7 +129,8 @@ pub async fn send(
             read = input.next(), if !has_ended && !batch.is_full() => match read {
                 Some(read) => {
                     lines.add(&read.map_err(|error| CliError::because("the input cannot be read", &error))?);
-                    if let Err((line, error)) = batch.add(lines.by_ref().collect(), &way) {
+                    let timed = assign_times(lines.by_ref().collect(), &mut arrivals, way.now()).await;
+                    if let Err((line, error)) = batch.add(timed) {
                         total.refuse(&RefusedLines { line, to: None, error });
                         // A program that ends no line would be read for ever.
                         (total.ended, has_ended) = (Some("a line was too long".to_owned()), true);
@@ -137,7 +138,7 @@ pub async fn send(
                 }
                 None => {
                     // What is left is shorter than the longest line.
-                    let _ = batch.add(lines.end().into_iter().collect(), &way);
+                    let _ = batch.add(assign_times(lines.end().into_iter().collect(), &mut arrivals, way.now()).await);
                     has_ended = true;
                 }
             },
@@ -155,9 +156,8 @@ impl Batch {
     ///
     /// # Errors
     /// That one's number, and what is wrong with it.
-    fn add(&mut self, lines: Vec<Line>, way: &BatchSender) -> Result<(), (u64, String)> {
-        let times = way.times(lines.len());
-        for (line, time) in lines.into_iter().zip(times) {
+    fn add(&mut self, lines: Vec<(Line, Wall)>) -> Result<(), (u64, String)> {
+        for (line, time) in lines {
             let text = line.text.map_err(|why| (line.number, why))?;
             self.text.extend_from_slice(&with_time(&text, time));
             self.text.push(b'\n');
@@ -181,26 +181,21 @@ struct BatchSender {
     patience: Patience,
     /// How far the clock here is ahead of the gateway's.
     ahead_ms: Cell<i64>,
-    /// The time of the last line.
-    last: Cell<Wall>,
 }
 
 impl BatchSender {
-    /// The times of so many lines that have just come together, by the gateway's clock.
-    fn times(&self, count: usize) -> impl Iterator<Item = Wall> + use<> {
-        let now = Timestamp::now().as_millisecond() - self.ahead_ms.get();
-        let now = Wall::from_millis(u64::try_from(now).unwrap_or(0));
-        let count = count as u64;
-        let first = first_of(count, self.last.get(), now);
-        let times = (0..count).map(move |number| (first + Duration::from_millis(number)).min(now));
-        self.last.set(times.clone().next_back().unwrap_or(self.last.get()));
-        times
+    /// The time by the gateway's clock.
+    fn now(&self) -> Wall {
+        Wall::from_millis(u64::try_from(Timestamp::now().as_millisecond() - self.ahead_ms.get()).unwrap_or(0))
     }
 
     fn compare_clocks(&self, answer: &Response) {
         let date = answer.headers().get(DATE).and_then(|date| rfc2822::parse(date.to_str().ok()?).ok());
         let ahead = date.map_or(0, |date| Timestamp::now().as_millisecond() - date.timestamp().as_millisecond());
-        self.ahead_ms.set(if ahead.abs() > CLOCKS_DIFFER_MS { ahead } else { 0 });
+        // Following each rounding error would assign the same timestamps again.
+        if (ahead - self.ahead_ms.get()).abs() > CLOCKS_DIFFER_MS {
+            self.ahead_ms.set(if ahead.abs() > CLOCKS_DIFFER_MS { ahead } else { 0 });
+        }
     }
 
     /// Sends a batch until the gateway has confirmed it.
@@ -239,10 +234,14 @@ impl BatchSender {
     }
 }
 
-/// The time of the first of `count` lines, spaced 1 ms apart because a history stores one reading per channel and time.
-/// All are slightly backdated to leave room for lines that follow immediately.
-fn first_of(count: u64, last: Wall, now: Wall) -> Wall {
-    (now - ROOM - Duration::from_millis(count)).max(last + Duration::from_millis(1))
+/// Pairs each line with the timestamp that it gets if it has none. Waits while those are in the future.
+async fn assign_times(lines: Vec<Line>, arrivals: &mut Arrivals, now: Wall) -> Vec<(Line, Wall)> {
+    let channels: Vec<_> = lines.iter().map(|line| untimed_channel(line.text.as_ref().ok()?, now)).collect();
+    let mut times = vec![now; lines.len()];
+    arrivals.advance(now);
+    let untimed = channels.iter().zip(&mut times).filter_map(|(channel, time)| Some((channel.as_ref()?, time)));
+    wait_until(arrivals.assign(untimed), now).await;
+    lines.into_iter().zip(times).collect()
 }
 
 /// Whether a refusal is transient: the gateway is overloaded, shutting down or starting.

@@ -27,7 +27,6 @@ use crate::http::budget::Budget;
 use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::event::{Ack, Reply};
-use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::answer;
 
 /// The emulated InfluxDB version, which clients query.
@@ -63,14 +62,13 @@ pub(crate) async fn write(
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
     let mut is_any_taken = false;
-    let mut previous = Wall::default();
     loop {
         let now = api.node.clock().now().wall;
         let mut readings = lines.next(BATCH_MAX, now);
         if readings.is_empty() {
             break;
         }
-        api.intake.spread(&mut readings, now, &mut previous).await;
+        api.intake.assign_times(&mut readings, now).await;
         if let Reply::Refused { why } = answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await? {
             return Err(why.into());
         }

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::api::model::{Forwarded, PutReply, Readings};
-use crate::formats::json::{PushReading, read_batch};
+use crate::formats::json::{PushReading, parse_batch};
 use crate::http::error::Failure;
 use crate::http::remote::regions;
 use crate::http::routes::checkpoints;
@@ -96,7 +96,7 @@ pub(crate) struct PushQuery {
 /// What is written at once.
 #[derive(JsonSchema)]
 #[serde(untagged, rename = "Written")]
-#[expect(dead_code, reason = "this is read by `read_batch`, which says what is wrong in words")]
+#[expect(dead_code, reason = "this is read by `parse_batch`, which says what is wrong in words")]
 pub(crate) enum Batch {
     One(PushReading),
     Many(Vec<PushReading>),
@@ -108,7 +108,9 @@ pub(crate) async fn push(
     JsonBytes { bytes, .. }: JsonBytes<Batch>,
 ) -> Result<Json<PutReply>, Failure> {
     let Acknowledged { ack, text, timeout } = acknowledged(query)?;
-    let readings = read_batch(&bytes, api.node.clock().now().wall).map_err(Failure::bad_request)?;
+    let now = api.node.clock().now().wall;
+    let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
+    api.intake.assign_times(&mut readings, now).await;
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
     match reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))? {
         Reply::Put { stamps } => Ok(Json(PutReply {

@@ -51,7 +51,6 @@ pub(super) async fn push(
         lines: Lines::default(),
         waiting: FuturesUnordered::new(),
         outgoing: VecDeque::new(),
-        arrived: Wall::default(),
         taken: 0,
         refused: 0,
         ended: None,
@@ -78,8 +77,6 @@ struct Taker {
     waiting: FuturesUnordered<Pin<Box<dyn Future<Output = BatchOutcome> + Send>>>,
     /// Answers to be sent.
     outgoing: VecDeque<String>,
-    /// The last time of arrival that a reading was given.
-    arrived: Wall,
     taken: u64,
     refused: u64,
     /// Why nothing more is read.
@@ -161,7 +158,7 @@ impl Taker {
             if readings.is_empty() {
                 continue;
             }
-            self.api.intake.spread(&mut readings, now, &mut self.arrived).await;
+            self.api.intake.assign_times(&mut readings, now).await;
             let lines = first.number..=last.number;
             let count = readings.len() as u64;
             let timeout = self.timeout;
