@@ -156,8 +156,8 @@ const FIGURES: &[Figure<Report>] = &[
     figure::number("errors", 4, |report| Some(report.failed() as f64 / report.requests.max(1) as f64)),
     figure::number("missed", 0, |report| us(report.missed_sends)),
     figure::number("rate", 0, |report| Some(report.rate)),
-    time("convergence_p50", |report| us(report.convergence.as_ref()?.to_all.p50_us)),
-    time("convergence_p99", |report| us(report.convergence.as_ref()?.to_all.p99_us)),
+    time("convergence_p50", |report| us(report.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all.p50_us)),
+    time("convergence_p99", |report| us(report.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all.p99_us)),
     figure::number("unseen", 0, |report| us(report.convergence.as_ref()?.unseen)),
 ];
 
