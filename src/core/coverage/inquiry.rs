@@ -25,6 +25,10 @@ pub struct Source {
     last_seen: Option<Wall>,
     /// True if it shut down cleanly or no longer belongs to the cluster.
     has_stopped: bool,
+    /// True if only other regions remember it. Its replicas may then have been down while it took readings.
+    is_known_indirectly: bool,
+    /// True if it was declared dead for its silence. It may have taken readings before its process ended.
+    was_cut_off: bool,
     /// False while this gateway belongs to no cluster.
     has_joined: bool,
     /// True if this gateway holds its history, as far as it knows.
@@ -40,8 +44,9 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let me = &node.params().node;
     let home = &node.params().region;
     let is_near = |origin: &NodeId| coverage::is_near(node, origin);
-    let members = node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone());
-    let mut members: BTreeSet<NodeId> = members.filter(is_near).collect();
+    let announcing: BTreeSet<NodeId> =
+        node.replica().of_channel(system::HISTORY).map(|(origin, _)| origin.clone()).collect();
+    let mut members: BTreeSet<NodeId> = announcing.iter().filter(|it| is_near(it)).cloned().collect();
     // A voter not seen since this gateway started may have a history.
     let voters = node
         .group()
@@ -94,6 +99,8 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             last_seen: last_seen.get(&origin).copied(),
             // Its liveness cannot tell: a gateway of which only suspicions are known counts as left too.
             has_stopped: info.as_ref().is_some_and(|info| info.left) || !members.contains(&origin),
+            is_known_indirectly: info.as_ref().is_some_and(|info| info.confirms) && !announcing.contains(&origin),
+            was_cut_off: liveness == Some(Liveness::Dead) && fell_silent(node, &origin, info.as_ref()),
             info,
             has_joined,
             is_held: history.holds(&origin),
@@ -103,6 +110,15 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         }
     };
     origins.into_iter().zip(usual_keepers).map(source).collect()
+}
+
+/// Whether the last process of a gateway is suspected, and by nobody for a refused connection.
+fn fell_silent(node: &Node, origin: &NodeId, info: Option<&NodeInfo>) -> bool {
+    let Some(info) = info else { return false };
+    let channel = system::suspect_channel(origin);
+    let all = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
+    let suspicions: Vec<system::Suspicion> = all.filter(|it: &system::Suspicion| it.of >= info.start).collect();
+    !suspicions.is_empty() && suspicions.iter().all(|suspicion| !suspicion.refused)
 }
 
 /// Whether the answers have all readings of a gateway.
@@ -178,11 +194,16 @@ impl<'a> Inquiry<'a> {
         if answered.is_empty() || !self.has_blocks(answered) || !(self.has_tail || source.holders.has_tail(answered)) {
             return Coverage::MissingSince(times.start);
         }
-        let since = answered.values().flatten().max().copied().or(source.last_seen).unwrap_or_default();
+        let synced = answered.values().flatten().max().copied();
+        if source.is_known_indirectly && synced.is_none() && !self.has_tail {
+            return Coverage::MissingSince(times.start);
+        }
+        let since = synced.or(source.last_seen).unwrap_or_default();
         if self.has_tail || since >= times.end || source.has_stopped {
             return Coverage::Complete;
         }
-        Coverage::MissingIfRunning(since.max(times.start))
+        let since = since.max(times.start);
+        if source.was_cut_off { Coverage::MissingSince(since) } else { Coverage::MissingIfRunning(since) }
     }
 
     /// Whether the asking gateway must leave out its own copy, parts of which may have been struck out since.
