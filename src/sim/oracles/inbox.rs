@@ -68,9 +68,9 @@ impl Measured {
 
     /// A silence applies to what a sensor has measured last.
     pub fn excuse_last(&mut self, member: usize) {
-        if let Some(last) = self.spells.get_mut(&member).and_then(|spells| spells.last_mut()) {
-            last.is_due = false;
-        }
+        // A restart splits an excursion into several spells, which have one alarm.
+        let spells = self.spells.get_mut(&member).into_iter().flatten();
+        spells.rev().take_while(|spell| spell.is_warm).for_each(|spell| spell.is_due = false);
     }
 
     /// A gateway has lost its disk, and with it what it had not sent.
