@@ -206,9 +206,15 @@ impl Replication {
         if needed { Scope::Global } else { self.params.scope }
     }
 
-    /// The scope of our `@node` entry: voters and metered gateways are known in all regions, others as far as readings spread.
+    /// The scope of our `@node` entry. Voters, metered gateways and those with alarm receivers are known in all regions,
+    /// others as far as readings spread.
     fn scope_of_self(&self, part: Part) -> Scope {
-        if part.votes || self.is_metered() || self.needs_top { Scope::Global } else { self.params.scope }
+        let has_receivers = !self.params.alarms.sends.is_empty();
+        if part.votes || self.is_metered() || self.needs_top || has_receivers {
+            Scope::Global
+        } else {
+            self.params.scope
+        }
     }
 
     pub fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
