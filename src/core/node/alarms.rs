@@ -153,6 +153,7 @@ impl Node {
         let mut alerting = std::mem::take(&mut self.alerting);
         let none = Alarms::default();
         let committed = self.group().and_then(Group::committed);
+        let (rule_set, agreed_rules) = self.rule_state.for_alerting(&self.params.region, committed.is_some());
         let inputs = Inputs {
             params: &self.params,
             started,
@@ -164,8 +165,8 @@ impl Node {
             index: committed.map(|document| document.header().index),
             committed: committed.and_then(alarms_of).unwrap_or(&none),
             accepted: self.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
-            rule_set: &self.rule_state.set,
-            agreed_rules: &self.rule_state.alarms,
+            rule_set,
+            agreed_rules: &agreed_rules,
             fusion: self.fusion_rules(),
             has_other_regions: self.count_regions() > 1,
         };

@@ -6,6 +6,7 @@
 //! Invariant: a gateway uses a set only when a committed document of its region that has it is on its disk, and never one with
 //! a lower number after that.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -66,6 +67,18 @@ impl RuleState {
             pending: None,
             set,
         }
+    }
+
+    /// The set and the alarm rules to evaluate. A replacement that is alone in its region has no document of that, and takes
+    /// them from the top.
+    pub fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
+        if !has_document
+            && self.newest.number > self.set.number
+            && let Ok(alarms) = self.newest.alarms(region)
+        {
+            return (&self.newest, alarms.into());
+        }
+        (&self.set, self.alarms.as_slice().into())
     }
 }
 
