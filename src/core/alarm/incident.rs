@@ -61,8 +61,9 @@ impl Alarms {
         if has_ended {
             return;
         }
-        for alarm in self.alarms.iter_mut().rev().filter(|alarm| incident.is_about(alarm) && alarm.last_wrong.is_some())
-        {
+        // The end of an earlier alarm may have been sent before the incident, although its receipt is not here yet.
+        let ends_incident = |alarm: &Alarm| alarm.last_wrong.is_some() && alarm.over >= Some(incident.alarm.since);
+        for alarm in self.alarms.iter_mut().rev().filter(|alarm| incident.is_about(alarm) && ends_incident(alarm)) {
             if let Some(delivery) = alarm.told.get_mut(&receiver).filter(|delivery| delivery.news < alarm.news) {
                 delivery.at = delivery.at.or(incident.alarm.rang);
                 return;
