@@ -301,13 +301,12 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
     }
     let mut requested = Vec::new();
     for (origin, request) in inputs.read_all::<Letters>(system::TELL) {
-        // A leader that has died cannot withdraw its requests.
-        let is_superseded = || {
-            inputs
-                .read(origin, system::LEADER)
-                .is_some_and(|it: LeaderClaim| Some(it.term) < newest_term(inputs, &it.region, origin))
+        // A leader that has died cannot withdraw its requests, and its claim may expire before they do.
+        let is_superseded = |region: &RegionId| {
+            let term = inputs.read(origin, system::LEADER).map(|claim: LeaderClaim| claim.term);
+            (term.is_some() || !inputs.is_alive(origin)) && term < newest_term(inputs, region, origin)
         };
-        if !request.letters.is_empty() && !is_superseded() {
+        if !request.letters.first().and_then(|it| it.region.as_ref()).is_some_and(is_superseded) {
             requested.extend(request.letters);
         }
         if inputs.is_alive(origin) {
