@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Sight};
+use super::fired::FiredAlarms;
+use crate::alarm::about::Sight;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::rule::Checked;
 use crate::alerting::episodes::{Episode, LATE_MIN, Tracker};
@@ -46,8 +47,6 @@ const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
 const LISTED_MAX: usize = 32;
 /// An open episode is stored again when it has gone on for this long.
 const STORED_EVERY: Duration = Duration::from_secs(60);
-/// Alarms that are remembered, to tell which episodes were notified.
-const FIRED_MAX: u64 = 2048;
 
 /// `@missed`: the episodes that the writer's region has not taken over yet, each with an id that rises.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -68,6 +67,8 @@ pub(super) struct Backfill {
     recent: VecDeque<(Mono, Key, Entry)>,
     /// The leader, and since when its leadership has been certain.
     leader: Option<(NodeId, Mono)>,
+    /// Whether the region had any leader at the last tick.
+    had_leader: bool,
     /// Follows the readings since the leader was lost.
     gap: Option<Tracker>,
     late: Late,
@@ -89,52 +90,6 @@ struct Late {
     /// The rest of the upload that is being evaluated, oldest first.
     sorted: VecDeque<(Key, Reading)>,
     tracker: Option<Tracker>,
-}
-
-/// The times for which alarms have fired on a limit, by rule and subject and then by number and start.
-#[derive(Debug, Default)]
-struct FiredAlarms(BTreeMap<(String, About), Times>);
-
-type Times = BTreeMap<(u64, Wall), (Wall, Wall)>;
-
-impl FiredAlarms {
-    /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
-    fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
-        for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
-            if alarm.is_provisional() {
-                continue;
-            }
-            let Some(number) = alarm.number else { continue };
-            let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
-            let times = self.0.entry((alarm.rule.clone(), alarm.about.clone())).or_default();
-            let until = match (alarm.over, alarm.ended) {
-                (None, _) => now.or(alarm.evidence).unwrap_or(since),
-                // The reading that has resolved it may be much older than its end.
-                (Some(over), None) => alarm.evidence.unwrap_or(over),
-                (Some(over), Some(_)) => over,
-            };
-            times.entry((number, alarm.since)).or_insert((since, until)).1 = until;
-        }
-    }
-
-    /// Forgets alarms whose numbers are far below the `last`.
-    fn prune(&mut self, last: u64) {
-        self.0.retain(|_, times| {
-            times.retain(|(number, _), _| *number >= last.saturating_sub(FIRED_MAX));
-            !times.is_empty()
-        });
-    }
-
-    fn covers(&self, episode: &Episode) -> bool {
-        self.covers_within(episode, Duration::ZERO)
-    }
-
-    fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
-        let times = self.0.get(&(episode.rule.clone(), episode.about.clone()));
-        times.is_some_and(|times| {
-            times.values().any(|(since, until)| *since <= episode.until + margin && episode.since <= *until + margin)
-        })
-    }
 }
 
 impl Late {
@@ -207,14 +162,28 @@ impl Backfill {
         }
     }
 
-    /// An unconfirmed alarm that has reached all its receivers was not missed.
-    pub fn note_unconfirmed(&mut self, alarms: &Alarms, now: Wall) {
+    /// An unconfirmed alarm that has reached all its receivers was not missed. It counts only since this gateway
+    /// has `started`: an alarm of an old document may have been resolved before that.
+    pub fn note_unconfirmed(&mut self, alarms: &Alarms, started: Wall, now: Wall) {
         let is_delivered =
             |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
-        self.fired.note(alarms.alarms.iter().filter(is_delivered), Some(now));
+        for alarm in alarms.alarms.iter().filter(is_delivered) {
+            let spans_start = alarm.since < started && alarm.over.is_none_or(|over| started <= over);
+            let observed = spans_start.then(|| Alarm {
+                since: started,
+                evidence: alarm.evidence.max(Some(started)),
+                ..alarm.clone()
+            });
+            self.fired.note(std::iter::once(observed.as_ref().unwrap_or(alarm)), Some(now));
+        }
     }
 
     pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        let has_leader = inputs.leadership != Leadership::None;
+        if has_leader && !self.had_leader {
+            self.fired.on_leader_regained(now.wall);
+        }
+        self.had_leader = has_leader;
         if self.index.replace(inputs.index) != Some(inputs.index) {
             self.on_committed(now.wall, inputs);
         }
@@ -448,8 +417,7 @@ impl Backfill {
                 let is_merged = episode.peak.detail.is_some();
                 let is_notified = !is_merged && (self.fired.covers(&episode) || current.covers(&episode));
                 if !is_notified && let Some(rule) = rules.iter().find(|rule| rule.rule().name == episode.rule) {
-                    let times = current.0.entry((episode.rule.clone(), episode.about.clone())).or_default();
-                    times.insert((alarms.last + 1, episode.since), (episode.since, episode.until));
+                    current.note_episode(alarms.last + 1, &episode);
                     add_alarm(alarms, inputs, rule, episode, now);
                 }
             }

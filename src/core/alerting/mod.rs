@@ -4,7 +4,7 @@
 //!
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`backfill`], [`skipped`] and [`episodes`]: excursions that no leader has seen.
+//! - [`backfill`], [`skipped`], [`episodes`] and [`fired`]: excursions that no leader has seen.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what receivers know, in case a region loses it.
 //!
@@ -14,6 +14,7 @@ mod backfill;
 mod dispatcher;
 mod episodes;
 mod evaluator;
+mod fired;
 mod incidents;
 mod inputs;
 mod presence;
@@ -79,7 +80,7 @@ impl Alerting {
         self.publish_config(inputs);
         // Once a leader has taken over, these alarms list only the receivers that have got them.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
-            self.backfill.note_unconfirmed(&unconfirmed.alarms, cx.now.wall);
+            self.backfill.note_unconfirmed(&unconfirmed.alarms, inputs.started, cx.now.wall);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);
         self.incidents.tick(cx.now, inputs, &mut self.facts);

@@ -1,0 +1,102 @@
+//! The times for which alarms have fired on a limit, to tell which episodes were notified.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::episodes::Episode;
+use crate::alarm::about::About;
+use crate::alarm::judge::Alarm;
+use crate::time::Wall;
+
+/// Alarms that are remembered, at most.
+const FIRED_MAX: u64 = 2048;
+/// An agreed alarm covers this much of each end of a time without a leader. In between, a minority may have resolved it.
+const LEADERLESS_MARGIN: Duration = Duration::from_secs(5 * 60);
+
+#[derive(Debug, Default)]
+pub(super) struct FiredAlarms {
+    /// By rule and subject, and then by number and start.
+    alarms: BTreeMap<(String, About), BTreeMap<(u64, Wall), Coverage>>,
+}
+
+/// The intervals that one alarm covers.
+#[derive(Debug)]
+struct Coverage {
+    earlier: Vec<(Wall, Wall)>,
+    since: Wall,
+    until: Wall,
+    /// When the region last regained a leader, if the alarm has not been seen since.
+    interrupted_until: Option<Wall>,
+}
+
+impl Coverage {
+    fn extend(&mut self, until: Wall) {
+        if until > self.until
+            && let Some(regained) = self.interrupted_until.take()
+            && self.until + 2 * LEADERLESS_MARGIN < regained.min(until)
+        {
+            self.earlier.push((self.since, self.until + LEADERLESS_MARGIN));
+            self.since = regained.min(until) - LEADERLESS_MARGIN;
+        }
+        self.until = until;
+    }
+
+    fn intervals(&self) -> impl Iterator<Item = (Wall, Wall)> {
+        self.earlier.iter().copied().chain([(self.since, self.until)])
+    }
+}
+
+impl FiredAlarms {
+    /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
+    pub fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
+        for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
+            if alarm.is_provisional() {
+                continue;
+            }
+            let Some(number) = alarm.number else { continue };
+            let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
+            let until = match (alarm.over, alarm.ended) {
+                (None, _) => now.or(alarm.evidence).unwrap_or(since),
+                // The reading that has resolved it may be much older than its end.
+                (Some(over), None) => alarm.evidence.unwrap_or(over),
+                (Some(over), Some(_)) => over,
+            };
+            self.coverage(&alarm.rule, &alarm.about, (number, alarm.since), since).extend(until);
+        }
+    }
+
+    /// An episode becomes the alarm with this number.
+    pub fn note_episode(&mut self, number: u64, episode: &Episode) {
+        self.coverage(&episode.rule, &episode.about, (number, episode.since), episode.since).extend(episode.until);
+    }
+
+    fn coverage(&mut self, rule: &str, subject: &About, id: (u64, Wall), since: Wall) -> &mut Coverage {
+        let of_subject = self.alarms.entry((rule.to_owned(), subject.clone())).or_default();
+        of_subject.entry(id).or_insert(Coverage { earlier: Vec::new(), since, until: since, interrupted_until: None })
+    }
+
+    /// The region has a leader after a time without one.
+    pub fn on_leader_regained(&mut self, now: Wall) {
+        for coverage in self.alarms.values_mut().flat_map(BTreeMap::values_mut) {
+            coverage.interrupted_until = Some(now);
+        }
+    }
+
+    /// Forgets alarms whose numbers are far below the `last`.
+    pub fn prune(&mut self, last: u64) {
+        self.alarms.retain(|_, of_subject| {
+            of_subject.retain(|(number, _), _| *number >= last.saturating_sub(FIRED_MAX));
+            !of_subject.is_empty()
+        });
+    }
+
+    pub fn covers(&self, episode: &Episode) -> bool {
+        self.covers_within(episode, Duration::ZERO)
+    }
+
+    pub fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
+        let of_subject = self.alarms.get(&(episode.rule.clone(), episode.about.clone()));
+        let mut intervals = of_subject.into_iter().flat_map(BTreeMap::values).flat_map(Coverage::intervals);
+        intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)
+    }
+}
