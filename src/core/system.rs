@@ -2,6 +2,7 @@
 
 mod compat;
 mod output;
+mod typed;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ pub use compat::{Feature, LEVEL};
 pub use output::{ChainProgress, OutputProgress};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
+#[doc(hidden)]
+pub use typed::SystemChannel;
 
 /// An address, `host:port`. Cheap to clone.
 pub type Addr = Arc<str>;

@@ -58,6 +58,10 @@ pub(super) struct Missed {
     open: Vec<Episode>,
 }
 
+impl system::SystemChannel for Missed {
+    const NAME: &'static str = system::MISSED;
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Backfill {
     /// The rules with limits, as of this document.
@@ -199,7 +203,7 @@ impl Backfill {
         self.follow_skipped(now, inputs, UPLOAD_PAUSE);
         self.list_open(STORED_EVERY);
         self.list(now.wall, inputs);
-        inputs.publish_if_changed(system::MISSED, &self.listed, facts);
+        inputs.publish_if_changed(&self.listed, facts);
     }
 
     /// Evaluates all readings that wait, and lists their excursions. The leader may not have seen the most recent ones.
@@ -216,7 +220,7 @@ impl Backfill {
         self.follow_skipped(now, inputs, Duration::ZERO);
         self.list_open(Duration::ZERO);
         self.list(now.wall, inputs);
-        inputs.publish_if_changed(system::MISSED, &self.listed, facts);
+        inputs.publish_if_changed(&self.listed, facts);
     }
 
     fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
@@ -405,7 +409,7 @@ impl Backfill {
         // Alarms that are not committed yet count only while this gateway leads.
         let mut current = FiredAlarms::default();
         current.note(alarms.alarms.iter(), Some(now));
-        for (node, missed) in inputs.read_all::<Missed>(system::MISSED) {
+        for (node, missed) in inputs.replica.system_values::<Missed>() {
             if inputs.info(node).is_none_or(|info| info.region != inputs.params.region) {
                 continue;
             }

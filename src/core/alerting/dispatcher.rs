@@ -197,10 +197,9 @@ impl Dispatcher {
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         // Agreed receipts may stay in the entry. Unconfirmed ones could be taken for those of the next time without a leader.
-        let has_unconfirmed =
-            || inputs.read(inputs.me(), system::TOLD).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
+        let has_unconfirmed = || inputs.replica.system(inputs.me()).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
         if !self.unnoted.is_empty() || has_unconfirmed() {
-            inputs.publish_if_changed(system::TOLD, &self.marks(), facts);
+            inputs.publish_if_changed(&self.marks(), facts);
         }
     }
 
@@ -285,13 +284,13 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
     let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
     let mut request = Letters { letters, unconfirmed };
     // A new value alone is no reason to use a metered uplink again.
-    if let Some(before) = inputs.read::<Letters>(inputs.me(), system::TELL) {
+    if let Some(before) = inputs.replica.system::<Letters>(inputs.me()) {
         let identity = |it: &Notification| (DeliveryId::of(it), it.by.clone(), it.alarm.rang, it.alarm.news);
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {
             request.unconfirmed = before.unconfirmed;
         }
     }
-    inputs.publish_if_changed(system::TELL, &request, facts);
+    inputs.publish_if_changed(&request, facts);
 }
 
 /// The notifications that other regions request of this gateway.
@@ -300,10 +299,10 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
         return Vec::new();
     }
     let mut requested = Vec::new();
-    for (origin, request) in inputs.read_all::<Letters>(system::TELL) {
+    for (origin, request) in inputs.replica.system_values::<Letters>() {
         // A leader that has died cannot withdraw its requests, and its claim may expire before they do.
         let is_superseded = |region: &RegionId| {
-            let term = inputs.read(origin, system::LEADER).map(|claim: LeaderClaim| claim.term);
+            let term = inputs.replica.system(origin).map(|claim: LeaderClaim| claim.term);
             (term.is_some() || !inputs.is_alive(origin)) && term < newest_term(inputs, region, origin)
         };
         if !request.letters.first().and_then(|it| it.region.as_ref()).is_some_and(is_superseded) {
@@ -322,6 +321,6 @@ fn requested_of_us(inputs: &Inputs<'_>) -> Vec<Notification> {
 /// count.
 fn newest_term(inputs: &Inputs<'_>, region: &RegionId, claimant: &NodeId) -> Option<Term> {
     let counts = |node: &NodeId| inputs.is_alive(node) || !inputs.is_alive(claimant);
-    let claims = inputs.read_all::<LeaderClaim>(system::LEADER);
+    let claims = inputs.replica.system_values::<LeaderClaim>();
     claims.filter(|(node, claim)| claim.region == *region && counts(node)).map(|(_, claim)| claim.term).max()
 }

@@ -17,7 +17,7 @@ use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::id::{Channel, NodeId};
-use crate::ledger::rules_report::{self, RuleWarnings, RulesReport, WARNINGS_MAX};
+use crate::ledger::rules_report::{RuleWarnings, RulesReport, WARNINGS_MAX};
 use crate::state::entry::{Entry, Key};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
@@ -334,7 +334,7 @@ fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
     }
     for (node, _) in inputs.replica.of_channel(&carried::channel(0)) {
         if !inputs.cluster.is_remote(node) {
-            let entries = (0..).map_while(|index| inputs.read(node, &carried::channel(index)));
+            let entries = (0..).map_while(|index| inputs.entry(node, &carried::channel(index))?.value.read().ok());
             alarms.take_over(entries, now < inputs.started + RULES_WITHIN, now);
         }
     }
@@ -344,7 +344,7 @@ fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
 fn resume_incidents(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Now, resumable_since: &mut Mono) {
     let mut requests = Vec::new();
     for sender in senders(inputs, alarms) {
-        let report: RulesReport = inputs.read(&sender, rules_report::CHANNEL).unwrap_or_default();
+        let report: RulesReport = inputs.replica.system(&sender).unwrap_or_default();
         let is_new =
             |it: &Incident| it.region == inputs.params.region && it.request.as_ref() > alarms.resumed.get(&sender);
         requests.extend(report.incidents.into_iter().filter(is_new).map(|incident| (sender.clone(), incident)));
@@ -481,7 +481,7 @@ fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Wall) {
         return;
     }
     let senders = senders(inputs, alarms);
-    let reports = senders.iter().filter_map(|node| Some((node.clone(), inputs.read(node, rules_report::CHANNEL)?)));
+    let reports = senders.iter().filter_map(|node| Some((node.clone(), inputs.replica.system(node)?)));
     alarms.route(&senders, &reports.collect(), now);
 }
 
@@ -496,7 +496,7 @@ fn senders(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<NodeId> {
 /// The receipts that gateways have published for this region. Each region has numbers of its own.
 fn receipts(inputs: &Inputs<'_>) -> Marks {
     let mut all = Marks::default();
-    for (node, marks) in inputs.read_all::<Marks>(system::TOLD) {
+    for (node, marks) in inputs.replica.system_values::<Marks>() {
         let is_ours = |mark: &Mark| match &mark.region {
             Some(region) => *region == inputs.params.region,
             None => !inputs.cluster.is_remote(node),

@@ -15,7 +15,7 @@ use crate::alarm::post::Notification;
 use crate::alerting::{Fact, Inputs};
 use crate::id::RegionId;
 use crate::ledger::epoch::ALARM_SPAN;
-use crate::ledger::rules_report::{self, RulesReport};
+use crate::ledger::rules_report::RulesReport;
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now};
@@ -182,7 +182,7 @@ fn fitting<'a>(incidents: impl Iterator<Item = &'a Incident>, bytes_max: usize) 
 
 /// The last request of this gateway that a committed document of a region has.
 fn last_resumed(inputs: &Inputs<'_>, region: &RegionId) -> u64 {
-    let reports = inputs.read_all::<RulesReport>(rules_report::CHANNEL);
+    let reports = inputs.replica.system_values::<RulesReport>();
     let resumed = reports.filter_map(|(node, report)| Some((node, *report.resumed.get(inputs.me())?)));
     let in_region = resumed.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == *region));
     in_region.map(|(_, id)| id).max().unwrap_or_default()

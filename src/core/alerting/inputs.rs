@@ -3,9 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-
 use crate::alarm::judge::Alarms;
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Rule};
@@ -19,6 +16,7 @@ use crate::roster::Roster;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
 use crate::system::NodeInfo;
+use crate::system::SystemChannel;
 use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 
@@ -85,32 +83,22 @@ impl Inputs<'_> {
         self.replica.get(&Key::new(node.clone(), system::channel(channel)))
     }
 
-    /// A gateway's value on a system channel.
-    pub(super) fn read<T: DeserializeOwned>(&self, node: &NodeId, channel: &str) -> Option<T> {
-        self.entry(node, channel)?.value.read().ok()
-    }
-
-    /// The values of all gateways on a system channel.
-    pub(super) fn read_all<T: DeserializeOwned>(&self, channel: &'static str) -> impl Iterator<Item = (&NodeId, T)> {
-        self.replica.of_channel(channel).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
-    }
-
     /// Publishes a value unless the replica has it. No entry stands for the default.
-    pub(super) fn publish_if_changed<T>(&self, channel: &'static str, new: &T, facts: &mut Vec<Fact>)
+    pub(super) fn publish_if_changed<T>(&self, new: &T, facts: &mut Vec<Fact>)
     where
-        T: Serialize + Default + PartialEq,
+        T: SystemChannel + Default + PartialEq,
     {
-        let is_published = match self.entry(self.me(), channel) {
+        let is_published = match self.entry(self.me(), T::NAME) {
             Some(entry) => entry.value == Value::of(new),
             None => *new == T::default(),
         };
         if !is_published {
-            facts.push(Fact::Publish { channel, value: Value::of(new) });
+            facts.push(Fact::Publish { channel: T::NAME, value: Value::of(new) });
         }
     }
 
     pub(super) fn info(&self, node: &NodeId) -> Option<NodeInfo> {
-        self.read(node, system::NODE)
+        self.replica.system(node)
     }
 
     /// Whether a gateway runs, as far as is known. A suspect does.
@@ -139,7 +127,7 @@ impl Inputs<'_> {
 
     /// Takes the newest rules and receivers into `alarms`. Those of a dead gateway stay until it is removed (W1).
     pub(super) fn update_configs(&self, alarms: &mut Alarms) {
-        for (node, mut config) in self.read_all::<AlarmConfig>(system::ALARMS) {
+        for (node, mut config) in self.replica.system_values::<AlarmConfig>() {
             // A restart with the same rules is no change, and wins over none.
             if let Some(known) = alarms.said.get(node).filter(|known| known.rules == config.rules) {
                 config.since = known.since;

@@ -224,6 +224,6 @@ impl Alerting {
             return;
         }
         let config = AlarmConfig { since: inputs.started, rules: own.rules.clone(), sends: own.sends.clone() };
-        inputs.publish_if_changed(system::ALARMS, &config, &mut self.facts);
+        inputs.publish_if_changed(&config, &mut self.facts);
     }
 }

@@ -13,8 +13,7 @@ use crate::alarm::post::ReceiverStates;
 use crate::alarm::rule::{Checked, When};
 use crate::alerting::{Fact, Inputs, Leadership, RegionState};
 use crate::id::{NodeId, RegionId};
-use crate::ledger::rules_report::{self, RulesReport};
-use crate::system;
+use crate::ledger::rules_report::RulesReport;
 use crate::system::{Health, UplinkReport};
 use crate::time::{Mono, Now, Wall};
 use crate::view::Liveness;
@@ -315,7 +314,7 @@ impl Survey<'_> {
     ) -> bool {
         let inputs = self.inputs;
         let reports = |node: &NodeId| {
-            let report = inputs.read::<RulesReport>(node, rules_report::CHANNEL);
+            let report = inputs.replica.system::<RulesReport>(node);
             report.and_then(|report| report.flaws).is_some_and(|warnings| warnings.reports_lost)
         };
         let running =
@@ -379,7 +378,7 @@ impl Survey<'_> {
     /// Whether the hub gateway at the other end of this gateway's uplink has failed or restarted.
     fn has_lost_its_hub(&self, node: &NodeId) -> bool {
         let inputs = self.inputs;
-        let hub = inputs.read::<UplinkReport>(node, system::UPLINK).and_then(|report| report.hub);
+        let hub = inputs.replica.system::<UplinkReport>(node).and_then(|report| report.hub);
         hub.is_some_and(|(hub, start)| {
             !inputs.is_alive(&hub) || inputs.info(&hub).is_none_or(|info| info.start != start)
         })
@@ -391,8 +390,8 @@ impl Survey<'_> {
         let (Some((Status::Present, _)), Some(info)) = (self.result.gateways.get(node), inputs.info(node)) else {
             return;
         };
-        let mut problems = inputs.read::<Health>(node, system::HEALTH).unwrap_or_default().reasons;
-        let failing = inputs.read::<ReceiverStates>(node, rules_report::CHANNEL).unwrap_or_default().failing;
+        let mut problems = inputs.replica.system::<Health>(node).unwrap_or_default().reasons;
+        let failing = inputs.replica.system::<ReceiverStates>(node).unwrap_or_default().failing;
         problems.extend(
             failing.iter().map(|(name, failure)| format!("it cannot send alarms to {name:?}: {}", failure.why)),
         );

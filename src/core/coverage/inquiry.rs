@@ -54,7 +54,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         .flat_map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect::<Vec<_>>());
     members.extend(voters.filter(|voter| info_of(node, voter).is_none()));
     // The same holds for the other gateways of a closed cluster, whose roster does not expire.
-    let is_flat = node.count_regions() <= 1 && node.params().initial_voters.contains_key(home);
+    let is_flat = node.topology().count_regions() <= 1 && node.params().initial_voters.contains_key(home);
     let admitted = node.roster().members().into_iter().filter(|(_, region)| region.map_or(is_flat, |it| it == home));
     members.extend(admitted.map(|(gateway, _)| gateway.clone()).filter(|gateway| info_of(node, gateway).is_none()));
     // After a restart, other regions give back the `@node` of a gateway that is cut off, but not its `@history`.

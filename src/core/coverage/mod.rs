@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::history::is_correction_chain;
 use crate::id::{NodeId, StoreId};
 use crate::node::Node;
-use crate::state::entry::Key;
 use crate::system::{self, Chain, Chains, NodeInfo};
 use crate::time::Wall;
 
@@ -68,7 +67,7 @@ pub fn held(node: &Node) -> Vec<(NodeId, Chain)> {
 }
 
 fn info_of(node: &Node, gateway: &NodeId) -> Option<NodeInfo> {
-    node.replica().get(&Key::new(gateway.clone(), system::node_channel()))?.value.read().ok()
+    node.replica().system(gateway)
 }
 
 /// False if a gateway is known to be of another region.

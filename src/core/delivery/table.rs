@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::hlc::Hlc;
 use crate::id::{Channel, ClusterId, Hash, Index, NodeId, RegionId, Voter};
 use crate::node::Node;
-use crate::state::entry::{Key, KeyRef};
+use crate::state::entry::KeyRef;
 use crate::system;
 use crate::system::{ChainProgress, NodeInfo, OutputProgress, OutputSettings, SenderState};
 use crate::view::Liveness;
@@ -91,7 +91,7 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
 }
 
 fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
-    node.replica().get(&Key::new(of.clone(), system::node_channel()))?.value.read().ok()
+    node.replica().system(of)
 }
 
 /// Whether the writer of an entry is alive, and has written the entry since its last start.

@@ -92,7 +92,7 @@ fn count_stale(claim: &TopClaim) -> usize {
 }
 
 fn region_of(replica: &Replica, node: &NodeId) -> Option<RegionId> {
-    Some(replica.get(&Key::new(node.clone(), system::node_channel()))?.value.read::<NodeInfo>().ok()?.region)
+    Some(replica.system::<NodeInfo>(node)?.region)
 }
 
 /// The entries that a site and its hub share, with their fingerprints.

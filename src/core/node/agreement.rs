@@ -14,6 +14,7 @@ use crate::message::{AgreementMessage, ContentMessage};
 use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::node::region::TopLevel;
+use crate::node::topology::topology;
 use crate::notice::Notice;
 use crate::system::CheckpointRef;
 use crate::work::{Done, Work};
@@ -23,7 +24,7 @@ impl Node {
     /// Hands a message to its group, if it comes from the node that it names.
     #[inline(never)]
     pub(super) fn on_agreement_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: AgreementMessage) {
-        let Some(sender) = self.sender_on(link) else { return };
+        let Some(sender) = self.topology().sender_on(link) else { return };
         let is_ours = match message.group() {
             GroupId::Top => true,
             GroupId::Region(region) => *region == self.params.region,
@@ -150,7 +151,7 @@ impl Node {
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let top = self.top_level();
-        let rules = self.rules_for_document(false);
+        let rules = self.rule_state.rules_for_document(topology!(self), false);
         self.quiet.awaits_change = top == TopLevel::Present;
         self.region.make_checkpoint(cx, &mut self.replication, top, rules);
     }
@@ -223,7 +224,7 @@ impl Node {
         self.answer_voting(cx);
         self.grow_with(cx, document);
         self.replication.republish_self(cx, self.region.part());
-        self.use_rules_of(document);
+        self.rule_state.use_rules_of(topology!(self), document);
         self.tick_alarms(cx);
         if self.is_leader() {
             self.keep_pace();
@@ -268,7 +269,7 @@ impl Node {
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {
         self.alerting.on_leadership_changed();
         self.tick_rules(cx);
-        self.quiet.outbox = Outbox::default();
+        self.reports.outbox = Outbox::default();
         self.region.on_leadership_changed(cx.now.mono);
         self.publish_leader(cx);
         if !self.is_leader() {

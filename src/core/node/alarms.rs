@@ -12,11 +12,11 @@ use crate::cx::Cx;
 use crate::event::Reply;
 use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::ledger::document::Document;
-use crate::ledger::rules_report::{self, RulesReport};
+use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::clients::reply;
+use crate::node::topology::Topology;
 use crate::reading::Reading;
-use crate::state::entry::Key;
 use crate::system;
 use crate::system::NodeInfo;
 use crate::time::{Mono, Wall};
@@ -52,36 +52,23 @@ impl Node {
         let is_recent = group.committed().is_some_and(|newest| newest.header().taken_at.time.wall() > oldest);
         // Observers learn of a leader only from its checkpoints.
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
-        let is_degraded = self.alerting.stops_heartbeat() || self.reports_of_living().any(|report| report.degraded);
+        let is_degraded =
+            self.alerting.stops_heartbeat() || reports_of_living(self.topology()).any(|report| report.degraded);
         has_leader && !is_degraded && !self.has_undelivered_alarm(now)
     }
 
     /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
     #[doc(hidden)]
     pub fn are_alarms_unconfirmed(&self) -> bool {
-        self.leadership() == Leadership::None
+        leadership(self.topology()) == Leadership::None
     }
 
     /// Whether a firing alarm of any region cannot reach one of its receivers.
     pub(super) fn has_undelivered_alarm(&self, now: Wall) -> bool {
         self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
-            || self
-                .reports_of_living()
+            || reports_of_living(self.topology())
                 .filter_map(|report| report.flaws)
                 .any(|warnings| !warnings.undelivered.is_empty())
-    }
-
-    fn reports_of_living(&self) -> impl Iterator<Item = RulesReport> {
-        self.replica()
-            .of_channel(rules_report::CHANNEL)
-            .filter(|(node, _)| self.is_running(node))
-            .filter_map(|(_, entry)| entry.value.read().ok())
-    }
-
-    /// As the leader, the last incident of each sender that a committed document has resumed.
-    pub(super) fn resumed_incidents(&self) -> BTreeMap<NodeId, u64> {
-        let committed = self.group().filter(|group| group.is_leader()).and_then(Group::committed);
-        committed.and_then(alarms_of).map(|alarms| alarms.resumed.clone()).unwrap_or_default()
     }
 
     /// The alarms for the next document.
@@ -160,7 +147,7 @@ impl Node {
             replica: self.replica(),
             roster: self.roster(),
             cluster: self,
-            leadership: self.leadership(),
+            leadership: leadership(self.topology()),
             is_voter: self.region.part().votes,
             index: committed.map(|document| document.header().index),
             committed: committed.and_then(alarms_of).unwrap_or(&none),
@@ -168,36 +155,12 @@ impl Node {
             rule_set,
             agreed_rules: &agreed_rules,
             fusion: self.fusion_rules(),
-            has_other_regions: self.count_regions() > 1,
+            has_other_regions: self.topology().count_regions() > 1,
         };
         let result = call(&mut alerting, cx, &inputs);
         self.alerting = alerting;
         self.route_alerting_facts(cx);
         Some(result)
-    }
-
-    fn leadership(&self) -> Leadership<'_> {
-        match self.region.leader() {
-            _ if self.is_leader() => Leadership::Own,
-            Some(node) if self.is_running(node) && !self.observes_lost_majority() => Leadership::Other(node),
-            _ => Leadership::None,
-        }
-    }
-
-    fn is_running(&self, node: &NodeId) -> bool {
-        matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect))
-    }
-
-    /// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
-    /// stays when that has lost its majority.
-    fn observes_lost_majority(&self) -> bool {
-        let Some(voters) = self.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
-        let has_same_store = |voter: &Voter| {
-            let entry = self.replica().get(&Key::new(voter.node.clone(), system::channel(system::NODE)));
-            entry.and_then(|entry| entry.value.read().ok()).is_some_and(|info: NodeInfo| info.store == voter.store)
-        };
-        let running = voters.iter().filter(|voter| self.is_running(&voter.node) && has_same_store(voter));
-        2 * running.count() <= voters.iter().count()
     }
 
     fn route_alerting_facts(&mut self, cx: &mut Cx<'_>) {
@@ -271,7 +234,7 @@ impl Cluster for Node {
 
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState> {
         let absent = self.absent_regions();
-        let mut hubs = self.preferred_regions();
+        let mut hubs = self.topology().preferred_regions();
         if hubs.is_empty() && !absent.is_empty() {
             hubs.push(self.params.region.clone());
         }
@@ -301,4 +264,32 @@ impl Cluster for Node {
 
 fn alarms_of(document: &Document) -> Option<&Alarms> {
     document.header().alarms.as_deref()
+}
+
+fn leadership(topology: Topology<'_>) -> Leadership<'_> {
+    match topology.region.leader() {
+        _ if topology.is_leader() => Leadership::Own,
+        Some(node) if topology.is_running(node) && !observes_lost_majority(topology) => Leadership::Other(node),
+        _ => Leadership::None,
+    }
+}
+
+fn reports_of_living(topology: Topology<'_>) -> impl Iterator<Item = RulesReport> {
+    topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
+}
+
+/// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
+/// stays when that has lost its majority.
+fn observes_lost_majority(topology: Topology<'_>) -> bool {
+    let Some(voters) = topology.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
+    let has_same_store =
+        |voter: &Voter| topology.replica().system(&voter.node).is_some_and(|info: NodeInfo| info.store == voter.store);
+    let running = voters.iter().filter(|voter| topology.is_running(&voter.node) && has_same_store(voter));
+    2 * running.count() <= voters.iter().count()
+}
+
+/// As the leader, the last incident of each sender that a committed document has resumed.
+pub(super) fn resumed_incidents(topology: Topology<'_>) -> BTreeMap<NodeId, u64> {
+    let committed = topology.group().filter(|group| group.is_leader()).and_then(Group::committed);
+    committed.and_then(alarms_of).map(|alarms| alarms.resumed.clone()).unwrap_or_default()
 }

@@ -11,6 +11,7 @@ use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
 use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::clients::{RegionChange, put, refuse, reply};
+use crate::node::topology::Topology;
 use crate::reading::Reading;
 use crate::roster::NotAdmitted;
 use crate::state::entry::Key;
@@ -53,7 +54,7 @@ impl Node {
             Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
             Command::Close { closed } => self.on_close(cx, request, closed),
             Command::Probe { timeout, awaited } => self.on_probe_request(cx, request, timeout, awaited),
-            Command::TakeTurn => self.on_take_turn(cx, request),
+            Command::TakeTurn => self.restart_leases.on_request(cx, &self.region, &mut self.replication, request),
             Command::FinishUpgrade => self.on_finish_upgrade(cx, request),
         }
     }
@@ -135,7 +136,7 @@ impl Node {
     }
 
     fn on_latest_global(&mut self, cx: &mut Cx<'_>, request: RequestId, linearizable: bool) {
-        let leader = self.top_leader();
+        let leader = self.topology().top_leader();
         if !self.follows_top() {
             return redirect(cx, request, leader);
         }
@@ -260,7 +261,7 @@ impl Node {
 
     /// Adds a region with these first voters. Their nodes must be known as nodes of that region.
     fn on_add_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId, nodes: &[NodeId]) {
-        if let Some(why) = self.region_objection(&region) {
+        if let Some(why) = region_objection(self.topology(), &region) {
             return self.refuse_or_redirect_top(cx, request, why);
         }
         let mut voters = BTreeSet::new();
@@ -295,7 +296,7 @@ impl Node {
         let present = self.top().map(|top| top.newest().header());
         let why = match present {
             None => Some(RefusedCommand::IsFlat),
-            Some(_) if !self.leads_top() => Some(RefusedCommand::NoLeader),
+            Some(_) if !self.topology().leads_top() => Some(RefusedCommand::NoLeader),
             Some(present) if !present.has_region(&region) => {
                 return reply(cx, request, Reply::Done);
             }
@@ -314,22 +315,8 @@ impl Node {
         self.plan_regions(cx);
     }
 
-    fn region_objection(&self, region: &RegionId) -> Option<RefusedCommand> {
-        let Some(hierarchy) = &self.hierarchy else { return Some(RefusedCommand::IsFlat) };
-        if !self.leads_top() {
-            return Some(RefusedCommand::NoLeader);
-        }
-        let document = hierarchy.group().accepted().header();
-        let known = document.has_region(region) || document.regions.contains_key(region);
-        known.then(|| RefusedCommand::KnownRegion(region.clone()))
-    }
-
-    fn leads_top(&self) -> bool {
-        self.hierarchy.as_ref().is_some_and(|hierarchy| hierarchy.group().is_leader())
-    }
-
     pub(super) fn refuse_or_redirect_top(&self, cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
-        match self.top_leader().filter(|leader| *leader != self.me.node) {
+        match self.topology().top_leader().filter(|leader| *leader != self.me.node) {
             Some(leader) if why == RefusedCommand::NoLeader => {
                 reply(cx, request, Reply::Redirect { leader });
             }
@@ -363,4 +350,14 @@ fn newest_of_each(readings: Readings) -> Readings {
         }
     }
     newest.items().iter().map(|(channel, reading)| ((*channel).clone(), (*reading).clone())).collect()
+}
+
+fn region_objection(topology: Topology<'_>, region: &RegionId) -> Option<RefusedCommand> {
+    let Some(hierarchy) = topology.hierarchy else { return Some(RefusedCommand::IsFlat) };
+    if !topology.leads_top() {
+        return Some(RefusedCommand::NoLeader);
+    }
+    let document = hierarchy.group().accepted().header();
+    let known = document.has_region(region) || document.regions.contains_key(region);
+    known.then(|| RefusedCommand::KnownRegion(region.clone()))
 }

@@ -8,17 +8,10 @@ use crate::cx::Cx;
 use crate::id::{NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::system::{Feature, NodeInfo};
 
 impl Node {
-    /// True if the candidate for the top-level leader would leave the metered regions out of its documents (M2).
-    ///
-    /// Needed for the first and second 0.1.0.
-    pub(super) fn would_drop_metered(&self, candidate: &NodeId) -> bool {
-        self.top().is_some_and(|top| !top.newest().header().metered.is_empty())
-            && self.replication.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
-    }
-
     /// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
     ///
     /// Needed for the first and second 0.1.0.
@@ -40,31 +33,6 @@ impl Node {
             group.checkpoint_now(cx);
         }
     }
-
-    /// The gateways that prevent a new epoch of `region`: its own would not follow, and a voter of `global` would leave epochs
-    /// out of its documents if it led the top (H17).
-    ///
-    /// Needed for every 0.1.0.
-    pub(super) fn members_without_epochs(&self, region: &RegionId, global: &Document) -> Vec<&str> {
-        let mut outdated = Vec::new();
-        for (node, info) in self.replication.members() {
-            let gateway = Voter { node: node.clone(), store: info.store };
-            let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
-            if !info.supports(Feature::Epochs) && (self.runs_in(region, &gateway) || may_lead_top) {
-                outdated.push(node.as_str());
-            }
-        }
-        outdated
-    }
-
-    /// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
-    ///
-    /// Needed for every 0.1.0.
-    pub(super) fn members_without_newest_layout(&self) -> Vec<&str> {
-        let outdated =
-            self.replication.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
-        outdated.map(|(node, _)| node.as_str()).collect()
-    }
 }
 
 /// A gateway that announces no checkpoint interval complains after three times this.
@@ -75,4 +43,37 @@ const UNANNOUNCED_INTERVAL: Duration = Duration::from_secs(5);
 /// Needed for the first 0.1.0, which does not announce it.
 pub(super) fn checkpoint_interval(info: &NodeInfo) -> Duration {
     info.checkpoint_ms.map_or(UNANNOUNCED_INTERVAL, Duration::from_millis)
+}
+
+/// True if the candidate for the top-level leader would leave the metered regions out of its documents (M2).
+///
+/// Needed for the first and second 0.1.0.
+pub(super) fn would_drop_metered(topology: Topology<'_>, candidate: &NodeId) -> bool {
+    topology.top().is_some_and(|top| !top.newest().header().metered.is_empty())
+        && topology.replication.info_of(candidate).is_some_and(|info| !info.supports(Feature::Uplinks))
+}
+
+/// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
+///
+/// Needed for every 0.1.0.
+pub(super) fn members_without_newest_layout(topology: Topology<'_>) -> Vec<&str> {
+    let outdated =
+        topology.replication.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
+    outdated.map(|(node, _)| node.as_str()).collect()
+}
+
+/// The gateways that prevent a new epoch of `region`: its own would not follow, and a voter of `global` would leave epochs
+/// out of its documents if it led the top (H17).
+///
+/// Needed for every 0.1.0.
+pub(super) fn members_without_epochs<'a>(topology: Topology<'a>, region: &RegionId, global: &Document) -> Vec<&'a str> {
+    let mut outdated = Vec::new();
+    for (node, info) in topology.replication.members() {
+        let gateway = Voter { node: node.clone(), store: info.store };
+        let may_lead_top = info.region != *region && global.header().voters.contains(&gateway);
+        if !info.supports(Feature::Epochs) && (topology.runs_in(region, &gateway) || may_lead_top) {
+            outdated.push(node.as_str());
+        }
+    }
+    outdated
 }

@@ -10,17 +10,18 @@ use crate::id::{RegionId, RequestId, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
+use crate::node::compat;
+use crate::node::topology::Topology;
 use crate::state::entry::Scope;
 use crate::system::RegionVoters;
 use crate::time::Wall;
-use crate::view::Liveness;
 
 /// After this long without a checkpoint, a region may be recovered although its known voters run.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(super) fn on_recover_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId) {
-        let first = match self.next_epoch(cx, &region) {
+        let first = match next_epoch(self.topology(), cx, &region) {
             Ok(first) => first,
             Err(why) => return self.refuse_or_redirect_top(cx, request, why),
         };
@@ -30,68 +31,16 @@ impl Node {
         self.clients.await_region(request, region, RegionChange::BeginEpoch(first.header().index.epoch()));
     }
 
-    /// The first document of the region's next epoch.
-    fn next_epoch(&self, cx: &Cx<'_>, region: &RegionId) -> Result<Document, RefusedCommand> {
-        let hierarchy = self.hierarchy.as_ref().ok_or(RefusedCommand::IsFlat)?;
-        let top = hierarchy.group();
-        if !top.is_leader() {
-            return Err(RefusedCommand::NoLeader);
-        }
-        let global = top.accepted();
-        let listed = global.header().voters_of(region).ok_or_else(|| RefusedCommand::UnknownRegion(region.clone()))?;
-        if let Some(proposed) = global.epoch_document(region)
-            && top.committed().is_none_or(|committed| committed.epoch_of(region) < global.epoch_of(region))
-        {
-            return Ok(proposed);
-        }
-        let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
-        if self.has_majority(region, &voters) && !is_stalled(global, region, cx.now.wall) {
-            return Err(RefusedCommand::HasMajority(region.clone()));
-        }
-
-        let outdated = self.members_without_epochs(region, global);
-        if !outdated.is_empty() {
-            return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
-        }
-        let gateways = self.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
-        let candidates = gateways.filter(|gateway| self.runs_in(region, gateway) && !self.is_outpost(&gateway.node));
-        // A surviving voter has the most data.
-        let voter = candidates.min_by_key(|candidate| !voters.contains(candidate));
-        let voter = voter.ok_or_else(|| RefusedCommand::NoCandidate(region.clone()))?;
-
-        let last = global.header().regions.get(region);
-        let epoch = global.epoch_of(region).max(last.map_or(0, |last| last.index.epoch())) + 1;
-        let (parent, parent_time) =
-            last.map_or((global.hash(), global.header().taken_at.time), |last| (last.hash, last.taken_at));
-        let taken_at = Stamp { time: Hlc::new(cx.now.wall, 0).max(parent_time.next()), node: self.me.node.clone() };
-        Ok(Document::first_of_epoch(region, epoch, voter, parent, taken_at))
-    }
-
-    /// True if more than half of these voters are running in the region.
-    pub(super) fn has_majority(&self, region: &RegionId, voters: &[Voter]) -> bool {
-        2 * voters.iter().filter(|voter| self.runs_in(region, voter)).count() > voters.len()
-    }
-
-    pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
-        let is_running = gateway.node == self.me.node
-            || matches!(self.replication.liveness_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
-        is_running
-            && self
-                .replication
-                .info_of(&gateway.node)
-                .is_some_and(|info| info.store == gateway.store && info.region == *region)
-    }
-
     /// An observer whose entries stay in its region makes itself known to the top while the region has no majority.
     pub(super) fn announce_candidate(&mut self, cx: &mut Cx<'_>) {
         if self.params.scope == Scope::Global
-            || !self.is_site(&self.params.region)
+            || !self.topology().is_site(&self.params.region)
             || self.replication.converged().is_none()
         {
             return;
         }
         let voters: Vec<Voter> = self.group().map(|group| group.voters().iter().cloned().collect()).unwrap_or_default();
-        let needs_top = !self.has_majority(&self.params.region, &voters);
+        let needs_top = !self.topology().has_majority(&self.params.region, &voters);
         if needs_top != self.replication.needs_top {
             self.replication.needs_top = needs_top;
             self.replication.republish_self(cx, self.region.part());
@@ -129,4 +78,42 @@ fn is_stalled(global: &Document, region: &RegionId, now: Wall) -> bool {
     let newest = referenced.map(|referenced| referenced.taken_at).max(began);
     referenced.is_none_or(|referenced| referenced.stale_ms.is_some())
         && newest.is_some_and(|time| time.wall() + STALLED_AFTER < now)
+}
+
+/// The first document of the region's next epoch.
+fn next_epoch(topology: Topology<'_>, cx: &Cx<'_>, region: &RegionId) -> Result<Document, RefusedCommand> {
+    let hierarchy = topology.hierarchy.ok_or(RefusedCommand::IsFlat)?;
+    let top = hierarchy.group();
+    if !top.is_leader() {
+        return Err(RefusedCommand::NoLeader);
+    }
+    let global = top.accepted();
+    let listed = global.header().voters_of(region).ok_or_else(|| RefusedCommand::UnknownRegion(region.clone()))?;
+    if let Some(proposed) = global.epoch_document(region)
+        && top.committed().is_none_or(|committed| committed.epoch_of(region) < global.epoch_of(region))
+    {
+        return Ok(proposed);
+    }
+    let voters: Vec<Voter> = hierarchy.regions().voters(region).unwrap_or(listed).iter().cloned().collect();
+    if topology.has_majority(region, &voters) && !is_stalled(global, region, cx.now.wall) {
+        return Err(RefusedCommand::HasMajority(region.clone()));
+    }
+
+    let outdated = compat::members_without_epochs(topology, region, global);
+    if !outdated.is_empty() {
+        return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
+    }
+    let gateways = topology.replication.members().map(|(node, info)| Voter { node: node.clone(), store: info.store });
+    let candidates =
+        gateways.filter(|gateway| topology.runs_in(region, gateway) && !topology.is_outpost(&gateway.node));
+    // A surviving voter has the most data.
+    let voter = candidates.min_by_key(|candidate| !voters.contains(candidate));
+    let voter = voter.ok_or_else(|| RefusedCommand::NoCandidate(region.clone()))?;
+
+    let last = global.header().regions.get(region);
+    let epoch = global.epoch_of(region).max(last.map_or(0, |last| last.index.epoch())) + 1;
+    let (parent, parent_time) =
+        last.map_or((global.hash(), global.header().taken_at.time), |last| (last.hash, last.taken_at));
+    let taken_at = Stamp { time: Hlc::new(cx.now.wall, 0).max(parent_time.next()), node: topology.me.node.clone() };
+    Ok(Document::first_of_epoch(region, epoch, voter, parent, taken_at))
 }

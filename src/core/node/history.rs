@@ -54,7 +54,7 @@ impl Node {
 
     #[inline(never)]
     pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
-        let Some(from) = self.sender_on(link) else { return };
+        let Some(from) = self.topology().sender_on(link) else { return };
         // An outpost may only write under its own name.
         let is_relayed = matches!(&message, HistoryMessage::HistoryTail(tail) if tail.chain.node != from.node);
         if (is_relayed || matches!(message, HistoryMessage::HistoryReturn(_))) && self.access.is_outpost_on(link) {

@@ -3,26 +3,16 @@
 //! A site is a region that was added to a closed cluster. The first regions are the hub.
 
 use crate::cx::Cx;
-use crate::id::{Channel, LinkId, NodeId, RegionId};
+use crate::id::{Channel, LinkId, NodeId};
 use crate::message::AccessMessage;
 use crate::message::access::Roster;
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::reading::Reading;
 use crate::session::Peer;
 use crate::time::{FAST_MAX, Wall};
 
 impl Node {
-    pub(super) fn is_site(&self, region: &RegionId) -> bool {
-        self.access.roster().is_closed() && !self.params.initial_voters.contains_key(region)
-    }
-
-    /// False at a hub for a gateway of a site.
-    pub(super) fn counts_clock_of(&self, node: &NodeId) -> bool {
-        !self.access.roster().is_closed()
-            || self.is_site(&self.params.region)
-            || !self.sessions.region_of(node).is_some_and(|region| self.is_site(region))
-    }
-
     /// Sends the time to all neighbours that follow it, if that is due.
     pub(super) fn share_hub_time(&mut self, cx: &mut Cx<'_>) {
         if !self.has_hub_time() || !self.replication.hub_clock().take_due(cx.now) {
@@ -36,13 +26,13 @@ impl Node {
     }
 
     fn has_hub_time(&mut self) -> bool {
-        !self.is_site(&self.params.region) || self.replication.hub_clock().is_linked()
+        !self.topology().is_site(&self.params.region) || self.replication.hub_clock().is_linked()
     }
 
     /// A hub sends its time to sites. A gateway there passes it on within its site.
     pub(super) fn send_hub_time(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
-        let follows =
-            self.is_site(&peer.region) && (peer.region == self.params.region || !self.is_site(&self.params.region));
+        let follows = self.topology().is_site(&peer.region)
+            && (peer.region == self.params.region || !self.topology().is_site(&self.params.region));
         if follows && self.has_hub_time() {
             let message = Roster { fingerprint: None, lines: Vec::new(), hub_time: Some(cx.now.wall) };
             cx.send(peer.link, AccessMessage::Roster(message));
@@ -51,10 +41,10 @@ impl Node {
 
     pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, link: LinkId, time: Wall) {
         let Some(peer) = self.sessions.peer_on(link) else { return };
-        if !self.is_site(&self.params.region) || self.access.is_outpost_on(link) {
+        if !self.topology().is_site(&self.params.region) || self.access.is_outpost_on(link) {
             return;
         }
-        let is_of_hub = !self.is_site(&peer.region);
+        let is_of_hub = !self.topology().is_site(&peer.region);
         self.replication.on_hub_time(cx, peer.node, time, is_of_hub);
         self.take_back_future(cx);
         self.share_hub_time(cx);
@@ -75,4 +65,11 @@ impl Node {
             }
         }
     }
+}
+
+/// False at a hub for a gateway of a site.
+pub(super) fn counts_clock_of(topology: Topology<'_>, node: &NodeId) -> bool {
+    !topology.access.roster().is_closed()
+        || topology.is_site(&topology.params.region)
+        || !topology.sessions.region_of(node).is_some_and(|region| topology.is_site(region))
 }

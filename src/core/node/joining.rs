@@ -14,6 +14,7 @@ use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
 use crate::ledger::document::{Document, TopOrigin};
 use crate::message::content::Content;
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::notice::Notice;
 use crate::session;
 use crate::session::Standing;
@@ -74,7 +75,7 @@ impl Node {
             session::Fact::Down(peer) => self.on_peer_down(cx, &peer),
             session::Fact::Shown { cluster, by, standing } => self.on_shown(cx, cluster, by, standing),
             session::Fact::Complete { voters } => {
-                if self.joining.cluster.is_none() && !self.replaces_founder() {
+                if self.joining.cluster.is_none() && !replaces_founder(self.topology()) {
                     let genesis = Document::genesis(&self.params.cluster, voters);
                     let genesis = genesis.expect("configuration names every initial voter once");
                     self.join(cx, genesis, true);
@@ -84,12 +85,6 @@ impl Node {
             session::Fact::ClockOffset { node, offset_ms } => self.on_clock_offset(cx, node, offset_ms),
             session::Fact::SelfDialed(addr) => self.replication.on_self_dialed(&addr),
         }
-    }
-
-    /// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
-    fn replaces_founder(&self) -> bool {
-        let has_used_token = |key| self.access.roster().lines().any(|(_, line)| line.used.contains_key(&key));
-        self.params.initial_voters.values().flatten().count() == 1 && self.params.key.is_some_and(has_used_token)
     }
 
     fn on_shown(&mut self, cx: &mut Cx<'_>, cluster: Hash, by: LinkId, standing: Standing) {
@@ -116,36 +111,13 @@ impl Node {
             cx.notice(Notice::RefusedByPeer { link: LinkId(0), why });
             return;
         }
-        if let Some(why) = self.foreign(&document, standing) {
+        if let Some(why) = foreign(self.topology(), &document, standing) {
             self.joining.cluster = None;
             cx.notice(Notice::PeerRefused { link: LinkId(0), why: why.clone() });
             self.joining.declined.insert(hash, (standing, why));
             return;
         }
         self.join(cx, document, false);
-    }
-
-    /// Why this node declines a cluster of the right name: its configuration lists other initial voters, and no
-    /// configured node belongs to the cluster (T7). A node that is not an initial voter joins the cluster of its
-    /// bootstrap peers.
-    fn foreign(&self, genesis: &Document, standing: Standing) -> Option<String> {
-        let names = || self.params.initial_voters.values().flatten();
-        let theirs = &genesis.header().voters;
-        let founds = names().any(|node| *node == self.params.node);
-        let is_ours = standing == Standing::Named
-            || (standing == Standing::Addressed && !founds)
-            || names().any(|node| theirs.of_node(node).is_some());
-        let named = |voters: Vec<&NodeId>| voters.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
-        (!is_ours).then(|| {
-            format!(
-                "another cluster called {:?} was found, which {} began; the first voters in the configuration of {} are \
-                 {}: correct `cluster.bootstrap`, or give one of the two clusters another name",
-                self.params.cluster,
-                named(theirs.iter().map(|voter| &voter.node).collect()),
-                self.params.node,
-                named(names().collect())
-            )
-        })
     }
 
     /// Why this node declined the clusters offered to it.
@@ -157,17 +129,10 @@ impl Node {
         let mut records = self.archive.adopt(&genesis);
         records.push(Record::Cluster(genesis.hash()));
         // If the genesis lacks our region, that may have been added since then, or will be.
-        let groups = self.groups_of(&genesis);
+        let groups = groups_of(self.topology(), &genesis);
         records.extend(groups.into_iter().map(|group| Record::Hard(group, HardState::new(genesis.hash()))));
         let write = cx.write(records);
         self.joining.cluster = Some(JoiningCluster::Writing { genesis, founded, write });
-    }
-
-    /// The groups that this node joins by a genesis: its region's, and the top if there are several regions.
-    fn groups_of(&self, genesis: &Document) -> Vec<GroupId> {
-        let regions = genesis.header().voters.regions();
-        let own = regions.contains_key(&self.params.region).then(|| self.region.id());
-        own.into_iter().chain((regions.len() > 1).then_some(GroupId::Top)).collect()
     }
 
     /// Begins to take part in the cluster, once that is on disk.
@@ -180,7 +145,7 @@ impl Node {
         let founded = *founded;
         self.joining.cluster = None;
         let cluster = genesis.hash();
-        for group in self.groups_of(&genesis) {
+        for group in groups_of(self.topology(), &genesis) {
             self.take_up_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
         }
         cx.notice(Notice::Joined { cluster, founded });
@@ -385,4 +350,40 @@ impl Node {
         self.seek_region(cx);
         self.go_on_seeking(cx, &from);
     }
+}
+
+/// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
+fn replaces_founder(topology: Topology<'_>) -> bool {
+    let has_used_token = |key| topology.access.roster().lines().any(|(_, line)| line.used.contains_key(&key));
+    topology.params.initial_voters.values().flatten().count() == 1 && topology.params.key.is_some_and(has_used_token)
+}
+
+/// The groups that this node joins by a genesis: its region's, and the top if there are several regions.
+fn groups_of(topology: Topology<'_>, genesis: &Document) -> Vec<GroupId> {
+    let regions = genesis.header().voters.regions();
+    let own = regions.contains_key(&topology.params.region).then(|| topology.region.id());
+    own.into_iter().chain((regions.len() > 1).then_some(GroupId::Top)).collect()
+}
+
+/// Why this node declines a cluster of the right name: its configuration lists other initial voters, and no
+/// configured node belongs to the cluster (T7). A node that is not an initial voter joins the cluster of its
+/// bootstrap peers.
+fn foreign(topology: Topology<'_>, genesis: &Document, standing: Standing) -> Option<String> {
+    let names = || topology.params.initial_voters.values().flatten();
+    let theirs = &genesis.header().voters;
+    let founds = names().any(|node| *node == topology.params.node);
+    let is_ours = standing == Standing::Named
+        || (standing == Standing::Addressed && !founds)
+        || names().any(|node| theirs.of_node(node).is_some());
+    let named = |voters: Vec<&NodeId>| voters.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");
+    (!is_ours).then(|| {
+        format!(
+            "another cluster called {:?} was found, which {} began; the first voters in the configuration of {} are \
+                 {}: correct `cluster.bootstrap`, or give one of the two clusters another name",
+            topology.params.cluster,
+            named(theirs.iter().map(|voter| &voter.node).collect()),
+            topology.params.node,
+            named(names().collect())
+        )
+    })
 }

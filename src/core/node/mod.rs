@@ -5,14 +5,20 @@
 //! - [`region`]: the group of its region.
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
+//! - [`restart_leases`]: which gateway may restart.
+//! - [`metering`]: whether the region is metered, and who has its uplink.
+//! - [`shared_tree`]: whether the region pushes along one tree.
+//! - [`region_reports`]: the checkpoints that regions report to the top.
+//! - [`rules`]: the agreed rules.
+//!
+//! They read the rest of the node through [`Topology`].
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
 //!
 //! The other files route facts between them: [`agreement`] for groups and archive, [`spreading`] for gossip, [`access`]
-//! for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] for the top level, [`turns`] for
-//! restart leases. [`commands`] executes client commands, [`queries`] routes requests for other gateways, [`quiet`],
-//! [`news`] and [`metered`] reduce cross-region traffic, [`probes`] measures propagation, [`rules`] has the agreed
-//! rules, and [`viewing`] builds the view.
+//! for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] for the top level.
+//! [`commands`] executes client commands, [`queries`] routes requests for other gateways, [`quiet`], [`reporting`] and
+//! [`uplink`] handle cross-region traffic, [`probes`] measures propagation, and [`viewing`] builds the view.
 
 mod access;
 mod alarms;
@@ -24,15 +30,18 @@ mod joining;
 mod agreement;
 mod epochs;
 mod hub_time;
-mod metered;
-mod news;
+mod uplink;
+mod reporting;
 mod pace;
 mod quiet;
 mod traffic;
-mod shortage;
+mod shared_tree;
+mod topology;
+mod metering;
+mod region_reports;
 mod spreading;
 mod top;
-mod turns;
+mod restart_leases;
 mod upgrade;
 mod compat;
 mod commands;
@@ -77,15 +86,17 @@ use crate::writes::Writes;
 
 use clients::Clients;
 use joining::Joining;
-use metered::Metered;
+use metering::Metering;
 use quiet::Quiet;
 use region::Region;
+use region_reports::RegionReports;
 use replication::Replication;
+use restart_leases::RestartLeases;
 use rules::RuleState;
-use shortage::Shortage;
-use turns::Turns;
+use shared_tree::SharedTree;
+use topology::{Topology, topology};
 
-pub use turns::TURN_MAX;
+pub use restart_leases::TURN_MAX;
 
 /// A node that leaves goes on sending for this long, so that the others learn of it.
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);
@@ -106,13 +117,14 @@ pub struct Node {
     /// The top level, if the cluster has one.
     hierarchy: Option<Hierarchy>,
     quiet: Quiet,
-    metered: Metered,
+    reports: RegionReports,
+    metering: Metering,
     joining: Joining,
     clients: Clients,
     alerting: Alerting,
     rule_state: RuleState,
-    turns: Turns,
-    shortage: Shortage,
+    restart_leases: RestartLeases,
+    shared_tree: SharedTree,
     queries: Queries,
     probes: Probes,
     /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
@@ -157,13 +169,14 @@ impl Node {
             region: Region::new(&params, &me),
             hierarchy: None,
             quiet: Quiet::default(),
-            metered: Metered::default(),
+            reports: RegionReports::default(),
+            metering: Metering::default(),
             joining: Joining::default(),
             clients: Clients::default(),
             alerting: Alerting::default(),
             rule_state: RuleState::new(&params),
-            turns: Turns::default(),
-            shortage: Shortage::default(),
+            restart_leases: RestartLeases::new(&params),
+            shared_tree: SharedTree::new(&params),
             queries: Queries::default(),
             probes: Probes::new(&params),
             deliveries: VecMap::new(),
@@ -182,7 +195,7 @@ impl Node {
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
-        node.recover_rules();
+        node.rule_state.recover_rules(topology!(node));
         node.tick_metering(&mut cx);
         node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
@@ -221,7 +234,7 @@ impl Node {
     fn dispatch(&mut self, cx: &mut Cx<'_>, event: Event) {
         match event {
             Event::Wake => {}
-            Event::Behind { by } => self.on_behind(cx, by),
+            Event::Behind { by } => self.shared_tree.on_behind(cx, &mut self.replication, by),
             Event::LinkUp { link, dialed, key } => {
                 if let Some(addr) = &dialed {
                     self.replication.on_connected(link, addr);
@@ -245,7 +258,7 @@ impl Node {
                 self.queries.on_link_ready(cx, link);
             }
             Event::Received { link, message } => {
-                self.count_metered(cx.now.mono, link, &message);
+                self.metering.count_frame(topology!(self), cx.now.mono, link, &message);
                 self.on_message(cx, link, *message);
             }
             Event::Persisted { seq } => self.on_persisted(cx, seq),
@@ -363,8 +376,11 @@ impl Node {
             self.tick_uplink(cx);
             self.pin_voters();
             self.tick_alarms(cx);
-            self.tick_restart_leases(cx);
-            self.check_shared_tree(cx);
+            self.restart_leases.tick(cx, &self.region, &mut self.replication);
+            self.replication.recall_shared_tree(cx);
+            self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
+            self.replication.set_backbone(shared_tree::backbone(self.topology(), cx.now.mono));
+            self.shared_tree.tick(cx, &self.region, &mut self.replication);
         }
         if self.leave_due <= cx.now.mono {
             self.leave_due = Mono::NEVER;
@@ -499,6 +515,10 @@ impl Node {
         self.leave_due = cx.now.mono + LEAVE_DRAIN;
     }
 
+    pub(crate) fn topology(&self) -> Topology<'_> {
+        topology!(self)
+    }
+
     /// The parameters with which the node was started.
     pub fn params(&self) -> &Params {
         &self.params
@@ -531,7 +551,7 @@ impl Node {
 
     /// The newest summary of each region. In a quiet cluster only the top-level leader has them (H13).
     pub fn summaries(&self) -> Vec<Summary> {
-        self.replication.summaries(self.quiet.inbox.summaries().cloned())
+        self.replication.summaries(self.reports.inbox.summaries().cloned())
     }
 
     /// The group of its region, once it takes part in that.

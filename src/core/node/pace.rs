@@ -59,7 +59,7 @@ impl Node {
         let members = self.replication.members_at_home().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
         // An older version takes a region for stale that is silent for long.
-        let has_news = !self.quiet.awaits_change || !(self.is_quiet() || self.replication.is_metered());
+        let has_news = !self.quiet.awaits_change || !(self.topology().is_quiet() || self.replication.is_metered());
         let others = (self.hierarchy.is_some() && has_news).then(|| self.params.consensus.checkpoint_interval_min());
         if let Some(interval) = patience.into_iter().chain(others).min()
             && let Some(group) = self.region.group_mut()

@@ -8,6 +8,7 @@ use crate::id::{LinkId, NodeId};
 use crate::message::QueryMessage;
 use crate::message::query::{Outcome, Query, QueryAnswer};
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::notice::Notice;
 use crate::queries::{HOPS_MAX, is_within_limits};
 use crate::roster::Role;
@@ -27,7 +28,7 @@ impl Node {
     pub(super) fn on_query_message(&mut self, cx: &mut Cx<'_>, link: LinkId, mut message: QueryMessage) {
         let Some(peer) = self.sessions.name_on(link) else { return };
         // An outpost may only send on its own behalf, and may only read.
-        let is_allowed = !self.is_outpost(peer)
+        let is_allowed = !self.topology().is_outpost(peer)
             || match &mut message {
                 QueryMessage::Query(query) => {
                     query.role = Role::Read;
@@ -49,7 +50,7 @@ impl Node {
             return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
         }
         let mut onward = query.clone();
-        let link = match self.next_hop(&query.to, &query.route, &query.avoid) {
+        let link = match next_hop(self.topology(), &query.to, &query.route, &query.avoid) {
             _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
             Some(link) => {
                 onward.route.push(me.clone());
@@ -79,46 +80,46 @@ impl Node {
             self.queries.send(cx, link, answer);
         }
     }
+}
 
-    /// The link that most probably leads to a gateway, of those to peers that are neither on the `route` nor to be avoided.
-    pub(super) fn next_hop(&self, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
-        let region = self.replication.info_of(to).map(|info| info.region);
-        // An uplink carries only what is for the other side.
-        let site = if self.replication.is_metered() { Some(&self.params.region) } else { region.as_ref() };
-        let crosses = region.as_ref() != Some(&self.params.region);
-        let uplink = if crosses { site.and_then(|site| self.replication.gossip().uplink_of(site)) } else { None };
-        let is_open = |peer: &NodeId| {
-            !route.contains(peer)
-                && !avoid.contains(peer)
-                && (peer == to || !self.is_outpost(peer))
-                && self.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
-        };
-        let is_usable = |link: &LinkId| {
-            self.sessions.name_on(*link).is_some_and(is_open)
-                && (Some(*link) == uplink || !self.replication.gossip().is_uplink(*link))
-        };
-        // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
-        let towards = |node: &NodeId| {
-            self.sessions.link_of(node).filter(is_usable).or_else(|| self.replication.parent_of(node).filter(is_usable))
-        };
-        let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&self.uplink_end(site.filter(|_| crosses)?)?));
-        self.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
-            let peers = self.sessions.peers();
-            let is_in_region = |peer: &&NodeId| self.replication.info_of(peer).map(|info| info.region) == region;
-            let regions = self.hierarchy.as_ref().map(|hierarchy| hierarchy.regions());
-            let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
-            // A leader has links to all voters of its region, and the top-level leader to all regions.
-            let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
-                .chain(self.region.leader().filter(|_| !crosses))
-                .chain(peers.iter().filter(is_in_region))
-                .chain(regions.and_then(|regions| regions.top_leader()))
-                .chain(self.region.leader())
-                .chain(&peers);
-            waypoints.filter(|node| **node != self.me.node).find_map(towards)
-        })
-    }
-
-    pub(super) fn is_outpost(&self, node: &NodeId) -> bool {
-        self.access.roster().outposts().any(|outpost| outpost == node)
-    }
+/// The link that most probably leads to a gateway, of those to peers that are neither on the `route` nor to be avoided.
+pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
+    let region = topology.replication.info_of(to).map(|info| info.region);
+    // An uplink carries only what is for the other side.
+    let site = if topology.replication.is_metered() { Some(&topology.params.region) } else { region.as_ref() };
+    let crosses = region.as_ref() != Some(&topology.params.region);
+    let uplink = if crosses { site.and_then(|site| topology.replication.gossip().uplink_of(site)) } else { None };
+    let is_open = |peer: &NodeId| {
+        !route.contains(peer)
+            && !avoid.contains(peer)
+            && (peer == to || !topology.is_outpost(peer))
+            && topology.replication.info_of(peer).is_some_and(|info| info.supports(Feature::Queries))
+    };
+    let is_usable = |link: &LinkId| {
+        topology.sessions.name_on(*link).is_some_and(is_open)
+            && (Some(*link) == uplink || !topology.replication.gossip().is_uplink(*link))
+    };
+    // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
+    let towards = |node: &NodeId| {
+        topology
+            .sessions
+            .link_of(node)
+            .filter(is_usable)
+            .or_else(|| topology.replication.parent_of(node).filter(is_usable))
+    };
+    let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&topology.uplink_end(site.filter(|_| crosses)?)?));
+    topology.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
+        let peers = topology.sessions.peers();
+        let is_in_region = |peer: &&NodeId| topology.replication.info_of(peer).map(|info| info.region) == region;
+        let regions = topology.hierarchy.map(|hierarchy| hierarchy.regions());
+        let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
+        // A leader has links to all voters of its region, and the top-level leader to all regions.
+        let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
+            .chain(topology.region.leader().filter(|_| !crosses))
+            .chain(peers.iter().filter(is_in_region))
+            .chain(regions.and_then(|regions| regions.top_leader()))
+            .chain(topology.region.leader())
+            .chain(&peers);
+        waypoints.filter(|node| **node != topology.me.node).find_map(towards)
+    })
 }

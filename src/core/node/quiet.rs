@@ -7,21 +7,17 @@ use std::time::Duration;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::hard_state::Position;
-use crate::hierarchy::Claim;
-use crate::hierarchy::news::{Inbox, Outbox};
-use crate::id::{NodeId, RegionId};
+use crate::id::NodeId;
 use crate::message::agreement::CheckpointPropose;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
-use crate::time::Mono;
 use crate::view::Liveness;
 
-/// Number of first regions to whose leaders all others keep a link, and which campaign first.
-const PREFERRED: usize = 3;
 /// Among more regions than these, the others campaign later, and observers do not fetch each global document.
 const FEW_REGIONS: usize = 8;
 /// Among more regions than these, leaders pass global documents on to each other.
@@ -42,40 +38,27 @@ pub(super) struct Quiet {
     pub is_leader_deposed: bool,
     /// True if no reading of the region has changed since its last checkpoint was begun.
     pub awaits_change: bool,
-    /// When this node has last proposed a global document, since it leads the top.
-    pub proposed: Option<Mono>,
-    pub outbox: Outbox,
-    pub inbox: Inbox,
 }
 
 impl Node {
-    /// True if the cluster has a top level, and no gateway of an older version as far as is known (H12).
-    pub(super) fn is_quiet(&self) -> bool {
-        self.hierarchy.as_ref().is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
-    }
-
-    pub(crate) fn count_regions(&self) -> usize {
-        let header = self.top().map(|top| top.newest().header());
-        header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
-    }
-
     /// True if this node fetches every global document. Otherwise the top-level leader answers for that ledger (H16).
     #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
         let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
-        !self.replication.is_metered() && (self.count_regions() <= FEW_REGIONS || votes() || !self.is_quiet())
+        !self.replication.is_metered()
+            && (self.topology().count_regions() <= FEW_REGIONS || votes() || !self.topology().is_quiet())
     }
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
     pub(super) fn tick_top(&mut self, cx: &mut Cx<'_>) {
-        let is_quiet = self.is_quiet();
+        let is_quiet = self.topology().is_quiet();
         let lead = self.region.lead();
         let leader = if is_quiet && !self.quiet.is_leader_deposed { self.top().and_then(Group::leader) } else { None };
         let trusted = leader.filter(|leader| self.replication.liveness_of(leader) == Some(Liveness::Alive));
         let theirs = trusted.and_then(|leader| self.replication.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
         let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
-        self.replication.has_many_regions = is_quiet && self.count_regions() > FEW_REGIONS;
+        self.replication.has_many_regions = is_quiet && self.topology().count_regions() > FEW_REGIONS;
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, lead);
         top.set_idle_interval(cx.now.mono, own);
@@ -104,7 +87,7 @@ impl Node {
 
     /// Handles a gateway's claim to lead a region.
     pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
-        let was_quiet = self.is_quiet();
+        let was_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group();
         let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
@@ -113,22 +96,10 @@ impl Node {
         self.quiet.is_leader_deposed |= is_of_top_leader && is_election;
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
-        if was_quiet && !self.is_quiet() {
+        if was_quiet && !self.topology().is_quiet() {
             self.checkpoint_for_outdated_region(cx);
         }
         self.tick_top(cx);
-    }
-
-    /// The top-level leader, and its term.
-    pub(super) fn top_claim(&self) -> Option<Claim> {
-        let hierarchy = self.hierarchy.as_ref()?;
-        let top = hierarchy.group();
-        let claimed = hierarchy.regions().top_claim();
-        let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
-        // A gateway that has lost its vote gets no heartbeats from later leaders.
-        let claimed =
-            claimed.filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|it| it.term < claim.term));
-        claimed.cloned().or(followed)
     }
 
     /// Learns the global checkpoint that `@top` names, unless this node can do without it (H16).
@@ -141,40 +112,13 @@ impl Node {
         }
     }
 
-    /// The first regions that vote, as many as are preferred.
-    pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
-        let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
-        let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));
-        let first: Vec<RegionId> = first.take(PREFERRED).cloned().collect();
-        if first.is_empty() { voters.regions().keys().take(PREFERRED).cloned().collect() } else { first }
-    }
-
-    /// Our region's rank among the voting regions.
-    fn rank(&self) -> Option<usize> {
-        self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
-    }
-
-    /// The leader of the region from which ours gets global documents, unless that is the top-level leader (H15).
-    fn source(&self) -> Option<&NodeId> {
-        if !self.passes_documents_on() {
-            return None;
-        }
-        let hierarchy = self.hierarchy.as_ref()?;
-        let voters = hierarchy.group().voters();
-        let region = voters.regions().keys().nth((self.rank()? / FANOUT).checked_sub(1)?)?;
-        hierarchy.regions().leader(region).map(|claim| &claim.node)
-    }
-
-    fn passes_documents_on(&self) -> bool {
-        self.is_quiet() && self.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
-    }
-
     /// The leaders of other regions to which this leader keeps a link (H15). It also takes its place among the candidates.
     pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
-        let preferred = self.preferred_regions();
-        let is_quiet = self.is_quiet();
-        let waits = is_quiet && self.count_regions() > FEW_REGIONS && !preferred.contains(&self.params.region);
-        let rank = if waits { self.rank() } else { None };
+        let preferred = self.topology().preferred_regions();
+        let is_quiet = self.topology().is_quiet();
+        let waits =
+            is_quiet && self.topology().count_regions() > FEW_REGIONS && !preferred.contains(&self.params.region);
+        let rank = if waits { self.topology().rank() } else { None };
         let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
         hierarchy.set_rank(rank);
         if !self.is_leader() {
@@ -185,8 +129,8 @@ impl Node {
             return hierarchy.regions().leaders().cloned().collect();
         }
         let preferred = preferred.iter().filter_map(|region| hierarchy.regions().leader(region));
-        let leaders = preferred.map(|claim| &claim.node).chain(self.source()).cloned();
-        leaders.chain(self.top_claim().map(|claim| claim.node)).collect()
+        let leaders = preferred.map(|claim| &claim.node).chain(source(self.topology())).cloned();
+        leaders.chain(self.topology().top_claim().map(|claim| claim.node)).collect()
     }
 
     /// A message of the top as it is sent to `to`. Among many regions a proposal goes without its document (H15).
@@ -201,7 +145,7 @@ impl Node {
         };
         match agreement {
             Some(AgreementMessage::CheckpointPropose(propose))
-                if propose.leader == self.me.node && self.passes_documents_on() =>
+                if propose.leader == self.me.node && passes_documents_on(self.topology()) =>
             {
                 propose.document = "".into();
                 message
@@ -218,11 +162,25 @@ impl Node {
         let Some(top) = self.top() else {
             return;
         };
-        let source = self
-            .source()
+        let source = source(self.topology())
             .filter(|source| self.replication.is_remote(sender) && self.sessions.link_of(source).is_some());
         let source = source.unwrap_or(sender).clone();
         let base = top.newest().clone();
         self.archive.fetch_passed_on(cx, propose.hash, &base, source, propose.leader.clone());
     }
+}
+
+fn passes_documents_on(topology: Topology<'_>) -> bool {
+    topology.is_quiet() && topology.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
+}
+
+/// The leader of the region from which ours gets global documents, unless that is the top-level leader (H15).
+fn source(topology: Topology<'_>) -> Option<&NodeId> {
+    if !passes_documents_on(topology) {
+        return None;
+    }
+    let hierarchy = topology.hierarchy?;
+    let voters = hierarchy.group().voters();
+    let region = voters.regions().keys().nth((topology.rank()? / FANOUT).checked_sub(1)?)?;
+    hierarchy.regions().leader(region).map(|claim| &claim.node)
 }

@@ -21,7 +21,9 @@ use crate::ledger::document::Document;
 use crate::ledger::rules::RuleSet;
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::node::Node;
+use crate::node::alarms;
 use crate::node::clients::{refuse, reply};
+use crate::node::topology::{Topology, topology};
 use crate::params::Params;
 use crate::state::entry::{Key, Value};
 use crate::system;
@@ -69,6 +71,98 @@ impl RuleState {
         }
     }
 
+    /// Takes the rules of the documents on disk, at a start.
+    pub fn recover_rules(&mut self, topology: Topology<'_>) {
+        let on_disk = |group: &Group| {
+            // The genesis of a recovered cluster has the rules of the old one.
+            group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
+        };
+        if let Some(document) = topology.top().and_then(on_disk) {
+            self.note_rules(&document);
+        }
+        if let Some(document) = topology.group().and_then(on_disk) {
+            self.use_rules_of(topology, &document);
+        }
+    }
+
+    /// A document of the region or the top is committed.
+    pub fn note_rules(&mut self, document: &Document) {
+        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.newest.number) {
+            self.newest = set.clone();
+        }
+    }
+
+    /// A document of the region is committed, and on disk (N3).
+    pub fn use_rules_of(&mut self, topology: Topology<'_>, document: &Document) {
+        self.note_rules(document);
+        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.set.number) {
+            self.use_rules(topology, set);
+        }
+    }
+
+    fn use_rules(&mut self, topology: Topology<'_>, set: Arc<RuleSet>) {
+        let members = members_for(topology, &set);
+        let Some((fusion, alarms)) = self.compile(topology, &set, &members) else { return };
+
+        let params = topology.params;
+        self.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
+        if fusion != *self.fusion {
+            self.fusion = Arc::new(fusion);
+        }
+        self.refused.take_if(|(number, _)| *number <= set.number);
+        self.set = set;
+        self.members = members;
+        self.alarms = alarms;
+    }
+
+    /// The fusion rules and alarms of a set. If it cannot be used, notes why.
+    fn compile(
+        &mut self,
+        topology: Topology<'_>,
+        set: &RuleSet,
+        members: &[(NodeId, RegionId)],
+    ) -> Option<(Rules, Vec<Rule>)> {
+        if self.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
+            return None;
+        }
+        let fusion = set.fusion(&topology.params.fusion, members);
+        let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&topology.params.region)?)));
+        both.map_err(|why| self.refused = Some((set.number, why.chars().take(300).collect()))).ok()
+    }
+
+    /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
+    pub fn rules_for_document(&mut self, topology: Topology<'_>, is_top: bool) -> DocumentRules {
+        let group = if is_top { topology.top() } else { topology.group() };
+        let decides = group.map(Group::id) == topology.deciding_group().map(Group::id);
+        let accepted = group.and_then(|group| group.accepted().header().rules.clone());
+        let pending = if decides { self.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
+        let known = [pending, Some(self.newest.clone()), accepted.clone()];
+        // Of two with one number the last is taken, which is the committed one.
+        let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
+        let in_use = self.fusion.clone();
+        let Some(newer) = set.clone().filter(|set| set.number != self.set.number) else {
+            return DocumentRules { set, fusion: in_use };
+        };
+        match self.compile(topology, &newer, &members_for(topology, &newer)) {
+            Some((fusion, _)) => DocumentRules { set, fusion: Arc::new(fusion) },
+            None => DocumentRules { set: accepted, fusion: in_use },
+        }
+    }
+
+    fn answer_pending(&mut self, topology: Topology<'_>, cx: &mut Cx<'_>) {
+        let Some((request, set)) = self.pending.clone() else { return };
+        if self.newest == set {
+            reply(cx, request, Reply::Done);
+        } else if self.newest.number >= set.number {
+            refuse(cx, request, RefusedCommand::RulesChanged);
+        } else if topology.deciding_group().is_some_and(Group::is_leader) {
+            return;
+        } else {
+            refuse(cx, request, RefusedCommand::Deposed);
+        }
+        self.pending = None;
+    }
+
     /// The set and the alarm rules to evaluate. A replacement that is alone in its region has no document of that, and takes
     /// them from the top.
     pub fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
@@ -101,96 +195,11 @@ impl Node {
         &self.rule_state.newest
     }
 
-    /// Takes the rules of the documents on disk, at a start.
-    pub(super) fn recover_rules(&mut self) {
-        let on_disk = |group: &Group| {
-            // The genesis of a recovered cluster has the rules of the old one.
-            group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
-        };
-        if let Some(document) = self.top().and_then(on_disk) {
-            self.note_rules(&document);
-        }
-        if let Some(document) = self.group().and_then(on_disk) {
-            self.use_rules_of(&document);
-        }
-    }
-
-    /// A document of the region or the top is committed.
-    pub(super) fn note_rules(&mut self, document: &Document) {
-        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.rule_state.newest.number) {
-            self.rule_state.newest = set.clone();
-        }
-    }
-
-    /// A document of the region is committed, and on disk (N3).
-    pub(super) fn use_rules_of(&mut self, document: &Document) {
-        self.note_rules(document);
-        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.rule_state.set.number) {
-            self.use_rules(set);
-        }
-    }
-
-    fn use_rules(&mut self, set: Arc<RuleSet>) {
-        let members = self.members_for(&set);
-        let Some((fusion, alarms)) = self.compile(&set, &members) else { return };
-        let rule_state = &mut self.rule_state;
-        let params = &self.params;
-        rule_state.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
-        if fusion != *rule_state.fusion {
-            rule_state.fusion = Arc::new(fusion);
-        }
-        rule_state.refused.take_if(|(number, _)| *number <= set.number);
-        rule_state.set = set;
-        rule_state.members = members;
-        rule_state.alarms = alarms;
-    }
-
-    /// The fusion rules and alarms of a set. If it cannot be used, notes why.
-    fn compile(&mut self, set: &RuleSet, members: &[(NodeId, RegionId)]) -> Option<(Rules, Vec<Rule>)> {
-        if self.rule_state.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
-            return None;
-        }
-        let fusion = set.fusion(&self.params.fusion, members);
-        let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&self.params.region)?)));
-        both.map_err(|why| self.rule_state.refused = Some((set.number, why.chars().take(300).collect()))).ok()
-    }
-
-    fn members_for(&self, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
-        if set.needs_members() {
-            self.replication.members().map(|(node, info)| (node.clone(), info.region)).collect()
-        } else {
-            Vec::new()
-        }
-    }
-
-    /// The group that decides on rules. `None` while this node has not joined it.
-    fn deciding_group(&self) -> Option<&Group> {
-        self.top().or_else(|| self.group().filter(|group| group.accepted().header().top.is_none()))
-    }
-
-    /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
-    pub(super) fn rules_for_document(&mut self, is_top: bool) -> DocumentRules {
-        let group = if is_top { self.top() } else { self.group() };
-        let decides = group.map(Group::id) == self.deciding_group().map(Group::id);
-        let accepted = group.and_then(|group| group.accepted().header().rules.clone());
-        let pending = if decides { self.rule_state.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
-        let known = [pending, Some(self.rule_state.newest.clone()), accepted.clone()];
-        // Of two with one number the last is taken, which is the committed one.
-        let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
-        let in_use = self.rule_state.fusion.clone();
-        let Some(newer) = set.clone().filter(|set| set.number != self.rule_state.set.number) else {
-            return DocumentRules { set, fusion: in_use };
-        };
-        match self.compile(&newer, &self.members_for(&newer)) {
-            Some((fusion, _)) => DocumentRules { set, fusion: Arc::new(fusion) },
-            None => DocumentRules { set: accepted, fusion: in_use },
-        }
-    }
-
     /// Puts a change into the next document, if it follows the newest set, and answers when that is committed (N1).
     pub(super) fn on_apply_rules(&mut self, cx: &mut Cx<'_>, request: RequestId, set: Arc<RuleSet>) {
-        let Some(group) = self.deciding_group().filter(|group| group.is_leader()) else {
-            let leader = if self.top().is_some() { self.top_leader() } else { self.region.leader().cloned() };
+        let Some(group) = self.topology().deciding_group().filter(|group| group.is_leader()) else {
+            let leader =
+                if self.top().is_some() { self.topology().top_leader() } else { self.region.leader().cloned() };
             return match leader.filter(|leader| *leader != self.me.node) {
                 Some(leader) => reply(cx, request, Reply::Redirect { leader }),
                 None => refuse(cx, request, RefusedCommand::NoLeader),
@@ -200,7 +209,8 @@ impl Node {
         if self.rule_state.pending.is_some() || set.number != accepted.max(self.rule_state.newest.number) + 1 {
             return refuse(cx, request, RefusedCommand::RulesChanged);
         }
-        if let Err(why) = set.fusion(&self.params.fusion, &self.members_for(&set)).and(set.alarms(&self.params.region))
+        if let Err(why) =
+            set.fusion(&self.params.fusion, &members_for(self.topology(), &set)).and(set.alarms(&self.params.region))
         {
             return refuse(cx, request, RefusedCommand::Rules(why));
         }
@@ -210,9 +220,11 @@ impl Node {
 
     /// Does what is due about rules: called every second, and when a document is committed or a leader changes.
     pub(super) fn tick_rules(&mut self, cx: &mut Cx<'_>) {
-        self.answer_pending(cx);
-        if self.rule_state.set.needs_members() && self.members_for(&self.rule_state.set) != self.rule_state.members {
-            self.use_rules(self.rule_state.set.clone());
+        self.rule_state.answer_pending(topology!(self), cx);
+        if self.rule_state.set.needs_members()
+            && members_for(self.topology(), &self.rule_state.set) != self.rule_state.members
+        {
+            self.rule_state.use_rules(topology!(self), self.rule_state.set.clone());
         }
         let rule_state = &self.rule_state;
         let is_behind = |group: &Group, number: u64| {
@@ -230,20 +242,6 @@ impl Node {
         self.report_rules(cx);
     }
 
-    fn answer_pending(&mut self, cx: &mut Cx<'_>) {
-        let Some((request, set)) = self.rule_state.pending.clone() else { return };
-        if self.rule_state.newest == set {
-            reply(cx, request, Reply::Done);
-        } else if self.rule_state.newest.number >= set.number {
-            refuse(cx, request, RefusedCommand::RulesChanged);
-        } else if self.deciding_group().is_some_and(Group::is_leader) {
-            return;
-        } else {
-            refuse(cx, request, RefusedCommand::Deposed);
-        }
-        self.rule_state.pending = None;
-    }
-
     /// Publishes `@rules` if it has changed, or before it expires (N4).
     fn report_rules(&mut self, cx: &mut Cx<'_>) {
         if self.replication.start().is_none() {
@@ -257,7 +255,7 @@ impl Node {
             flaws: self.alerting.flaws().cloned(),
             ringing: self.ringing_by_rule(),
             incidents: self.alerting.incidents_to_resume(),
-            resumed: self.resumed_incidents(),
+            resumed: alarms::resumed_incidents(self.topology()),
             degraded: self.alerting.stops_heartbeat(),
         };
         let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
@@ -287,5 +285,13 @@ impl Node {
             .of_channel(rules_report::CHANNEL)
             .map(|(node, entry)| (node.clone(), entry.value.clone()))
             .collect()
+    }
+}
+
+fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)> {
+    if set.needs_members() {
+        topology.replication.members().map(|(node, info)| (node.clone(), info.region)).collect()
+    } else {
+        Vec::new()
     }
 }

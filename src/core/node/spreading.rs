@@ -9,6 +9,7 @@ use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
 use crate::node::Node;
+use crate::node::hub_time;
 use crate::node::upgrade::finish_upgrade;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
@@ -165,7 +166,7 @@ impl Node {
     /// A neighbour has sent its wall clock. If ours turns out to have been ahead, its entries from the future are taken
     /// back and published again.
     pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) {
-        let counts = self.counts_clock_of(&node);
+        let counts = hub_time::counts_clock_of(self.topology(), &node);
         self.replication.on_clock_offset(cx, node, offset_ms, counts);
         self.take_back_future(cx);
     }

@@ -12,6 +12,7 @@ use crate::message::{AgreementMessage, RelayMessage};
 use crate::node::Node;
 use crate::node::agreement::hear;
 use crate::node::clients::{refuse, reply};
+use crate::node::compat;
 use crate::state::entry::Value;
 use crate::system::{CheckpointRef, Outline, SystemValue, TopClaim};
 use crate::view::Liveness;
@@ -31,7 +32,11 @@ impl Node {
         let is_of_leader = match &message {
             AgreementMessage::Heartbeat(heartbeat) => heartbeat.term >= term,
             AgreementMessage::CheckpointPropose(propose) => propose.term >= term,
-            AgreementMessage::ElectionRequest(request) if self.would_drop_metered(&request.candidate.node) => return,
+            AgreementMessage::ElectionRequest(request)
+                if compat::would_drop_metered(self.topology(), &request.candidate.node) =>
+            {
+                return;
+            }
             _ => false,
         };
         if let (AgreementMessage::CheckpointPropose(propose), true) = (&message, is_of_leader) {
@@ -48,7 +53,7 @@ impl Node {
 
     #[inline(never)]
     pub(super) fn on_relay_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: RelayMessage) {
-        let Some(sender) = self.sender_on(link) else { return };
+        let Some(sender) = self.topology().sender_on(link) else { return };
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match message {
             RelayMessage::Relay(relay) => {
@@ -72,10 +77,6 @@ impl Node {
                 }
             }
         }
-    }
-
-    pub(super) fn sender_on(&self, link: LinkId) -> Option<Voter> {
-        self.sessions.peer_on(link).map(|peer| Voter { node: peer.node, store: peer.store })
     }
 
     /// Handles the facts of the top level. Returns true if there were any.
@@ -132,7 +133,7 @@ impl Node {
         self.follow_epochs(cx);
         self.answer_regions(cx);
         self.seek_region(cx);
-        self.note_rules(document);
+        self.rule_state.note_rules(document);
         self.tick_rules(cx);
     }
 
@@ -141,7 +142,7 @@ impl Node {
         if !hierarchy.group().is_leader() {
             hierarchy.regions_mut().give_up();
         }
-        (self.quiet.inbox, self.quiet.proposed) = Default::default();
+        self.reports.on_top_leadership_changed();
         self.publish_top(cx);
         self.tick_top(cx);
         self.pin_voters();
@@ -189,7 +190,7 @@ impl Node {
             }
             return;
         }
-        let is_quiet = self.is_quiet();
+        let is_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match system_value {
             SystemValue::Leader(claim) => self.on_leader_claim(cx, origin, claim),
@@ -255,10 +256,5 @@ impl Node {
         self.tick_metering(cx);
         // The top learns of the region's checkpoints from the next one on (H13).
         self.region.group_mut().into_iter().for_each(|group| group.checkpoint_now(cx));
-    }
-
-    /// The leader of the top, as far as this node knows.
-    pub(super) fn top_leader(&self) -> Option<NodeId> {
-        self.top_claim().map(|claim| claim.node)
     }
 }

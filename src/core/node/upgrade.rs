@@ -6,6 +6,7 @@ use crate::hard_state::{LAYOUT, Record};
 use crate::id::RequestId;
 use crate::node::Node;
 use crate::node::clients::refuse;
+use crate::node::compat;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::Upgrade;
@@ -13,7 +14,7 @@ use crate::system::Upgrade;
 impl Node {
     /// Announces to all gateways that there will be no rollback. One that has not been upgraded would be left behind.
     pub(super) fn on_finish_upgrade(&mut self, cx: &mut Cx<'_>, request: RequestId) {
-        let outdated = self.members_without_newest_layout();
+        let outdated = compat::members_without_newest_layout(self.topology());
         if !outdated.is_empty() {
             return refuse(cx, request, RefusedCommand::NotUpgraded(outdated.join(", ")));
         }

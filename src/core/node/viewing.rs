@@ -7,6 +7,7 @@ use crate::hard_state::Position;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
+use crate::node::topology::Topology;
 use crate::spelling::check_label;
 use crate::system::{Feature, NodeInfo, Outline};
 use crate::time::Now;
@@ -21,18 +22,18 @@ impl Node {
             waiting_for: self.sessions.waiting_for(),
             refused: self.sessions.refused().map(str::to_owned),
             declined: if self.sessions.cluster().is_none() { self.declined() } else { Vec::new() },
-            group: self.group_view(),
+            group: group_view(self.topology()),
             in_region: self.group().is_some(),
             top: self.top_view(),
             regions: self.region_views(now, &labels(&members)),
-            members: self.member_views(now, members),
+            members: member_views(self.topology(), now, members),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.replication.converged(),
             condition: self.condition(now),
             rules: self.newest_rules().number,
             rules_reports: self.rules_reports(),
-            quiet: self.is_quiet() || self.replication.is_metered(),
+            quiet: self.topology().is_quiet() || self.replication.is_metered(),
             follows_top: self.follows_top(),
             metered: self.replication.is_metered(),
         }
@@ -83,22 +84,13 @@ impl Node {
         footprint
     }
 
-    fn is_down(&self, node: &NodeId) -> bool {
-        *node != self.me.node && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
-    }
-
-    /// False if a claim to lead another region cannot be true any more.
-    fn can_lead(&self, node: &NodeId, region: &RegionId, voters: &[Voter]) -> bool {
-        !self.is_down(node) && self.has_majority(region, voters)
-    }
-
     fn top_view(&self) -> Option<GroupView> {
         let group = self.top()?;
         Some(GroupView {
             id: GroupId::Top,
             role: group.role(),
-            term: self.top_claim().map_or(group.hard().term, |claim| claim.term),
-            leader: self.top_leader().filter(|node| !self.is_down(node)),
+            term: self.topology().top_claim().map_or(group.hard().term, |claim| claim.term),
+            leader: self.topology().top_leader().filter(|node| !self.topology().is_down(node)),
             voters: group.voters().iter().cloned().collect(),
             checkpoint: self.outlined().map_or_else(
                 || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
@@ -123,7 +115,7 @@ impl Node {
 
     /// All regions: our own from its group, the others from what their leaders publish and global documents name.
     fn region_views(&self, now: Now, labels: &BTreeMap<RegionId, String>) -> Vec<RegionView> {
-        let own = self.group_view();
+        let own = group_view(self.topology());
         let own = RegionView {
             id: self.params.region.clone(),
             label: labels.get(&self.params.region).cloned(),
@@ -142,9 +134,12 @@ impl Node {
         let announced = hierarchy.regions();
         let outline = self.outlined().map(|(_, outline)| outline);
         let global = if outline.is_none() { hierarchy.group().committed() } else { None };
-        let mut uplinks = self.uplinks(now.mono);
+        let mut uplinks = self.topology().uplinks();
+        if let Some((_, report)) = uplinks.values_mut().find(|(holder, _)| *holder == self.me.node) {
+            *report = self.metering.own_report(self.topology(), now.mono);
+        }
         let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
-            let metered = self.is_region_metered(region);
+            let metered = self.topology().is_region_metered(region);
             let uplink = uplinks.remove(region);
             let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
             let top_voters = match outline {
@@ -165,7 +160,9 @@ impl Node {
             RegionView {
                 id: region.clone(),
                 label: labels.get(region).cloned(),
-                leader: claim.map(|claim| claim.node.clone()).filter(|node| self.can_lead(node, region, &voters)),
+                leader: claim
+                    .map(|claim| claim.node.clone())
+                    .filter(|node| can_lead(self.topology(), node, region, &voters)),
                 term: claim.map_or(Term(0), |claim| claim.term),
                 checkpoint: newest.map(|(index, hash, taken_at, counts, _)| CheckpointView {
                     position: Position { index, hash },
@@ -185,64 +182,6 @@ impl Node {
         regions.sort_by(|one, other| one.id.cmp(&other.id));
         regions
     }
-
-    fn group_view(&self) -> GroupView {
-        let group = self.group();
-        let own = self.region.id();
-        GroupView {
-            id: own.clone(),
-            role: group.map_or(Role::Observer, Group::role),
-            term: group.map_or(Term(0), |group| group.hard().term),
-            leader: self.region.leader().filter(|node| !self.is_down(node)).cloned(),
-            voters: group.map(|group| group.voters().iter().cloned().collect()).unwrap_or_default(),
-            checkpoint: group.and_then(Group::committed).map(|document| checkpoint_view(document, &own)),
-        }
-    }
-
-    fn member_views(&self, now: Now, members: Vec<(&NodeId, NodeInfo)>) -> Vec<MemberView> {
-        // For other regions: what their leaders have published, or else what the top has committed.
-        let top = self.top().map(|top| top.newest().header());
-        let own = self.group().map(Group::voters);
-        let votes = |node: &NodeId, info: &NodeInfo| {
-            let identity = Voter { node: node.clone(), store: info.store };
-            match (&own, &self.hierarchy) {
-                (Some(own), _) if info.region == self.params.region => own.contains(&identity),
-                // A region that was removed has no voters.
-                (_, Some(_)) if !top.is_some_and(|top| top.has_region(&info.region)) => false,
-                (_, Some(hierarchy)) => match hierarchy.regions().voters(&info.region) {
-                    Some(announced) => announced.contains(&identity),
-                    None => top.and_then(|top| top.voters_of(&info.region)).is_some_and(|all| all.contains(&identity)),
-                },
-                (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
-            }
-        };
-        members
-            .into_iter()
-            .map(|(node, info)| {
-                let own = *node == self.me.node;
-                let state = self.replication.liveness_of(node).unwrap_or(Liveness::Dead);
-                MemberView {
-                    voter: votes(node, &info),
-                    queries: info.supports(Feature::Queries),
-                    node: node.clone(),
-                    store: info.store,
-                    region: info.region,
-                    addr: info.addr,
-                    api: info.api,
-                    regional: info.regional,
-                    wants_metered: info.metered.is_some(),
-                    version: info.version,
-                    key: info.key,
-                    liveness: if own { Liveness::Alive } else { state },
-                    entries: self.replica().count_of(node),
-                    last_heard: self.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
-                    clock_offset_ms: self.replication.clock_offset_of(now, node),
-                    holds: self.group().and_then(|group| group.holds(node)),
-                    ails: self.replication.ailments_of(node),
-                }
-            })
-            .collect()
-    }
 }
 
 /// The display label of each region. The most recently started node wins.
@@ -261,4 +200,67 @@ fn checkpoint_view(document: &Document, group: &GroupId) -> CheckpointView {
         taken_at: document.header().taken_at.time.wall(),
         counts: document.header().counts,
     }
+}
+
+/// False if a claim to lead another region cannot be true any more.
+fn can_lead(topology: Topology<'_>, node: &NodeId, region: &RegionId, voters: &[Voter]) -> bool {
+    !topology.is_down(node) && topology.has_majority(region, voters)
+}
+
+fn group_view(topology: Topology<'_>) -> GroupView {
+    let group = topology.group();
+    let own = topology.region.id();
+    GroupView {
+        id: own.clone(),
+        role: group.map_or(Role::Observer, Group::role),
+        term: group.map_or(Term(0), |group| group.hard().term),
+        leader: topology.region.leader().filter(|node| !topology.is_down(node)).cloned(),
+        voters: group.map(|group| group.voters().iter().cloned().collect()).unwrap_or_default(),
+        checkpoint: group.and_then(Group::committed).map(|document| checkpoint_view(document, &own)),
+    }
+}
+
+fn member_views(topology: Topology<'_>, now: Now, members: Vec<(&NodeId, NodeInfo)>) -> Vec<MemberView> {
+    // For other regions: what their leaders have published, or else what the top has committed.
+    let top = topology.top().map(|top| top.newest().header());
+    let own = topology.group().map(Group::voters);
+    let votes = |node: &NodeId, info: &NodeInfo| {
+        let identity = Voter { node: node.clone(), store: info.store };
+        match (&own, topology.hierarchy) {
+            (Some(own), _) if info.region == topology.params.region => own.contains(&identity),
+            // A region that was removed has no voters.
+            (_, Some(_)) if !top.is_some_and(|top| top.has_region(&info.region)) => false,
+            (_, Some(hierarchy)) => match hierarchy.regions().voters(&info.region) {
+                Some(announced) => announced.contains(&identity),
+                None => top.and_then(|top| top.voters_of(&info.region)).is_some_and(|all| all.contains(&identity)),
+            },
+            (own, None) => own.as_ref().is_some_and(|own| own.contains(&identity)),
+        }
+    };
+    members
+        .into_iter()
+        .map(|(node, info)| {
+            let own = *node == topology.me.node;
+            let state = topology.replication.liveness_of(node).unwrap_or(Liveness::Dead);
+            MemberView {
+                voter: votes(node, &info),
+                queries: info.supports(Feature::Queries),
+                node: node.clone(),
+                store: info.store,
+                region: info.region,
+                addr: info.addr,
+                api: info.api,
+                regional: info.regional,
+                wants_metered: info.metered.is_some(),
+                version: info.version,
+                key: info.key,
+                liveness: if own { Liveness::Alive } else { state },
+                entries: topology.replica().count_of(node),
+                last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
+                clock_offset_ms: topology.replication.clock_offset_of(now, node),
+                holds: topology.group().and_then(|group| group.holds(node)),
+                ails: topology.replication.ailments_of(node),
+            }
+        })
+        .collect()
 }

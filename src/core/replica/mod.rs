@@ -22,6 +22,7 @@ use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::state::sketch;
 use crate::state::sketch::{Sketch, Symbol};
 use crate::system;
+use crate::system::SystemChannel;
 use crate::system::{ForgetChannel, SystemValue};
 use crate::time::Wall;
 
@@ -127,6 +128,18 @@ impl Replica {
     /// The newest entry of a key, unless it is forgotten.
     pub fn get(&self, key: &Key) -> Option<&Entry> {
         self.held(key).filter(|entry| !self.hides(key.borrowed(), entry))
+    }
+
+    /// A gateway's value on a system channel.
+    #[doc(hidden)]
+    pub fn system<T: SystemChannel>(&self, node: &NodeId) -> Option<T> {
+        self.get(&Key::new(node.clone(), crate::system::channel(T::NAME)))?.value.read().ok()
+    }
+
+    /// The values of all gateways on a system channel.
+    #[doc(hidden)]
+    pub fn system_values<T: SystemChannel>(&self) -> impl Iterator<Item = (&NodeId, T)> {
+        self.of_channel(T::NAME).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
     }
 
     /// The newest entry of a key, forgotten or not: what other nodes are sent and compared with.

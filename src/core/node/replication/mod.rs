@@ -158,7 +158,7 @@ impl Replication {
 
     /// All known nodes, from their `@node` entries.
     pub fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
-        self.replica.of_channel(system::NODE).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
+        self.replica.system_values()
     }
 
     /// The known nodes of our region.
@@ -176,7 +176,12 @@ impl Replication {
 
     /// A node's published `@node` information.
     pub fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
-        self.replica.get(&Key::new(node.clone(), system::node_channel()))?.value.read().ok()
+        self.replica.system(node)
+    }
+
+    /// The same for a node of our region only.
+    pub fn local_info_of(&self, node: &NodeId) -> Option<NodeInfo> {
+        self.info_of(node).filter(|info| info.region == self.params.region)
     }
 
     /// The nodes of our region, this one included, for the choice of voters.

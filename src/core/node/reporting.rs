@@ -1,31 +1,21 @@
-//! Checkpoint reports from region leaders to the top-level leader, and the global documents built from them (H4, H13).
-
-use std::collections::BTreeMap;
-use std::time::Duration;
+//! Routes checkpoint reports from region leaders to the top-level leader, and proposes global documents (H4, H13).
 
 use crate::consensus::{Contents, Group, Snapshot};
 use crate::cx::Cx;
 use crate::hierarchy;
 use crate::hlc::Stamp;
-use crate::id::{LinkId, NodeId, RegionId};
-use crate::ledger::document::{Document, RegionCheckpoint};
+use crate::id::LinkId;
+use crate::ledger::document::Document;
 use crate::message::NewsMessage;
 use crate::message::news::{RegionNews, RegionNewsAck};
-use crate::message::uplink::BATCH_INTERVAL;
 use crate::node::Node;
+use crate::node::queries;
+use crate::node::region_reports::{GATHER, Timing};
+use crate::node::topology::topology;
 use crate::state::entry::{Scope, Value};
 use crate::system;
 use crate::system::CheckpointRef;
-use crate::view::Liveness;
 
-/// A global document marks a region's checkpoint as stale if the region has missed this many since.
-const STALE_AFTER: u32 = 3;
-/// A report may arrive this much later than announced.
-const LATE_MAX: Duration = Duration::from_secs(30);
-/// An unacknowledged report is resent after this time.
-const RETRY: Duration = Duration::from_secs(2);
-/// A new top-level leader waits this long for reports from all live regions, so that its first estimates are complete.
-const GATHER: Duration = Duration::from_secs(1);
 /// Hop limit for reports.
 const HOPS_MAX: usize = 16;
 
@@ -34,14 +24,14 @@ impl Node {
     pub(super) fn announce(&mut self, cx: &mut Cx<'_>, checkpoint: CheckpointRef, document: &Document) {
         let summary = self.region.take_summary(checkpoint.index, checkpoint.taken_at.wall());
         let entry = (system::channel(system::CHECKPOINT), Value::of(&checkpoint));
-        if !self.is_quiet() && !self.replication.is_metered() {
+        if !self.topology().is_quiet() && !self.replication.is_metered() {
             self.note_checkpoint(&checkpoint);
             return self.replication.publish_together(cx, [entry].into_iter().chain(summary).collect());
         }
         self.replication.publish_scoped(cx, entry.0, entry.1, Scope::Region);
         let header = document.header();
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
-        self.quiet.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
+        self.reports.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
         self.send_news(cx);
     }
 
@@ -51,8 +41,8 @@ impl Node {
         let Some(document) = self.group().and_then(Group::committed) else { return };
         let region = self.params.region.clone();
         let header = document.header();
-        let known = self.replica().of_channel(system::CHECKPOINT).filter_map(|(_, entry)| entry.value.read().ok());
-        if known.filter_map(|it: CheckpointRef| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
+        let known = self.replica().system_values::<CheckpointRef>();
+        if known.filter_map(|(_, it)| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
             return;
         }
         let index = header.index;
@@ -64,18 +54,9 @@ impl Node {
 
     /// Sends the region's report to the top-level leader, if due.
     pub(super) fn send_news(&mut self, cx: &mut Cx<'_>) {
-        let is_metered = self.replication.is_metered();
-        let sends = self.is_leader() && (is_metered || self.is_quiet());
-        let is_gone =
-            |node: &NodeId| self.replication.liveness_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
-        let Some(leader) = sends.then(|| self.top_claim()).flatten().filter(|leader| !is_gone(&leader.node)) else {
-            return;
-        };
-        let delay = if is_metered { BATCH_INTERVAL } else { Duration::ZERO };
-        let taken = self.quiet.outbox.take(cx.now.mono, &self.me.node, leader, RETRY + 2 * delay);
-        let Some(news) = taken else { return };
-        let next_ms = (self.params.consensus.checkpoint_interval + delay).as_millis() as u64;
-        self.route_news(cx, RegionNews { next_ms, ..news });
+        if let Some(report) = self.reports.take_due(topology!(self), cx.now.mono) {
+            self.route_news(cx, report);
+        }
     }
 
     #[inline(never)]
@@ -98,7 +79,7 @@ impl Node {
         if news.to == self.me.node {
             return self.on_news(cx, &news);
         }
-        if let Some(link) = self.next_hop(&news.to, &news.route, &[]) {
+        if let Some(link) = queries::next_hop(self.topology(), &news.to, &news.route, &[]) {
             // Until the leader has a summary, its estimates lack the region.
             let is_urgent = news.summary.is_some();
             self.send_or_batch(cx, link, NewsMessage::RegionNews(news).into(), is_urgent);
@@ -108,7 +89,7 @@ impl Node {
     fn route_ack(&mut self, cx: &mut Cx<'_>, mut ack: RegionNewsAck) {
         ack.route.pop_if(|last| *last == self.me.node);
         match ack.route.last().map(|previous| self.sessions.link_of(previous)) {
-            None if ack.region == self.params.region => self.quiet.outbox.on_ack(&ack),
+            None if ack.region == self.params.region => self.reports.outbox.on_ack(&ack),
             Some(Some(link)) => {
                 let is_urgent = ack.lacks_base || ack.was_whole;
                 self.send_or_batch(cx, link, NewsMessage::RegionNewsAck(ack).into(), is_urgent);
@@ -127,7 +108,7 @@ impl Node {
             return;
         }
         let is_missed = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
-        let is_first = self.quiet.inbox.of(region).is_none();
+        let is_first = self.reports.inbox.of(region).is_none();
         hierarchy.regions_mut().committed(news.checkpoint.clone());
         let top = hierarchy.group_mut(cx, lead);
         if is_first && top.leads_since().is_some_and(|since| cx.now.mono < since + GATHER) {
@@ -135,63 +116,25 @@ impl Node {
         } else if is_missed {
             top.checkpoint_within(GATHER);
         }
-        let ack = self.quiet.inbox.on_news(news);
+        let ack = self.reports.inbox.on_news(news);
         self.route_ack(cx, ack);
-    }
-
-    /// The regions of the global document after `parent`.
-    fn regions_to_name(&self, cx: &Cx<'_>, parent: &Document) -> BTreeMap<RegionId, RegionCheckpoint> {
-        let Some(announced) = self.hierarchy.as_ref().map(hierarchy::Hierarchy::regions) else {
-            return BTreeMap::new();
-        };
-        let fresh = self.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);
-        let mut regions = announced.contents(parent, cx.now.wall, fresh);
-        for (region, referenced) in &mut regions {
-            let Some(received) = self.quiet.inbox.of(region) else { continue };
-            let bound = received.next + (received.next * (STALE_AFTER - 1)).min(LATE_MAX);
-            referenced.stale_ms.take_if(|age| Duration::from_millis(*age) <= bound && self.has_living_leader(region));
-            referenced.observers = received.observers;
-        }
-        regions
-    }
-
-    fn has_living_leader(&self, region: &RegionId) -> bool {
-        let leader = self.hierarchy.as_ref().and_then(|hierarchy| hierarchy.regions().leader(region));
-        let is_alive = |node| matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect));
-        leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
-    }
-
-    /// True if the next global document can wait: nothing has changed, or reports are about to arrive.
-    fn may_wait(&mut self, cx: &mut Cx<'_>, regions: &BTreeMap<RegionId, RegionCheckpoint>, rules: u64) -> bool {
-        let Some(top) = self.top().filter(|top| self.is_quiet() && !top.is_changing_regions()) else { return false };
-        let header = top.accepted().header();
-        let gathered = top.leads_since().unwrap_or_default() + GATHER;
-        let is_awaited = |region| self.quiet.inbox.of(region).is_none() && self.has_living_leader(region);
-        if cx.now.mono < gathered && header.all_regions().any(|(region, _)| is_awaited(region)) {
-            let lead = self.region.lead();
-            self.hierarchy.iter_mut().for_each(|hierarchy| hierarchy.group_mut(cx, lead).checkpoint_by(gathered));
-            return true;
-        }
-        let is_named = |(region, now): (&RegionId, &RegionCheckpoint)| {
-            let changed = self.quiet.inbox.of(region).map_or(now.index, |received| received.changed);
-            let before = header.regions.get(region);
-            before.is_some_and(|before| changed <= before.index && before.stale_ms.is_some() == now.stale_ms.is_some())
-        };
-        let interval = self.params.top.checkpoint_interval;
-        let is_recent = self
-            .quiet
-            .proposed
-            .is_some_and(|at| cx.now.mono + interval / 2 < at + interval * self.params.uplink.idle_factor);
-        is_recent && header.rules.as_ref().map_or(0, |set| set.number) == rules && regions.iter().all(is_named)
     }
 
     /// Proposes a global document with the newest checkpoints of all regions (H4), unless it may wait.
     pub(super) fn propose_global(&mut self, cx: &mut Cx<'_>) {
         let Some(parent) = self.top().map(|top| top.accepted().clone()) else { return };
-        let regions = self.regions_to_name(cx, &parent);
-        let rules = self.rules_for_document(true);
-        if self.may_wait(cx, &regions, rules.set.as_ref().map_or(0, |set| set.number)) {
-            return;
+        let regions = self.reports.regions_after(self.topology(), cx, &parent);
+        let rules = self.rule_state.rules_for_document(topology!(self), true);
+        let rules_number = rules.set.as_ref().map_or(0, |set| set.number);
+        match self.reports.timing(self.topology(), cx.now.mono, &regions, rules_number) {
+            Timing::Now => {}
+            Timing::By(deadline) => {
+                if let Some(hierarchy) = &mut self.hierarchy {
+                    hierarchy.group_mut(cx, self.region.lead()).checkpoint_by(deadline);
+                }
+                return;
+            }
+            Timing::Skip => return,
         }
         let stamp = self.replication.issue(cx);
         let time = self.replication.checkpoint_time(cx, stamp, parent.header().taken_at.time);
@@ -200,7 +143,7 @@ impl Node {
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
         let fused = self.replication.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
         let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };
-        self.quiet.proposed = Some(cx.now.mono);
+        self.reports.on_proposed(cx.now.mono);
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.group_mut(cx, self.region.lead()).propose(cx, &mut self.archive, snapshot);
     }

@@ -11,7 +11,10 @@ use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::gossip::SharedTreeState;
 use crate::id::NodeId;
-use crate::node::Node;
+use crate::node::region::Region;
+use crate::node::replication::Replication;
+use crate::node::topology::Topology;
+use crate::params::Params;
 use crate::state::entry::Scope;
 use crate::system::{Feature, NodeInfo};
 use crate::time::Mono;
@@ -46,7 +49,7 @@ const REFRESH: Duration = Duration::from_secs(10);
 
 /// Tells from lateness and from the rate of entries whether the shared tree is needed.
 #[derive(Debug, Default)]
-pub(super) struct Shortage {
+struct Shortage {
     /// How far the node is behind, and when that was last added to `lateness`.
     behind: (Duration, Mono),
     /// Sum of that over the seconds. It halves in each second in which the node is punctual.
@@ -146,85 +149,76 @@ impl Shortage {
     }
 }
 
-impl Node {
+/// Chooses the root of the region's shared tree, and decides as the root whether the tree is used.
+pub(super) struct SharedTree {
+    me: NodeId,
+    scope: Scope,
+    shortage: Shortage,
+}
+
+impl SharedTree {
+    pub fn new(params: &Params) -> Self {
+        Self { me: params.node.clone(), scope: params.scope, shortage: Shortage::default() }
+    }
+
     /// Records the node's scheduling lag.
-    pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, by: Duration) {
-        self.replication.on_behind(by);
-        let tree = self.replication.shared_tree(cx.now.mono);
+    pub fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
+        replication.on_behind(by);
+        let tree = replication.shared_tree(cx.now.mono);
         self.shortage.measure(cx.now.mono, tree);
         self.shortage.behind.0 = by;
-        if tree.root == Some(&self.me.node) {
-            self.decide_on_shared_tree(cx);
+        if tree.root == Some(&self.me) {
+            self.decide(cx, replication);
         }
     }
 
     /// Called once a second. The first live voter becomes the root if there is none, and the root decides.
-    pub(super) fn check_shared_tree(&mut self, cx: &mut Cx<'_>) {
+    pub fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
-        self.replication.recall_shared_tree(cx);
-        self.share_foreign(cx);
-        self.replication.set_backbone(self.backbone(now));
-        let tree = self.replication.shared_tree(now);
-        if tree.root == Some(&self.me.node) {
-            return self.decide_on_shared_tree(cx);
+
+        let tree = replication.shared_tree(now);
+        if tree.root == Some(&self.me) {
+            return self.decide(cx, replication);
         }
-        let is_alive =
-            |node: &NodeId| self.replication.info_of(node).is_some_and(|info| self.is_alive_in_region(node, &info));
-        let voters = self.region.group().filter(|group| group.is_voter()).map(Group::voters);
+        let is_alive = |node: &NodeId| is_local_and_alive(replication, node);
+        let voters = region.group().filter(|group| group.is_voter()).map(Group::voters);
         let first = voters.iter().flat_map(|voters| voters.iter()).map(|voter| &voter.node).find(|node| is_alive(node));
         let takes_over =
-            first == Some(&self.me.node) && !tree.root.is_some_and(is_alive) && self.can_share_a_tree(MEMBERS_MIN);
+            first == Some(&self.me) && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
         let is_used = tree.is_used;
         self.shortage.measure(now, tree);
         self.shortage.hold = None;
         self.shortage.due = Mono::ZERO;
         if takes_over {
-            self.replication.publish_shared_tree(cx, is_used);
-        }
-    }
-
-    /// The next gateways on the way from this one to the roots of other regions (P18).
-    fn backbone(&self, now: Mono) -> BTreeSet<NodeId> {
-        let tree = self.replication.shared_tree(now);
-        let (Some(hierarchy), true) = (&self.hierarchy, tree.is_used) else { return BTreeSet::new() };
-        if hierarchy.group().is_leader() {
-            hierarchy.regions().leaders().cloned().collect()
-        } else if self.is_leader() {
-            self.top_leader().into_iter().collect()
-        } else if tree.root == Some(&self.me.node) {
-            self.region.leader().into_iter().cloned().collect()
-        } else {
-            BTreeSet::new()
+            replication.publish_shared_tree(cx, is_used);
         }
     }
 
     /// Decides whether system entries of other regions travel on the tree, and keeps the tree in repair for them (P20).
-    fn share_foreign(&mut self, cx: &mut Cx<'_>) {
+    pub fn share_foreign(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
-        let tree = self.replication.shared_tree(cx.now.mono);
-        let is_root = tree.root == Some(&self.me.node);
+        let tree = replication.shared_tree(cx.now.mono);
+        let is_root = tree.root == Some(&self.me);
         let is_used = tree.is_used;
         let passed = tree.foreign;
-        let is_alive =
-            |root: &NodeId| self.replication.info_of(root).is_some_and(|info| self.is_alive_in_region(root, &info));
-        let shares = self.replication.has_many_regions
-            && self.params.scope == Scope::Region
-            && !self.replication.is_signing()
+        let is_alive = |root: &NodeId| is_local_and_alive(replication, root);
+        let shares = replication.has_many_regions
+            && self.scope == Scope::Region
+            && !replication.is_signing()
             && tree.root.is_some_and(is_alive);
-        let voters = if shares { self.region.group().map(Group::voters) } else { None };
-        self.replication
-            .share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
+        let voters = if shares { region.group().map(Group::voters) } else { None };
+        replication.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
         let (passed_before, due) = self.shortage.refreshed;
         if is_root && !is_used && passed != passed_before && due <= now {
             self.shortage.refreshed = (passed, now + REFRESH);
-            self.replication.publish_shared_tree(cx, false);
+            replication.publish_shared_tree(cx, false);
         }
     }
 
     /// Publishes that the tree is to be used, again and again while that holds, and once when it ends.
-    fn decide_on_shared_tree(&mut self, cx: &mut Cx<'_>) {
+    fn decide(&mut self, cx: &mut Cx<'_>, replication: &mut Replication) {
         let now = cx.now.mono;
-        let tree = self.replication.shared_tree(now);
+        let tree = replication.shared_tree(now);
         let rate = self.shortage.measure(now, tree);
         if tree.is_used && self.shortage.due == Mono::ZERO {
             // It was in use before this node started again, or became the root.
@@ -239,22 +233,41 @@ impl Node {
             self.shortage.due = now + INTERVAL * 3 / 4;
         }
         // A root that has started again does not know all members at first.
-        let is_used = is_needed && self.can_share_a_tree(if tree.is_used { 0 } else { MEMBERS_MIN });
+        let is_used = is_needed && can_share_a_tree(replication, if tree.is_used { 0 } else { MEMBERS_MIN });
         if is_used || tree.is_used {
-            self.replication.publish_shared_tree(cx, is_used);
+            replication.publish_shared_tree(cx, is_used);
         }
     }
+}
 
-    /// True if the region has so many live gateways, and all of them pass marked entries on.
-    fn can_share_a_tree(&self, members_min: usize) -> bool {
-        let living = self.replication.members().filter(|(node, info)| self.is_alive_in_region(node, info));
-        let able: Option<usize> = living.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
-        able.is_some_and(|able| able >= members_min)
+/// The next gateways on the way from this one to the roots of other regions (P18).
+pub(super) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
+    let tree = topology.replication.shared_tree(now);
+    let (Some(hierarchy), true) = (topology.hierarchy, tree.is_used) else { return BTreeSet::new() };
+    if hierarchy.group().is_leader() {
+        hierarchy.regions().leaders().cloned().collect()
+    } else if topology.is_leader() {
+        topology.top_leader().into_iter().collect()
+    } else if tree.root == Some(&topology.me.node) {
+        topology.region.leader().into_iter().cloned().collect()
+    } else {
+        BTreeSet::new()
     }
+}
 
-    fn is_alive_in_region(&self, node: &NodeId, info: &NodeInfo) -> bool {
-        info.region == self.params.region && !info.left && self.replication.liveness_of(node) != Some(Liveness::Dead)
-    }
+/// True if the region has so many live gateways, and all of them pass marked entries on.
+fn can_share_a_tree(replication: &Replication, members_min: usize) -> bool {
+    let alive = replication.members_at_home().filter(|(node, info)| is_alive(replication, node, info));
+    let supporting: Option<usize> = alive.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
+    supporting.is_some_and(|count| count >= members_min)
+}
+
+fn is_local_and_alive(replication: &Replication, node: &NodeId) -> bool {
+    replication.local_info_of(node).is_some_and(|info| is_alive(replication, node, &info))
+}
+
+fn is_alive(replication: &Replication, node: &NodeId, info: &NodeInfo) -> bool {
+    !info.left && replication.liveness_of(node) != Some(Liveness::Dead)
 }
 
 #[cfg(test)]

@@ -1,0 +1,138 @@
+//! Decides whether the region is metered, which of its gateways has the uplink, and which sites have had none for too long
+//! (M1, M3, M7). Counts the traffic of the uplink.
+
+use crate::consensus::Group;
+use crate::id::{LinkId, NodeId, RegionId};
+use crate::message::Message;
+use crate::node::topology::Topology;
+use crate::node::traffic::Traffic;
+use crate::state::entry::Key;
+use crate::system;
+use crate::system::UplinkReport;
+use crate::time::Mono;
+use crate::vec_map::VecMap;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// If its region has had no uplink for this long, a gateway dials although it does not lead.
+const LEADER_FIRST: Duration = Duration::from_secs(3);
+
+/// If a region has had none for this long, the top-level leader suspects all its gateways.
+const VACANT_MAX: Duration = Duration::from_secs(15);
+
+/// Shortest and longest time between two reports of the traffic. In between, it is as long as the count is old.
+const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(3600)];
+
+/// This node's metering state.
+#[derive(Debug, Default)]
+pub(super) struct Metering {
+    /// True if the hub runs a version without uplinks.
+    is_hub_outdated: bool,
+    /// When another gateway of the region was last seen to have the uplink.
+    other_uplink_seen: Mono,
+    traffic: Traffic,
+    report_due: Mono,
+    /// For the top-level leader: when the gateways of each region without an uplink are suspected.
+    vacant: VecMap<RegionId, Mono>,
+}
+
+impl Metering {
+    /// Whether our region is metered now (M1).
+    pub fn is_metered(&self, topology: Topology<'_>) -> bool {
+        let region = &topology.params.region;
+        let top = topology.top();
+        // Until the loss of its vote is committed, the top may need the region.
+        let header = top.map(|top| top.committed().unwrap_or(top.accepted()).header());
+        let is_new = || match header {
+            Some(header) => !header.has_region(region) && topology.is_quiet(),
+            None => topology.group().is_none() && !topology.params.initial_voters.contains_key(region),
+        };
+        let is_listed = header.is_some_and(|header| header.metered.contains_key(region));
+        topology.params.uplink.metered && (is_listed || (!self.is_hub_outdated && is_new()))
+    }
+
+    pub fn on_hub_outdated(&mut self) {
+        self.is_hub_outdated = true;
+    }
+
+    /// The report to publish: when the peer of our uplink has changed, and periodically for its traffic.
+    pub fn take_due_report(&mut self, topology: Topology<'_>, now: Mono) -> Option<UplinkReport> {
+        let key = Key::new(topology.me.node.clone(), system::channel(system::UPLINK));
+        let published = topology.replica().get(&key).and_then(|entry| topology.hub_by(&key.origin, entry));
+        let report = self.own_report(topology, now);
+        if published == report.hub && (report.hub.is_none() || now < self.report_due) {
+            return None;
+        }
+        self.report_due = now + Duration::from_secs(report.seconds).clamp(REPORT_INTERVALS[0], REPORT_INTERVALS[1]);
+        Some(report)
+    }
+
+    pub fn own_report(&self, topology: Topology<'_>, now: Mono) -> UplinkReport {
+        let hub =
+            topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)).map(|peer| (peer.node, peer.start));
+        let (bytes, time) = self.traffic.total(now);
+        UplinkReport { start: topology.replication.start().unwrap_or_default(), hub, bytes, seconds: time.as_secs() }
+    }
+
+    /// True if this gateway is to have the region's uplink (M3).
+    pub fn wants_uplink(&mut self, topology: Topology<'_>, now: Mono) -> bool {
+        let me = &topology.me.node;
+        let reports = topology.replica().of_channel(system::UPLINK).filter(|(node, _)| *node != me);
+        let mut others = reports
+            .filter(|(node, entry)| !topology.replication.is_remote(node) && topology.hub_by(node, entry).is_some());
+        let other = others.next().map(|(node, _)| node.clone());
+        drop(others);
+        // An outpost passes nothing on, so it dials only to find its region.
+        let is_outpost = topology.is_outpost(me);
+        if other.is_some() {
+            self.other_uplink_seen = now;
+        }
+        match other {
+            Some(other) => {
+                topology.own_uplink().is_some() && !is_outpost && (*me < other || topology.is_outpost(&other))
+            }
+            None => {
+                topology.is_leader()
+                    || self.other_uplink_seen == Mono::ZERO
+                    || self.other_uplink_seen + LEADER_FIRST <= now
+            }
+        }
+    }
+
+    /// The gateways of metered regions without an uplink, which only the top-level leader can suspect (M7).
+    pub fn take_suspects(&mut self, topology: Topology<'_>, now: Mono) -> Vec<NodeId> {
+        let top = topology.top().filter(|top| top.is_leader()).map(Group::newest);
+        let sites: Vec<RegionId> = top
+            .iter()
+            .flat_map(|top| top.header().metered.keys())
+            .filter(|site| topology.is_region_metered(site))
+            .cloned()
+            .collect();
+        let uplinks = if sites.is_empty() { BTreeMap::new() } else { topology.uplinks() };
+        let vacant = &mut self.vacant;
+        vacant.retain(|site, _| sites.contains(site) && !uplinks.contains_key(site));
+        let mut overdue = Vec::new();
+        for site in sites.into_iter().filter(|site| !uplinks.contains_key(site)) {
+            let due = vacant.entry(site.clone()).or_insert(now + VACANT_MAX);
+            if *due <= now {
+                *due = now + VACANT_MAX;
+                overdue.push(site);
+            }
+        }
+        if overdue.is_empty() {
+            return Vec::new();
+        }
+        let members = topology.replication.members().filter(|(_, info)| overdue.contains(&info.region));
+        members.map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Counts a frame that is sent or received, if the link is our uplink.
+    #[inline]
+    pub fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
+        if topology.params.uplink.metered && topology.own_uplink() == Some(link) {
+            let mut frame = Vec::new();
+            message.encode(&mut frame);
+            self.traffic.add(now, frame.len());
+        }
+    }
+}

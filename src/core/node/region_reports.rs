@@ -1,0 +1,122 @@
+//! Decides when a region's leader reports its checkpoint to the top, and when a global document can wait (H4, H13).
+
+use crate::cx::Cx;
+use crate::hierarchy;
+use crate::hierarchy::news::{Inbox, Outbox};
+use crate::id::{NodeId, RegionId};
+use crate::ledger::document::{Document, RegionCheckpoint};
+use crate::message::news::RegionNews;
+use crate::message::uplink::BATCH_INTERVAL;
+use crate::node::topology::Topology;
+use crate::time::Mono;
+use crate::view::Liveness;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A global document marks a region's checkpoint as stale if the region has missed this many since.
+const STALE_AFTER: u32 = 3;
+
+/// A report may arrive this much later than announced.
+const LATE_MAX: Duration = Duration::from_secs(30);
+
+/// An unacknowledged report is resent after this time.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// A new top-level leader waits this long for reports from all live regions, so that its first estimates are complete.
+pub(super) const GATHER: Duration = Duration::from_secs(1);
+
+/// The reports that this node sends as its region's leader, and receives as the top-level leader.
+#[derive(Debug, Default)]
+pub(super) struct RegionReports {
+    pub outbox: Outbox,
+    pub inbox: Inbox,
+    /// When this node has last proposed a global document, since it leads the top.
+    proposed: Option<Mono>,
+}
+
+/// When to propose the next global document.
+pub(super) enum Timing {
+    Now,
+    /// Reports are about to arrive.
+    By(Mono),
+    /// Nothing has changed.
+    Skip,
+}
+
+impl RegionReports {
+    pub fn on_top_leadership_changed(&mut self) {
+        self.inbox = Inbox::default();
+        self.proposed = None;
+    }
+
+    pub fn on_proposed(&mut self, now: Mono) {
+        self.proposed = Some(now);
+    }
+
+    /// The region's report for the top-level leader, if due.
+    pub fn take_due(&mut self, topology: Topology<'_>, now: Mono) -> Option<RegionNews> {
+        let is_metered = topology.replication.is_metered();
+        let sends = topology.is_leader() && (is_metered || topology.is_quiet());
+        let is_gone =
+            |node: &NodeId| topology.replication.liveness_of(node).is_some_and(|liveness| liveness != Liveness::Alive);
+        let leader = sends.then(|| topology.top_claim()).flatten().filter(|leader| !is_gone(&leader.node))?;
+        let delay = if is_metered { BATCH_INTERVAL } else { Duration::ZERO };
+        let report = self.outbox.take(now, &topology.me.node, leader, RETRY + 2 * delay)?;
+        let next_ms = (topology.params.consensus.checkpoint_interval + delay).as_millis() as u64;
+        Some(RegionNews { next_ms, ..report })
+    }
+
+    /// The regions of the global document after `parent`.
+    pub fn regions_after(
+        &self,
+        topology: Topology<'_>,
+        cx: &Cx<'_>,
+        parent: &Document,
+    ) -> BTreeMap<RegionId, RegionCheckpoint> {
+        let Some(announced) = topology.hierarchy.map(hierarchy::Hierarchy::regions) else {
+            return BTreeMap::new();
+        };
+        let fresh = topology.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);
+        let mut regions = announced.contents(parent, cx.now.wall, fresh);
+        for (region, referenced) in &mut regions {
+            let Some(received) = self.inbox.of(region) else { continue };
+            let bound = received.next + (received.next * (STALE_AFTER - 1)).min(LATE_MAX);
+            referenced
+                .stale_ms
+                .take_if(|age| Duration::from_millis(*age) <= bound && topology.has_living_leader(region));
+            referenced.observers = received.observers;
+        }
+        regions
+    }
+
+    /// The timing of a global document with these regions and this number of the rule set.
+    pub fn timing(
+        &self,
+        topology: Topology<'_>,
+        now: Mono,
+        regions: &BTreeMap<RegionId, RegionCheckpoint>,
+        rules: u64,
+    ) -> Timing {
+        let Some(top) = topology.top().filter(|top| topology.is_quiet() && !top.is_changing_regions()) else {
+            return Timing::Now;
+        };
+        let header = top.accepted().header();
+        let gathered = top.leads_since().unwrap_or_default() + GATHER;
+        let is_awaited = |region| self.inbox.of(region).is_none() && topology.has_living_leader(region);
+        if now < gathered && header.all_regions().any(|(region, _)| is_awaited(region)) {
+            return Timing::By(gathered);
+        }
+        let is_unchanged = |(region, current): (&RegionId, &RegionCheckpoint)| {
+            let changed = self.inbox.of(region).map_or(current.index, |received| received.changed);
+            let before = header.regions.get(region);
+            before.is_some_and(|before| {
+                changed <= before.index && before.stale_ms.is_some() == current.stale_ms.is_some()
+            })
+        };
+        let interval = topology.params.top.checkpoint_interval;
+        let is_recent =
+            self.proposed.is_some_and(|at| now + interval / 2 < at + interval * topology.params.uplink.idle_factor);
+        let has_same_rules = header.rules.as_ref().map_or(0, |set| set.number) == rules;
+        if is_recent && has_same_rules && regions.iter().all(is_unchanged) { Timing::Skip } else { Timing::Now }
+    }
+}

@@ -1,0 +1,212 @@
+//! Restart leases: the gateways of a region restart one at a time, even if all are asked to in the same minute.
+//!
+//! A gateway publishes a numbered request, and the region's leader grants the lease to one at a time (U1), provided the
+//! other voters form a quorum (U2). A number expires, and a new leader waits longer than that, since it does not know
+//! which lease its predecessor granted (U3). Nothing is persisted: a gateway that has lost its lease requests it again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::{RefusedCommand, Reply};
+use crate::id::{NodeId, RequestId};
+use crate::node::clients::{refuse, reply};
+use crate::node::region::Region;
+use crate::node::replication::Replication;
+use crate::params::Params;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::Turn;
+use crate::time::Mono;
+
+/// A lease expires after this time, even if its gateway has not returned. Also how long to wait for a missing voter.
+pub const TURN_MAX: Duration = Duration::from_secs(120);
+/// A request not granted within this time is refused, and the gateway keeps running. Each grant to another gateway
+/// resets the timer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+/// When a request number is renewed. This and the following constants are in election timeouts.
+const RENEW_AFTER: u32 = 4;
+/// When a request number expires.
+const EXPIRES_AFTER: u32 = 10;
+/// When a new leader grants its first lease.
+const FIRST_GRANT_AFTER: u32 = 16;
+
+/// This node's restart lease state.
+#[derive(Debug)]
+pub(super) struct RestartLeases {
+    me: NodeId,
+    election_timeout: Duration,
+    /// The clients waiting for our lease, and since when.
+    waiting: Vec<(RequestId, Mono)>,
+    /// The numbers and times of our recent requests.
+    requests: Vec<(u32, Mono)>,
+    /// The lease holder at the last check.
+    last_grant: Option<(NodeId, u32)>,
+    /// When we got the lease. Set until peers know that we are back or have not used it.
+    acquired_at: Option<Mono>,
+    /// What we know as the region's leader.
+    leader: Option<LeaderState>,
+}
+
+/// The region leader's lease state.
+#[derive(Debug)]
+struct LeaderState {
+    since: Mono,
+    /// The lease holder, its request number, and the time of the grant.
+    given: Option<(NodeId, u32, Mono)>,
+    /// Since when each voter, and each other gateway with a pending request, has been offline.
+    missing: BTreeMap<NodeId, Mono>,
+}
+
+impl RestartLeases {
+    pub fn new(params: &Params) -> Self {
+        Self {
+            me: params.node.clone(),
+            election_timeout: params.consensus.election_timeout,
+            waiting: Vec::new(),
+            requests: Vec::new(),
+            last_grant: None,
+            acquired_at: None,
+            leader: None,
+        }
+    }
+
+    /// A client wants to restart this gateway, and gets its reply once that has the lease.
+    pub fn on_request(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication, request: RequestId) {
+        let has_lease =
+            self.acquired_at.is_some_and(|acquired_at| cx.now.mono < acquired_at + self.timeouts(RENEW_AFTER));
+        // Nobody relies on a gateway without a cluster.
+        if has_lease || region.group().is_none() {
+            return reply(cx, request, Reply::Done);
+        }
+        self.waiting.push((request, cx.now.mono));
+        self.tick(cx, region, replication);
+    }
+
+    /// Does the due work on restart leases. Called every second.
+    pub fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+        self.tick_own_lease(cx, region, replication);
+        if !region.is_leader() {
+            self.leader = None;
+            return;
+        }
+        self.grant_next(cx, region, replication);
+        // The leader need not wait to be notified of its own lease.
+        self.tick_own_lease(cx, region, replication);
+    }
+
+    fn publish(&self, cx: &mut Cx<'_>, replication: &mut Replication, lease: &Turn) {
+        if *lease != lease_of(replication, &self.me) {
+            replication.publish(cx, system::channel(system::TURN), Value::of(lease));
+        }
+    }
+
+    /// A multiple of the time after which a silent leader is replaced.
+    fn timeouts(&self, count: u32) -> Duration {
+        self.election_timeout * count
+    }
+
+    fn tick_own_lease(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+        let now = cx.now.mono;
+        let own = lease_of(replication, &self.me);
+        let valid = self.timeouts(EXPIRES_AFTER);
+        self.requests.retain(|(_, at)| now < *at + valid);
+        let given = region.leader().and_then(|leader| lease_of(replication, leader).given);
+        if given.is_some() && given != self.last_grant {
+            self.waiting.iter_mut().for_each(|(_, since)| *since = now);
+            self.last_grant.clone_from(&given);
+        }
+        let late = self.waiting.extract_if(.., |(_, since)| now >= *since + REQUEST_TIMEOUT).collect::<Vec<_>>();
+        late.into_iter().for_each(|(request, _)| refuse(cx, request, RefusedCommand::NoTurn));
+        if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + valid) {
+            // It is about to leave.
+            return;
+        }
+        if self.waiting.is_empty() {
+            // A gateway that has just restarted must first catch up with its peers.
+            let is_back = replication.converged().is_none_or(|part| part >= 1.0) && replication.start().is_some();
+            if own.asks.is_some() && is_back {
+                self.publish(cx, replication, &Turn { asks: None, ..own });
+            }
+            return;
+        }
+        let is_ours = |(to, number): &(NodeId, u32)| {
+            *to == self.me && self.requests.iter().any(|(requested, _)| requested == number)
+        };
+        if let Some((_, number)) = given.filter(is_ours) {
+            self.requests.clear();
+            self.acquired_at = Some(now);
+            // A newer number may be under way by now, and this one is what counts.
+            self.publish(cx, replication, &Turn { asks: Some(number), ..own });
+            return self.waiting.drain(..).for_each(|(request, _)| reply(cx, request, Reply::Done));
+        }
+        if self.requests.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEW_AFTER)) {
+            let number = cx.rng.bits() as u32;
+            self.requests.push((number, now));
+            self.publish(cx, replication, &Turn { asks: Some(number), ..own });
+        }
+    }
+
+    fn grant_next(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+        let now = cx.now.mono;
+        let members = replication.members_of_region(now);
+        let requesters = requesters(replication);
+        let Some(voters) = region.group().map(Group::voters) else { return };
+        let leader =
+            self.leader.get_or_insert_with(|| LeaderState { since: now, given: None, missing: BTreeMap::new() });
+        let is_alive = |node: &NodeId| members.iter().any(|member| member.alive && member.voter.node == *node);
+        // An offline requester may have a lease from an earlier leader.
+        let offline = voters.iter().map(|voter| &voter.node).chain(&requesters).filter(|node| !is_alive(node));
+        let offline = offline.map(|node| (node.clone(), leader.missing.get(node).copied().unwrap_or(now)));
+        leader.missing = offline.collect();
+        let since = leader.since;
+        let given = leader.given.clone();
+        let is_awaited = leader.missing.values().any(|since| now < *since + TURN_MAX);
+        let missing = voters.iter().filter(|voter| !is_alive(&voter.node)).count();
+        let own = lease_of(replication, &self.me);
+        if let Some((to, number, at)) = given {
+            // The gateway may have renewed its request before it saw the grant, which it can use while the first number
+            // is valid.
+            let asks = lease_of(replication, &to).asks;
+            let may_take = asks.is_some() && now < at + self.timeouts(EXPIRES_AFTER);
+            // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.
+            if now < at + TURN_MAX && (asks == Some(number) || may_take || !is_alive(&to)) {
+                return;
+            }
+            self.leader.as_mut().expect("set above").given = None;
+        }
+        let is_alone = members.len() == 1;
+        let may_grant = !is_awaited && (is_alone || now >= since + self.timeouts(FIRST_GRANT_AFTER));
+        // The remaining voters must form a majority. If they cannot even when all are alive, the order does not matter.
+        let leaves_quorum = |node: &NodeId| {
+            let alive = voters.len() - missing;
+            let votes = voters.iter().any(|voter| voter.node == *node);
+            missing == 0 || 2 * (alive - usize::from(votes)) > voters.len()
+        };
+        let candidates = members.iter().filter(|member| member.alive).map(|member| &member.voter.node);
+        let mut candidates: Vec<(bool, NodeId, u32)> = candidates
+            .filter(|node| may_grant && leaves_quorum(node))
+            .filter_map(|node| Some((*node == self.me, node.clone(), lease_of(replication, node).asks?)))
+            .collect();
+        // The leader comes last, so that it hands over once.
+        candidates.sort();
+        let next = candidates.into_iter().next().map(|(_, to, number)| (to, number));
+        if let Some((to, number)) = next.clone() {
+            self.leader.as_mut().expect("set above").given = Some((to, number, now));
+        }
+        if own.given != next {
+            self.publish(cx, replication, &Turn { given: next, ..own });
+        }
+    }
+}
+
+fn lease_of(replication: &Replication, node: &NodeId) -> Turn {
+    replication.replica().system(node).unwrap_or_default()
+}
+
+/// The gateways of this region that await or hold a restart lease.
+fn requesters(replication: &Replication) -> Vec<NodeId> {
+    let requesting = replication.replica().system_values::<Turn>().filter(|(_, lease)| lease.asks.is_some());
+    requesting.map(|(node, _)| node).filter(|node| replication.local_info_of(node).is_some()).cloned().collect()
+}

@@ -1,0 +1,220 @@
+//! A read-only view of the cluster, on which the components of a node base their decisions: leaders, regions, uplinks and
+//! which gateways run.
+
+use std::collections::BTreeMap;
+
+use crate::access::Access;
+use crate::consensus::Group;
+use crate::hierarchy::{Claim, Hierarchy};
+use crate::hlc::Hlc;
+use crate::id::{LinkId, NodeId, RegionId, Voter};
+use crate::node::region::Region;
+use crate::node::replication::Replication;
+use crate::params::Params;
+use crate::replica::Replica;
+use crate::roster::Setting;
+use crate::session::Sessions;
+use crate::state::entry::Entry;
+use crate::system::{self, UplinkReport};
+use crate::view::Liveness;
+
+/// Number of first regions to whose leaders all others keep a link, and which campaign first.
+const PREFERRED: usize = 3;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Topology<'a> {
+    pub(super) params: &'a Params,
+    pub(super) me: &'a Voter,
+    pub(super) access: &'a Access,
+    pub(super) sessions: &'a Sessions,
+    pub(super) replication: &'a Replication,
+    pub(super) region: &'a Region,
+    pub(super) hierarchy: Option<&'a Hierarchy>,
+}
+
+/// Like `Node::topology`, but borrows only these fields, so that a component can be borrowed mutably beside them.
+macro_rules! topology {
+    ($node:expr) => {
+        $crate::node::topology::Topology {
+            params: &$node.params,
+            me: &$node.me,
+            access: &$node.access,
+            sessions: &$node.sessions,
+            replication: &$node.replication,
+            region: &$node.region,
+            hierarchy: $node.hierarchy.as_ref(),
+        }
+    };
+}
+pub(super) use topology;
+
+impl<'a> Topology<'a> {
+    pub(super) fn replica(&self) -> &'a Replica {
+        self.replication.replica()
+    }
+
+    pub(super) fn group(&self) -> Option<&'a Group> {
+        self.region.group()
+    }
+
+    pub(super) fn top(&self) -> Option<&'a Group> {
+        self.hierarchy.map(Hierarchy::group)
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.region.is_leader()
+    }
+
+    /// True if the cluster has a top level, and no gateway of an older version as far as is known (H12).
+    pub(super) fn is_quiet(&self) -> bool {
+        self.hierarchy.is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
+    }
+
+    pub fn count_regions(&self) -> usize {
+        let header = self.top().map(|top| top.newest().header());
+        header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
+    }
+
+    /// The top-level leader, and its term.
+    pub(super) fn top_claim(&self) -> Option<Claim> {
+        let hierarchy = self.hierarchy?;
+        let top = hierarchy.group();
+        let claimed = hierarchy.regions().top_claim();
+        let followed = top.leader().map(|leader| Claim { term: top.hard().term, node: leader.clone() });
+        // A gateway that has lost its vote gets no heartbeats from later leaders.
+        let claimed =
+            claimed.filter(|claim| !top.is_voter() && followed.as_ref().is_none_or(|it| it.term < claim.term));
+        claimed.cloned().or(followed)
+    }
+
+    /// The leader of the top, as far as this node knows.
+    pub(super) fn top_leader(&self) -> Option<NodeId> {
+        self.top_claim().map(|claim| claim.node)
+    }
+
+    pub(super) fn leads_top(&self) -> bool {
+        self.hierarchy.is_some_and(|hierarchy| hierarchy.group().is_leader())
+    }
+
+    /// The first regions that vote, as many as are preferred.
+    pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
+        let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
+        let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));
+        let first: Vec<RegionId> = first.take(PREFERRED).cloned().collect();
+        if first.is_empty() { voters.regions().keys().take(PREFERRED).cloned().collect() } else { first }
+    }
+
+    /// Our region's rank among the voting regions.
+    pub(super) fn rank(&self) -> Option<usize> {
+        self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
+    }
+
+    pub(super) fn has_living_leader(&self, region: &RegionId) -> bool {
+        let leader = self.hierarchy.and_then(|hierarchy| hierarchy.regions().leader(region));
+        let is_alive = |node| matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect));
+        leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
+    }
+
+    /// The group that decides on rules. `None` while this node has not joined it.
+    pub(super) fn deciding_group(&self) -> Option<&'a Group> {
+        self.top().or_else(|| self.group().filter(|group| group.accepted().header().top.is_none()))
+    }
+
+    pub(super) fn is_running(&self, node: &NodeId) -> bool {
+        matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect))
+    }
+
+    pub(super) fn is_down(&self, node: &NodeId) -> bool {
+        *node != self.me.node && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
+    }
+
+    pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
+        let is_running = gateway.node == self.me.node
+            || matches!(self.replication.liveness_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
+        is_running
+            && self
+                .replication
+                .info_of(&gateway.node)
+                .is_some_and(|info| info.store == gateway.store && info.region == *region)
+    }
+
+    /// True if more than half of these voters are running in the region.
+    pub(super) fn has_majority(&self, region: &RegionId, voters: &[Voter]) -> bool {
+        2 * voters.iter().filter(|voter| self.runs_in(region, voter)).count() > voters.len()
+    }
+
+    pub(super) fn is_site(&self, region: &RegionId) -> bool {
+        self.access.roster().is_closed() && !self.params.initial_voters.contains_key(region)
+    }
+
+    pub(super) fn is_outpost(&self, node: &NodeId) -> bool {
+        self.access.roster().outposts().any(|outpost| outpost == node)
+    }
+
+    pub(super) fn sender_on(&self, link: LinkId) -> Option<Voter> {
+        self.sessions.peer_on(link).map(|peer| Voter { node: peer.node, store: peer.store })
+    }
+
+    pub(super) fn own_uplink(&self) -> Option<LinkId> {
+        self.replication.gossip().uplink_of(&self.params.region)
+    }
+
+    /// The gateways that a metered region may dial: the voters of the first regions.
+    pub(super) fn hubs(&self) -> Vec<NodeId> {
+        let Some(hierarchy) = self.hierarchy else { return Vec::new() };
+        let regions = self.preferred_regions();
+        let listed = hierarchy.group().voters();
+        let voters = |region| hierarchy.regions().voters(region).or_else(|| listed.regions().get(region));
+        regions.iter().filter_map(voters).flatten().map(|voter| voter.node.clone()).collect()
+    }
+
+    /// The hub that a live gateway has a link to, by its report.
+    pub(super) fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
+        let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
+        if !is_alive {
+            return None;
+        }
+        let report = entry.value.read::<UplinkReport>().ok()?;
+        if self.replication.info_of(node).is_some_and(|info| info.start == report.start) { report.hub } else { None }
+    }
+
+    /// For each metered region that has an uplink now, the gateway at its end and what that reports.
+    pub(super) fn uplinks(&self) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
+        let is_alive = |(hub, start): (NodeId, _)| {
+            let lives = hub == self.me.node || self.replication.liveness_of(&hub) == Some(Liveness::Alive);
+            self.replication.is_metered()
+                || (lives && self.replication.info_of(&hub).is_some_and(|info| info.start == start))
+        };
+        let uplink = |(node, entry): (&NodeId, &Entry)| {
+            let report = entry.value.read().ok()?;
+            if !self.hub_by(node, entry).is_some_and(is_alive) {
+                return None;
+            }
+            let region = self.replication.info_of(node)?.region;
+            Some((region, (node.clone(), report)))
+        };
+        self.replica().of_channel(system::UPLINK).filter_map(uplink).collect()
+    }
+
+    /// True if a region has no vote at the top, and its gateways say that they are metered.
+    pub(super) fn is_region_metered(&self, region: &RegionId) -> bool {
+        let Some(hierarchy) = self.hierarchy else { return false };
+        let Some(voters) = hierarchy.group().newest().header().metered.get(region) else { return false };
+        if hierarchy.regions().wants_metering(region) {
+            return true;
+        }
+        let infos = voters.iter().filter_map(|voter| self.replication.info_of(&voter.node));
+        let reported = infos.map(|info| info.metered.is_some()).max();
+        // Their entries expire when they are silent for long.
+        let roster = self.access.roster();
+        reported.or_else(|| roster.setting(Setting::Metered(region))).unwrap_or_else(|| roster.may_vote(region, false))
+    }
+
+    /// The gateway at our end of a metered region's uplink.
+    pub(super) fn uplink_end(&self, site: &RegionId) -> Option<NodeId> {
+        let is_metered = self.is_region_metered(site);
+        let is_own = *site == self.params.region;
+        let (holder, report) = (is_metered || is_own).then(|| self.uplinks().remove(site))??;
+        if is_own { Some(holder) } else { report.hub.map(|(hub, _)| hub) }
+    }
+}

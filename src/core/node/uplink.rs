@@ -1,0 +1,174 @@
+//! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M7 of the protocol page).
+
+use crate::cx::Cx;
+use crate::id::{GroupId, LinkId, NodeId};
+use crate::message::session::ErrorCode;
+use crate::message::uplink::{UplinkBatch, UplinkDigest};
+use crate::message::{GossipMessage, Message, UplinkMessage};
+use crate::node::Node;
+use crate::node::topology::{Topology, topology};
+use crate::notice::Notice;
+use crate::state::entry::Value;
+use crate::system;
+use crate::system::{Chains, UplinkReport};
+use crate::time::Mono;
+
+impl Node {
+    /// Decides whether our region is metered now (M1).
+    pub(super) fn tick_metering(&mut self, cx: &mut Cx<'_>) {
+        let is_metered = self.metering.is_metered(self.topology());
+        self.replication.set_metered(cx, is_metered, self.region.part());
+        // A site keeps no global ledger (H16), and none of its neighbours could fill a gap in it.
+        match is_metered.then(|| self.archive.drop_gaps(&GroupId::Top)).flatten() {
+            Some(Some(floor)) => drop(self.ledger_top.insert(GroupId::Top, floor)),
+            Some(None) => drop(self.ledger_top.remove(&GroupId::Top)),
+            None => {}
+        }
+    }
+
+    /// A peer has refused a message. A hub that knows no uplinks is of no use as one.
+    pub(super) fn on_error_of_hub(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
+        if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
+            self.metering.on_hub_outdated();
+            self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
+            self.tick_metering(cx);
+        }
+    }
+
+    /// Does what is due about uplinks: called every second, and when a link of a metered gateway comes or goes.
+    pub(super) fn tick_uplink(&mut self, cx: &mut Cx<'_>) {
+        self.tick_metering(cx);
+        if self.replication.is_metered() {
+            let is_wanted =
+                self.metering.wants_uplink(topology!(self), cx.now.mono) && !has_uplink_to_site(self.topology());
+            let hubs = self.topology().hubs();
+            self.replication.gossip_mut().want_uplink(cx, is_wanted, hubs);
+        }
+        if self.params.uplink.metered {
+            if let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono) {
+                self.replication.publish(cx, system::channel(system::UPLINK), Value::of(&report));
+            }
+            self.choose_host(cx);
+        }
+        for node in self.metering.take_suspects(topology!(self), cx.now.mono) {
+            self.replication.suspect(cx.now.mono, &node);
+        }
+    }
+
+    /// The gateways that may keep the history of a metered region's only gateway: its hub first (M6).
+    #[doc(hidden)]
+    pub fn hosts_of(&self, node: &NodeId) -> Vec<NodeId> {
+        let hub = self.replica().system(node).and_then(|report: UplinkReport| report.hub).map(|(hub, _)| hub);
+        let others = self.topology().hubs().into_iter().filter(|other| Some(other) != hub.as_ref());
+        hub.clone().into_iter().chain(others).collect()
+    }
+
+    /// Lets the hub keep our history while we are alone in the region (M6).
+    fn choose_host(&mut self, cx: &mut Cx<'_>) {
+        let is_alone = self.replication.members_at_home().all(|(node, info)| *node == self.me.node || info.left);
+        let host = if is_alone {
+            self.topology().own_uplink().and_then(|link| self.sessions.name_on(link)).cloned()
+        } else {
+            None
+        };
+        if self.history.as_mut().is_some_and(|history| history.set_host(cx, host)) {
+            self.send_chains_to_host(cx);
+            self.flush_uplink_soon();
+        }
+    }
+
+    /// Tells the host which blocks there are to fetch.
+    pub(super) fn send_chains_to_host(&mut self, cx: &mut Cx<'_>) {
+        let hosted = self.history.as_ref().filter(|history| history.host().is_some());
+        if let Some((history, link)) = hosted.zip(self.topology().own_uplink()) {
+            self.send_chains(cx, link, history.chains_of(&self.me.node));
+        }
+    }
+
+    fn send_chains(&mut self, cx: &mut Cx<'_>, link: LinkId, chains: Chains) {
+        let digest = UplinkDigest { entries: None, history: Some(chains) };
+        self.send_or_batch(cx, link, UplinkMessage::UplinkDigest(digest).into(), false);
+    }
+
+    /// Sends a message. On an uplink it goes with the next batch, which is due at once if it `is_urgent`.
+    pub(super) fn send_or_batch(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message, is_urgent: bool) {
+        let gossip = self.replication.gossip_mut();
+        if !gossip.is_uplink(link) {
+            return cx.send(link, message);
+        }
+        gossip.send_later(link, message);
+        if is_urgent {
+            gossip.flush_uplink_soon(link);
+        }
+    }
+
+    /// Sends what our region has collected for its hub now, if the uplink ends here.
+    pub(super) fn flush_uplink_soon(&mut self) {
+        if let Some(link) = self.topology().own_uplink() {
+            self.replication.gossip_mut().flush_uplink_soon(link);
+        }
+    }
+
+    /// Counts a frame that is sent on our uplink, and times the probes in it (E2).
+    #[inline]
+    pub(super) fn on_sent_metered(&mut self, now: Mono, link: LinkId, message: &Message) {
+        self.metering.count_frame(topology!(self), now, link, message);
+        if let (Message::Uplink(UplinkMessage::UplinkBatch(batch)), true) = (message, self.params.uplink.metered) {
+            let messages = batch.messages(self.params.frame_bytes_max).unwrap_or_default();
+            messages.iter().for_each(|message| self.probes.on_sent(now, link, message));
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn on_uplink_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: UplinkMessage) {
+        match message {
+            UplinkMessage::UplinkSync(sync) => self.replication.on_uplink_sync(cx, link, sync),
+            _ if !self.replication.gossip().is_uplink(link) => {}
+            UplinkMessage::UplinkBatch(batch) => self.on_batch(cx, link, &batch),
+            UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {
+                entries.into_iter().for_each(|theirs| self.replication.on_uplink_digest(cx, link, theirs));
+                history.into_iter().for_each(|chains| self.on_chains_of_site(cx, link, chains));
+            }
+        }
+    }
+
+    fn on_batch(&mut self, cx: &mut Cx<'_>, link: LinkId, batch: &UplinkBatch) {
+        let messages = match batch.messages(self.params.frame_bytes_max) {
+            Ok(messages) => messages,
+            Err(why) => return cx.notice(Notice::Rejected { link, why }),
+        };
+        for message in messages {
+            let Message::Gossip(mut message) = message else {
+                self.on_message(cx, link, message);
+                continue;
+            };
+            if self.access.is_outpost_on(link) {
+                self.verify_entries(cx, link, &mut message);
+            }
+            if let GossipMessage::SensorUpdate(update) = message {
+                self.replication.on_batched(cx, link, update);
+            }
+        }
+        self.replication.gossip_mut().on_batch_end(link, batch.poll);
+    }
+
+    /// A site's only gateway, or its host, reports how much of that gateway's history it stores.
+    fn on_chains_of_site(&mut self, cx: &mut Cx<'_>, link: LinkId, chains: Chains) {
+        let Some((peer, history)) = self.topology().sender_on(link).zip(self.history.as_mut()) else { return };
+        if history.host() == Some(&peer.node) {
+            history.on_chains(cx, &peer.node, &chains);
+        } else if !self.replication.is_metered() && history.on_guest(cx, peer.clone(), chains) {
+            let stored = history.chains_of(&peer.node);
+            self.send_chains(cx, link, stored);
+        }
+    }
+}
+
+/// True if our uplink leads to another site, whose address was only remembered. Nobody watches over such a link: if that
+/// gateway is removed, this site never learns of it.
+fn has_uplink_to_site(topology: Topology<'_>) -> bool {
+    let Some(peer) = topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)) else { return false };
+    let hubs = topology.preferred_regions();
+    let is_configured = peer.dialed.is_some_and(|addr| topology.params.bootstrap.contains(&addr));
+    !is_configured && !hubs.is_empty() && !hubs.contains(&peer.region)
+}

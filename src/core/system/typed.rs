@@ -1,0 +1,37 @@
+//! The system channel of each type of value.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::alarm::post::{AlarmConfig, Letters, Marks, ReceiverStates};
+use crate::ledger::rules_report::{self, RulesReport};
+use crate::system::{self, Chains, CheckpointRef, Health, LeaderClaim, NodeInfo, Turn, UplinkReport};
+
+/// A value that gateways publish on one fixed system channel. `Replica::system` reads it.
+pub trait SystemChannel: Serialize + DeserializeOwned {
+    const NAME: &'static str;
+}
+
+macro_rules! system_channels {
+    ($($value:ty => $name:expr,)*) => {
+        $(impl SystemChannel for $value {
+            const NAME: &'static str = $name;
+        })*
+    };
+}
+
+system_channels! {
+    AlarmConfig => system::ALARMS,
+    Chains => system::HISTORY,
+    CheckpointRef => system::CHECKPOINT,
+    Health => system::HEALTH,
+    LeaderClaim => system::LEADER,
+    Letters => system::TELL,
+    Marks => system::TOLD,
+    NodeInfo => system::NODE,
+    // A part of the report, which is cheaper to decode.
+    ReceiverStates => rules_report::CHANNEL,
+    RulesReport => rules_report::CHANNEL,
+    Turn => system::TURN,
+    UplinkReport => system::UPLINK,
+}
