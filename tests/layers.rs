@@ -12,7 +12,7 @@ type Layers = &'static [&'static [&'static str]];
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 const CORE: Layers = &[
-    &["time", "rng", "spelling", "base64_bytes", "id", "hlc", "reading", "pattern", "lookup", "vec_map", "lateness"],
+    &["base64_bytes", "hlc", "lookup", "lateness"],
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
@@ -21,6 +21,9 @@ const CORE: Layers = &[
     &["delivery", "coverage"],
     &["released"],
 ];
+
+/// The folders that group the core's modules. Their names are not part of paths.
+const CORE_FOLDERS: [&str; 4] = ["data", "interface", "protocol", "services"];
 
 /// The modules on the core's layers below this one are data, and may import their own layer.
 const CORE_MACHINES: usize = 3;
@@ -98,7 +101,7 @@ fn imports_of_runtime_shell_and_command_line_point_down_only() {
 #[test]
 fn modules_never_import_each_other_in_a_cycle() {
     let shell = ["api", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
-    let others = ["core", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
+    let others = ["values", "fusion", "core", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
     for folder in shell.map(|folder| format!("shell/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
         assert!(cycles.is_empty(), "{folder}: {cycles:#?}");
@@ -118,11 +121,11 @@ fn a_cycle_is_found_through_grouped_imports() {
 #[test]
 fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
     let src = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for folder in ["core", "sim"] {
+    for folder in ["values", "fusion", "core", "sim"] {
         for path in sources(&src.join(folder)) {
             let text = code(&path);
             // What is hashed has no order: it stands in one file, from which nobody can take it in any.
-            let hashed = path.ends_with("core/lookup.rs");
+            let hashed = path.ends_with("data/lookup.rs");
             let order = [
                 ".iter",
                 "into_iter",
@@ -176,8 +179,11 @@ fn imports(folder: &str) -> Imports {
     let mut imports = Imports::new();
     for path in sources(&root) {
         let inside = path.strip_prefix(&root).expect("it is inside");
-        let names: Vec<&str> =
+        let mut names: Vec<&str> =
             inside.iter().map(|name| name.to_str().expect("a name").trim_end_matches(".rs")).collect();
+        if folder == "core" && CORE_FOLDERS.contains(&names[0]) {
+            names.remove(0);
+        }
         if ["lib", "mod"].contains(&names[0]) || names.iter().any(|name| name.ends_with("tests")) {
             continue;
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::consensus::{Encoder, Group, Names};
 use crate::cx::Cx;
-use crate::fusion::params::Rules;
 use crate::id::NodeId;
 use crate::node::Node;
 use crate::replica::{Replica, Share};
@@ -34,7 +33,7 @@ pub mod fusion {
         pub use crate::fusion::diagnosis::{Observation as Heard, *};
     }
     pub mod robust {
-        pub use crate::fusion::first::estimate::{GATE, Location, location};
+        pub use crate::fusion::estimate::first::{GATE, Location, location};
         pub use crate::fusion::robust::*;
     }
 }
@@ -100,13 +99,6 @@ impl Group {
     /// Another name for [`Group::encode_state`].
     pub fn portray<N: Names>(&self, writes: &Writes, pen: &mut Encoder<'_, N>) {
         self.encode_state(writes, pen);
-    }
-}
-
-impl Rules {
-    /// The texts of [`Rules::warnings`].
-    pub fn doubts(&self) -> Vec<String> {
-        self.warnings().into_iter().map(|warning| warning.text).collect()
     }
 }
 

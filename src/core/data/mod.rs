@@ -1,0 +1,18 @@
+//! Data without protocol: entries, documents, alarms, the roster, and readings over time.
+
+pub mod base64_bytes;
+pub mod hlc;
+pub mod lookup;
+#[doc(hidden)]
+pub mod lateness;
+#[doc(hidden)]
+pub mod signature;
+pub mod voters;
+pub mod roster;
+pub mod state;
+pub mod fusion;
+pub mod alarm;
+pub mod ledger;
+pub mod system;
+pub mod replica;
+pub mod series;

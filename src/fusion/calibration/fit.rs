@@ -1,0 +1,315 @@
+//! Fits calibration records to a table of simultaneous values, against a reference or against the peers.
+//!
+//! The error of a fit is cross-validated: each half of the time is corrected with the fit of the other half.
+//!
+//! Invariant: no record has a larger cross-validated error than the raw values.
+
+use crate::calibration::Record;
+use crate::calibration::regression::{
+    Pair, changed_for, has_range, is_correlated, is_unrelated, moments, without_outliers,
+};
+use crate::circle::shortest;
+use crate::robust::median_of;
+use crate::units;
+
+/// A sensor needs so many values at the times of the reference or the peers.
+pub const ROWS_MIN: usize = 12;
+/// A sensor does not follow the others if it scatters so many times as much as they do.
+const ERRATIC: f64 = 4.0;
+/// A smaller part of the values is an error of arithmetic.
+const ROUNDING: f64 = 1e-9;
+/// The coarsest step in which sensors measure.
+const STEP_MAX: f64 = 1.0;
+/// Within so many kelvins, draughts and lag look like a thermometer's gain.
+const KELVINS_MIN: f64 = 3.0;
+/// A thermometer with another gain is in another place, and so is one that is this far off and not correlated.
+const THERMOMETER_GAINS: std::ops::RangeInclusive<f64> = 0.5..=2.0;
+const KELVINS_OFF_MAX: f64 = 10.0;
+/// A gain must bring the residuals down to this part of those of an offset.
+const GAIN_PAYS: f64 = 0.9;
+/// Errors that sensors do not show in the time of a fit make their later scatter so many times as large.
+const LATER: f64 = 2.0;
+
+/// Values of some sensors at the same times, in order of time and all in one unit.
+#[derive(Clone, Copy, Debug)]
+pub struct Table<'a> {
+    /// A column for each sensor, all of one length.
+    pub sensors: &'a [Vec<Option<f64>>],
+    /// The record that each has so far, if any. Against the peers, new records keep the level that these give.
+    pub records: &'a [Option<Record>],
+    /// The column of the reference; without it the sensors are fitted to their mean.
+    pub reference: Option<&'a [Option<f64>]>,
+    /// A full turn, if the values are angles. These get an offset and no gain.
+    pub turn: Option<f64>,
+    /// The unit of all values.
+    pub unit: Option<&'a str>,
+}
+
+/// The records for a table.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fit {
+    /// For each column.
+    pub sensors: Vec<Result<Fitted, Unfit>>,
+    /// Error of the sensors' mean against the reference, if there is one.
+    pub mean: Option<Errors>,
+}
+
+/// The record of one sensor.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Fitted {
+    /// The record.
+    pub record: Record,
+    /// Number of values that it was made with.
+    pub rows: usize,
+    /// Number of values that were left out as outliers.
+    pub outliers: usize,
+    /// What it corrects.
+    pub model: Model,
+    /// Its error against the reference or the peers.
+    pub errors: Errors,
+}
+
+/// What a record corrects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Model {
+    /// Nothing, since no correction was better than the raw values. It only has their uncertainties.
+    Unchanged,
+    /// An offset.
+    Offset,
+    /// An offset and a gain.
+    Gain,
+}
+
+/// Root mean square errors.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Errors {
+    /// Of the raw values.
+    pub raw: f64,
+    /// Of the corrected values, cross-validated.
+    pub corrected: f64,
+}
+
+/// Why a sensor gets no record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unfit {
+    /// It has too few values at the times of the reference or of its peers.
+    #[error("too few values to compare: {0} of the {ROWS_MIN} that are needed")]
+    TooFew(usize),
+    /// It is stuck, or measures something else.
+    #[error("it does not follow the values that it is compared with")]
+    Unrelated,
+    /// It was moved, repaired or has gone wrong in the period, so a record would not hold now.
+    #[error("its last {0} values contradict the earlier ones; choose a period without that change")]
+    Changed(usize),
+}
+
+type Column = Vec<Option<f64>>;
+
+/// Fits a record for each sensor.
+pub fn fit(table: &Table<'_>) -> Fit {
+    let target = table.reference.map_or_else(|| table.mean_of_peers(), <[_]>::to_vec);
+    let lines: Vec<Result<Line, Unfit>> = table.sensors.iter().map(|raw| table.line(raw, &target)).collect();
+    let fitted = || table.sensors.iter().zip(&lines).filter_map(|(raw, line)| Some((raw, line.as_ref().ok()?)));
+    // A sensor with a large error has a small weight in estimates, and none here.
+    let typical = median_of(fitted().map(|(_, line)| line.errors.corrected)).unwrap_or(0.0);
+    let rounding = ROUNDING * rms(&target).unwrap_or(0.0);
+    let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * typical + rounding).collect();
+    let mean = |of: fn(&Line) -> &Column| mean_of(&sound.iter().map(|(_, line)| of(line)).collect::<Vec<_>>());
+    let raw = mean(|l| &l.raw);
+    let validated = mean(|l| &l.validated);
+    let residual = mean(|l| &l.residual);
+    let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
+    let mean = if table.reference.is_some() { mean } else { None };
+    // A distance from a mean of n that includes the sensor itself is too small by the root of (n - 1) / n.
+    let unbiased = (sound.len() as f64 / (sound.len() as f64 - 1.0).max(1.0)).sqrt();
+    let scatter = |line: &Line| {
+        let apart: Column = line.residual.iter().zip(&residual).map(|(own, all)| Some((*own)? - (*all)?)).collect();
+        unbiased * rms(&apart).unwrap_or(line.errors.corrected)
+    };
+    // Weights from so short a period do not help, so no sensor counts as better than the median.
+    let least = median_of(sound.iter().map(|(_, line)| scatter(line))).unwrap_or(0.0);
+    let shared_before = || median_of(table.records.iter().flatten().filter_map(|record| record.shared_sigma));
+    let shared_sigma = if table.reference.is_some() { mean.map(|errors| errors.corrected) } else { shared_before() };
+    // One sensor has no scatter against its peers, nor have coarse ones that never differed: they keep their sigma.
+    let complete = |line: &Line| Fitted {
+        record: Record {
+            scatter: Some(LATER * scatter(line).max(least)).filter(|scatter| *scatter > rounding),
+            shared_sigma,
+            ..line.record
+        },
+        rows: line.raw.iter().flatten().count(),
+        outliers: line.outliers,
+        model: line.model,
+        errors: line.errors,
+    };
+    Fit { sensors: lines.iter().map(|line| line.as_ref().map(complete).map_err(|why| *why)).collect(), mean }
+}
+
+/// The fit of one sensor, with its errors at each time.
+struct Line {
+    record: Record,
+    model: Model,
+    outliers: usize,
+    errors: Errors,
+    /// Of the raw values.
+    raw: Column,
+    /// Corrected by the fit of all values.
+    residual: Column,
+    /// Corrected by the fit of the other half.
+    validated: Column,
+}
+
+impl Table<'_> {
+    fn line(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Result<Line, Unfit> {
+        let all = self.pairs(raw, target);
+        if all.len() < ROWS_MIN {
+            return Err(Unfit::TooFew(all.len()));
+        }
+        let pairs = without_outliers(&all, self.turn.is_some());
+        if pairs.len() < ROWS_MIN {
+            return Err(Unfit::TooFew(pairs.len()));
+        }
+        // A coarse sensor beside a steady reference may well hold its value, which is then no more than a step away.
+        if is_unrelated(&pairs, STEP_MAX) {
+            return Err(Unfit::Unrelated);
+        }
+        let line =
+            |model: Model| Line { outliers: all.len() - pairs.len(), ..self.validated(&pairs, raw.len(), model) };
+        let is_better_than_none = |line: &Line| line.errors.corrected < line.errors.raw;
+        let mut best = line(Model::Offset);
+        let kelvin = self.unit.and_then(units::find).and_then(|unit| unit.kelvin());
+        if self.turn.is_none() && has_range(&pairs, KELVINS_MIN * kelvin.unwrap_or(0.0)) {
+            let with_gain = line(Model::Gain);
+            let pays = rms(&with_gain.residual) < rms(&best.residual).map(|residual| GAIN_PAYS * residual);
+            if pays && is_better_than_none(&with_gain) {
+                best = with_gain;
+            }
+        }
+        if !is_better_than_none(&best) {
+            best = line(Model::Unchanged);
+        }
+        let is_sound = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
+        let is_elsewhere = kelvin.is_some_and(|kelvin| {
+            !THERMOMETER_GAINS.contains(&best.record.gain)
+                || best.errors.raw > KELVINS_OFF_MAX * kelvin && !is_correlated(&pairs)
+        });
+        if !is_sound || is_elsewhere {
+            return Err(Unfit::Unrelated);
+        }
+        changed_for(&all, &pairs, &best.record).map_or(Ok(best), |count| Err(Unfit::Changed(count)))
+    }
+
+    fn pairs(&self, raw: &[Option<f64>], target: &[Option<f64>]) -> Vec<Pair> {
+        let mut pairs: Vec<Pair> = Vec::new();
+        for (row, (raw, target)) in raw.iter().zip(target).enumerate() {
+            let Some((raw, target)) = raw.zip(*target) else { continue };
+            // Angles that are off by half a turn would average to nothing.
+            let first = pairs.first().map_or(0.0, |first| first.correction);
+            pairs.push(Pair { row, raw, correction: first + shortest(target - raw - first, self.turn) });
+        }
+        pairs
+    }
+
+    /// Fits one model, and finds its errors in a table of so many rows.
+    fn validated(&self, pairs: &[Pair], rows: usize, model: Model) -> Line {
+        let (early, late) = pairs.split_at(pairs.len() / 2);
+        let [record, of_early, of_late] = [pairs, early, late].map(|pairs| self.record(pairs, model));
+        let errors = |correct: &dyn Fn(&Pair) -> f64| {
+            let mut errors = vec![None; rows];
+            for pair in pairs {
+                errors[pair.row] = Some(shortest(correct(pair) - pair.raw - pair.correction, self.turn));
+            }
+            errors
+        };
+        let validated = errors(&|pair| if pair.row < late[0].row { of_late } else { of_early }.correct(pair.raw));
+        let raw = errors(&|pair| pair.raw);
+        let residual = errors(&|pair| record.correct(pair.raw));
+        let errors = Errors { raw: rms(&raw).unwrap_or(0.0), corrected: rms(&validated).unwrap_or(0.0) };
+        Line { record, model, outliers: 0, errors, raw, residual, validated }
+    }
+
+    fn record(&self, pairs: &[Pair], model: Model) -> Record {
+        let line = moments(pairs.iter().map(|pair| (pair.raw, pair.correction)));
+        let (offset, gain) = match model {
+            Model::Unchanged => (0.0, 1.0),
+            Model::Offset => (line.means().1, 1.0),
+            Model::Gain => (line.at(0.0), 1.0 + line.slope()),
+        };
+        let range = self.turn.is_none().then(|| ends(pairs.iter().map(|pair| pair.raw)));
+        Record { offset, gain, scatter: None, shared_sigma: None, range }
+    }
+
+    /// The mean of the sensors that follow each other, at each time at which two of them have a value. It stays the same
+    /// when one of them is missing, and its level is that of the calibrated ones, or else of all.
+    fn mean_of_peers(&self) -> Column {
+        let record = |sensor: usize| self.records.get(sensor).copied().flatten();
+        let corrected = |(sensor, raw): (usize, &Column)| {
+            raw.iter().map(|value| value.map(|x| record(sensor).map_or(x, |record| record.correct(x)))).collect()
+        };
+        let sensors: Vec<Column> = self.sensors.iter().enumerate().map(corrected).collect();
+        let rows = sensors.first().map_or(0, Vec::len);
+        let middle = |offsets: &[Option<f64>], of: fn(&[f64]) -> Option<f64>| -> Column {
+            let at = |row: usize| {
+                let values = sensors.iter().zip(offsets).filter_map(|(raw, offset)| Some(raw[row]? - (*offset)?));
+                let values: Vec<f64> = values.collect();
+                if values.len() <= 1 {
+                    return None;
+                }
+                let first = *values.first()?;
+                let apart: Vec<f64> = values.iter().map(|value| shortest(value - first, self.turn)).collect();
+                Some(first + of(&apart)?)
+            };
+            (0..rows).map(at).collect()
+        };
+        let median: fn(&[f64]) -> Option<f64> = |values| median_of(values.iter().copied());
+        let distances = |level: &Column| -> Vec<Vec<f64>> {
+            let apart = |(x, level): (&Option<f64>, &Option<f64>)| Some(shortest((*x)? - (*level)?, self.turn));
+            sensors.iter().map(|raw| raw.iter().zip(level).filter_map(apart).collect()).collect()
+        };
+        let level = middle(&vec![Some(0.0); self.sensors.len()], median);
+        let offsets: Column = distances(&level).iter().map(|all| median(all)).collect();
+        let mean: fn(&[f64]) -> Option<f64> = |values| average(values.iter().copied());
+        let deviation = |all: &Vec<f64>| {
+            let centre = mean(all)?;
+            Some(average(all.iter().map(|d| (d - centre) * (d - centre)))?.sqrt())
+        };
+        let scatters: Column = distances(&middle(&offsets, median)).iter().map(deviation).collect();
+        // Of two scatters in the middle the larger: a sensor that is the median has no distance from it.
+        let mut sorted: Vec<f64> = scatters.iter().flatten().copied().collect();
+        sorted.sort_unstable_by(f64::total_cmp);
+        let typical = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);
+        let follows = |(offset, scatter): (&Option<f64>, &Option<f64>)| {
+            if *scatter <= Some(ERRATIC * typical) { *offset } else { None }
+        };
+        let offsets: Column = offsets.iter().zip(&scatters).map(follows).collect();
+        let of_calibrated = offsets.iter().enumerate().filter_map(|(sensor, offset)| record(sensor).and(*offset));
+        let all = || level_of(&offsets.iter().flatten().copied().collect::<Vec<_>>());
+        let level = level_of(&of_calibrated.collect::<Vec<_>>()).or_else(all).unwrap_or(0.0);
+        middle(&offsets, mean).into_iter().map(|value| Some(value? + level)).collect()
+    }
+}
+
+/// The mean of some offsets, without those that are far from the others.
+fn level_of(offsets: &[f64]) -> Option<f64> {
+    let middle = median_of(offsets.iter().copied())?;
+    let typical = median_of(offsets.iter().map(|offset| (offset - middle).abs()))?;
+    average(offsets.iter().copied().filter(|offset| (offset - middle).abs() <= 2.0 * ERRATIC * typical))
+}
+
+fn mean_of(columns: &[&Column]) -> Column {
+    let rows = columns.first().map_or(0, |column| column.len());
+    (0..rows).map(|row| average(columns.iter().filter_map(|column| column[row]))).collect()
+}
+
+fn rms(column: &[Option<f64>]) -> Option<f64> {
+    average(column.iter().flatten().map(|error| error * error)).map(f64::sqrt)
+}
+
+fn average(values: impl Iterator<Item = f64>) -> Option<f64> {
+    let (sum, count) = values.fold((0.0, 0u32), |(sum, count), value| (sum + value, count + 1));
+    (count > 0).then(|| sum / f64::from(count))
+}
+
+fn ends(values: impl Iterator<Item = f64>) -> [f64; 2] {
+    values.fold([f64::INFINITY, f64::NEG_INFINITY], |[low, high], value| [low.min(value), high.max(value)])
+}

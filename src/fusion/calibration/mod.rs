@@ -1,0 +1,92 @@
+//! Calibration records: how a sensor's values are corrected before they are fused.
+//!
+//! A record is a set of keys of a sensor's rule, so documents carry it and readings stay raw. [`fit`] makes records.
+//!
+//! Invariant: nothing here changes a record. The numbers here belong to editions 3 and 4, and checkpoints are verified with them.
+
+pub mod date;
+pub mod fit;
+mod regression;
+
+use crate::edition::Edition;
+use crate::partial::Member;
+use crate::units::Conversion;
+
+/// A sensor's correction, in its own unit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Record {
+    /// Added after the gain.
+    pub offset: f64,
+    /// The factor.
+    pub gain: f64,
+    /// The standard uncertainty of a corrected value against its peers.
+    pub scatter: Option<f64>,
+    /// The standard uncertainty that corrected values have in common.
+    pub shared_sigma: Option<f64>,
+    /// The least and the greatest raw value that it was made with.
+    pub range: Option<[f64; 2]>,
+}
+
+/// The keys of a sensor's rule that are its record.
+pub const KEYS: [&str; 7] = ["offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
+/// The `origin` of the record that corrects nothing, with which those of a replaced sensor end.
+pub const REPLACED: &str = "sensor replaced";
+
+/// A variance has doubled at this many widths of the range from its middle.
+const DOUBLES_AT: f64 = 0.8;
+/// However narrow the range was, a gain is not taken to be wrong by more than this.
+const GAIN_ERROR_MAX: f64 = 0.25;
+/// The same for the gain that a sensor was made with, which an offset alone leaves as it is.
+const OWN_GAIN_ERROR_MAX: f64 = 0.05;
+
+impl Record {
+    /// A raw value, corrected.
+    pub fn correct(&self, raw: f64) -> f64 {
+        self.gain * raw + self.offset
+    }
+
+    /// The same for a sensor in another unit. `forward` converts to that unit, and `back` from it.
+    #[must_use]
+    pub fn converted(&self, forward: Conversion, back: Conversion) -> Self {
+        Self {
+            offset: forward.value(self.correct(back.value(0.0))),
+            gain: self.gain,
+            scatter: self.scatter.map(|sigma| forward.sigma(sigma)),
+            shared_sigma: self.shared_sigma.map(|sigma| forward.sigma(sigma)),
+            range: self.range.map(|range| range.map(|end| forward.value(end))),
+        }
+    }
+
+    /// Whether a raw value is so far from those that the record was made with that its variances have doubled.
+    pub fn is_extrapolated(&self, raw: f64) -> bool {
+        self.range.is_some_and(|[low, high]| (raw - (low + high) / 2.0).abs() > DOUBLES_AT * (high - low))
+    }
+
+    /// A member with the corrected `value`, and the uncertainties of that.
+    pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
+        let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
+        let scale = |sigma: f64| self.gain.abs() * sigma;
+        let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.grown(sigma, raw, edition));
+        Member {
+            value,
+            stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
+            sigma: self.scatter.map(at_value).or(member.sigma.map(scale)).map(|sigma| sigma.min(f64::MAX)),
+            step: member.step.map(|step| scale(step).min(f64::MAX)),
+            shared_sigma: self.shared_sigma.map(|sigma| at_value(sigma).min(f64::MAX)),
+            ..member
+        }
+    }
+
+    /// An uncertainty at a raw value: that of a fitted line grows with the distance from the middle of its data.
+    fn grown(&self, sigma: f64, raw: f64, edition: Edition) -> f64 {
+        let Some([low, high]) = self.range else { return sigma };
+        let is_offset = self.gain == 1.0 && edition >= Edition::DATED_RECORDS;
+        let gain_error = if is_offset { OWN_GAIN_ERROR_MAX } else { GAIN_ERROR_MAX };
+        let slope = (sigma / (DOUBLES_AT * (high - low))).min(gain_error * self.gain.abs());
+        let more = slope * (raw - (low + high) / 2.0);
+        (sigma * sigma + more * more).sqrt()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! What the pairs of a sensor's values and their targets prove: which of them are outliers, and whether there is a gain.
+//!
+//! Source: the median of slopes is that of Theil (1950) and Sen (1968).
+
+use crate::calibration::Record;
+use crate::moments::Moments;
+use crate::robust::{MAD_TO_SIGMA, median_of};
+
+/// A pair is an outlier at so many standard deviations from the robust line, ...
+const OUTLIER_SIGMAS: f64 = 6.0;
+/// ... if that is also this part of the targets' range.
+const OUTLIER_RANGE: f64 = 0.25;
+/// The robust line goes through about so many pairs.
+const SAMPLED: usize = 150;
+/// A gain needs a range of so many times the noise.
+const RANGE_TO_NOISE: f64 = 10.0;
+/// A sensor follows targets that vary if their correlation is at least this.
+const CORRELATION_MIN: f64 = 0.3;
+/// So many pairs in a row are a lasting change.
+const LASTING: usize = 3;
+
+/// A raw value, and what would have to be added to it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pair {
+    pub row: usize,
+    pub raw: f64,
+    pub correction: f64,
+}
+
+impl Pair {
+    fn target(&self) -> f64 {
+        self.raw + self.correction
+    }
+}
+
+/// Leaves out the pairs that are far from the line that most follow, as when a sensor was still warming up.
+pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
+    let sampled: Vec<&Pair> = pairs.iter().step_by(pairs.len().div_ceil(SAMPLED)).collect();
+    let slope = |a: &Pair, b: &Pair| (b.correction - a.correction) / (b.target() - a.target());
+    let slopes = sampled.iter().enumerate().flat_map(|(i, a)| sampled[..i].iter().map(|b| slope(a, b)));
+    let slope = if is_angle { 0.0 } else { median_of(slopes.filter(|slope| slope.is_finite())).unwrap_or(0.0) };
+    let intercept = |pair: &Pair| pair.correction - slope * pair.target();
+    let middle = median_of(pairs.iter().map(intercept)).unwrap_or(0.0);
+    let off = |pair: &Pair| (intercept(pair) - middle).abs();
+    let sigma = MAD_TO_SIGMA * median_of(pairs.iter().map(off)).unwrap_or(0.0);
+    let limit = (OUTLIER_SIGMAS * sigma).max(OUTLIER_RANGE * range(pairs.iter().map(Pair::target)));
+    pairs.iter().copied().filter(|pair| off(pair) <= limit).collect()
+}
+
+/// Whether the pairs can give a gain. Least squares shrinks the gain of values that vary by little more than their noise.
+pub(super) fn has_range(pairs: &[Pair], least_range: f64) -> bool {
+    let raw = || pairs.iter().map(|pair| pair.raw);
+    let line = moments(pairs.iter().map(|pair| (pair.target(), pair.raw)));
+    // Its own roughness includes quick true changes, and that of its residuals the noise of the target.
+    let noise = noise(raw()).min(noise(pairs.iter().map(|pair| pair.raw - line.at(pair.target()))));
+    let steps = pairs.windows(2).map(|two| (two[1].raw - two[0].raw).abs()).filter(|step| *step > 0.0);
+    let step = steps.fold(f64::INFINITY, f64::min);
+    range(raw()) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
+}
+
+/// Whether the sensor or its targets vary by more than `least_range` and their noise, and the other does not go along; or
+/// the sensor holds one value, far from its targets.
+pub(super) fn is_unrelated(pairs: &[Pair], least_range: f64) -> bool {
+    let varies = |of: fn(&Pair) -> f64| {
+        range(pairs.iter().map(of)) > least_range.max(RANGE_TO_NOISE * noise(pairs.iter().map(of)))
+    };
+    let is_far = pairs[0].correction.abs() > 2.0 * least_range || range(pairs.iter().map(Pair::target)) > least_range;
+    let is_stuck = is_far && pairs.iter().all(|pair| pair.raw == pairs[0].raw);
+    !is_correlated(pairs) && (is_stuck || varies(Pair::target) || varies(|pair| pair.raw))
+}
+
+pub(super) fn is_correlated(pairs: &[Pair]) -> bool {
+    moments(pairs.iter().map(|pair| (pair.raw, pair.target()))).correlation() >= CORRELATION_MIN
+}
+
+/// How many of the newest pairs contradict a record, if those are enough for a lasting change. They are outliers, or far
+/// from the others and better without the record. `retained` are those of `all` that it was fitted to.
+pub(super) fn changed_for(all: &[Pair], retained: &[Pair], record: &Record) -> Option<usize> {
+    let residual = |pair: &Pair| record.correct(pair.raw) - pair.target();
+    let middle = median_of(retained.iter().map(residual))?;
+    let off = |pair: &Pair| (residual(pair) - middle).abs();
+    let limit = OUTLIER_SIGMAS * MAD_TO_SIGMA * median_of(retained.iter().map(off))?;
+    let last_kept = retained.last()?.row;
+    let is_harmed = |pair: &Pair| off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
+    let count = all.iter().rev().take_while(|pair| pair.row > last_kept || is_harmed(pair)).count();
+    (count >= LASTING).then_some(count)
+}
+
+pub(super) fn moments(pairs: impl Iterator<Item = (f64, f64)>) -> Moments {
+    let mut moments = Moments::default();
+    pairs.for_each(|(x, y)| moments.add(x, y));
+    moments
+}
+
+/// The range of some values, without the lowest and the highest twentieth.
+fn range(values: impl Iterator<Item = f64>) -> f64 {
+    let mut sorted: Vec<f64> = values.collect();
+    sorted.sort_unstable_by(f64::total_cmp);
+    let cut = sorted.len() / 20;
+    sorted[sorted.len() - 1 - cut] - sorted[cut]
+}
+
+/// The standard deviation of white noise that has the same second differences as these values.
+fn noise(values: impl Iterator<Item = f64>) -> f64 {
+    let values: Vec<f64> = values.collect();
+    let second = values.windows(3).map(|three| (three[0] - 2.0 * three[1] + three[2]).abs());
+    MAD_TO_SIGMA * median_of(second).unwrap_or(0.0) / 6f64.sqrt()
+}

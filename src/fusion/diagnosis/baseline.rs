@@ -1,0 +1,250 @@
+//! The baseline of a sensor, which is its usual offset from its peers, and the rule by which it drifts.
+//!
+//! A sensor drifts when its hourly distance from the peers stays beyond a limit around the offset.
+//!
+//! Invariant: a complete baseline never changes, so it cannot absorb a drift.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::diagnosis::Peers;
+use crate::moments::Moments;
+use sensorctl_values::time::Wall;
+
+/// Averages in `drift_after`: one an hour by default. A day is twice that, and a baseline takes two days.
+pub const AVERAGES: u32 = 12;
+/// No difference counts within so many times a sensor's uncertainty, or the scatter of its peers.
+pub const SIGMAS: f64 = 3.0;
+/// The limit is at least so many times the scatter of the sensor's distance.
+const SCATTERS: f64 = 4.0;
+/// A sensor that is beyond the limit is back within this part of it.
+const BACK: f64 = 0.7;
+/// A change is a step if it varies by less than this part of its size.
+const FLAT: f64 = 0.3;
+/// A sensor follows its peers if its distance varies by less than this part of what their level does.
+const FOLLOWS: f64 = 0.5;
+
+/// What is known of a sensor beforehand.
+#[derive(Clone, Copy, Debug)]
+pub struct Tolerance {
+    /// Its standard uncertainty; 0 if unknown.
+    pub sigma: f64,
+    /// The step in which it measures; 0 if unknown.
+    pub step: f64,
+    /// How far its place may differ, as a standard deviation.
+    pub spread: f64,
+    /// `drift_after`, in milliseconds.
+    pub drift_after_ms: u64,
+    /// False for a reference, for one of a pair, and for quantities that differ for days without a fault.
+    pub can_drift: bool,
+    /// A full turn, if the values are angles.
+    pub turn: Option<f64>,
+}
+
+/// Learns the baseline of one sensor, and watches its distance from the peers.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Tracker {
+    /// The averages of the peers' level and of the distance that make the baseline.
+    learned: Moments,
+    /// While that is incomplete: the averages since the sensor left it. They are learned if it comes back.
+    pending: Moments,
+    /// The average that is being made, with the sum of the peers' scatter, and when it began.
+    current: Moments,
+    scatters: f64,
+    began: Option<Wall>,
+    /// The latest average of the distance, and the limit that applied to it.
+    distance: f64,
+    limit: f64,
+    /// For how many averages it has been beyond the limit, less those within; negative below.
+    beyond: f64,
+    drifts_since: Option<Wall>,
+}
+
+/// A baseline, and where its sensor is now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Baseline {
+    /// The usual distance from the peers.
+    pub offset: f64,
+    /// The latest average of the distance.
+    pub distance: f64,
+    /// How far that may be from `offset`; of a sensor that drifts, how near it must come again.
+    pub limit: f64,
+    /// The range of the peers' level in which the offset was learned.
+    pub levels: [f64; 2],
+    /// Whether nothing more is learned.
+    pub is_complete: bool,
+    /// The scatter of the distance, if the sensor is known to follow its peers.
+    pub(super) following: Option<f64>,
+    /// Since when it is beyond the limit, if that is a drift.
+    pub(super) drifts_since: Option<Wall>,
+}
+
+impl Tracker {
+    /// From the half-hourly values and distances that earlier versions have stored.
+    pub fn migrated(line: &Moments, drifts_since: Option<Wall>) -> Self {
+        let beyond = if drifts_since.is_some() { f64::from(AVERAGES) / 2.0 } else { 0.0 };
+        let learned = line.shifted(-line.means().1);
+        Self { learned, beyond, drifts_since, ..Self::default() }
+    }
+
+    /// The usual distance from the peers.
+    pub fn offset(&self) -> f64 {
+        if self.learned.count() > 0 { self.learned.means().1 } else { self.current.means().1 }
+    }
+
+    /// The standard deviation of the learned distances.
+    pub fn scatter(&self) -> f64 {
+        self.learned.deviations().1
+    }
+
+    pub fn drifts(&self) -> bool {
+        self.drifts_since.is_some()
+    }
+
+    /// What it has learned and found. Of angles, `turn` is a full turn.
+    pub fn baseline(&self, turn: Option<f64>) -> Baseline {
+        let Self { distance, limit, drifts_since, .. } = *self;
+        let level_varies = turn.map_or(self.learned.deviations().0, |turn| turn / 8.0);
+        let follows = self.learned.count() >= AVERAGES && self.scatter() < FOLLOWS * level_varies;
+        Baseline {
+            offset: self.offset(),
+            distance,
+            limit: if self.drifts() { BACK * limit } else { limit },
+            levels: self.levels(),
+            is_complete: self.is_complete(),
+            following: follows.then(|| self.scatter()),
+            drifts_since,
+        }
+    }
+
+    /// Takes a distance from the peers.
+    pub fn next(&mut self, at: Wall, distance: f64, peers: Peers, tolerance: &Tolerance) {
+        // The distance of an angle does not depend on where it points.
+        self.current.add(if tolerance.turn.is_some() { 0.0 } else { peers.value }, distance);
+        self.scatters += peers.sigma;
+        // A clock that was set back must not stop the averages.
+        let began = self.began.map_or(at, |began| began.min(at));
+        let average_ms = (tolerance.drift_after_ms / u64::from(AVERAGES)).max(1);
+        let passed = at.millis_after(began).unsigned_abs() / average_ms;
+        self.began = Some(began + Duration::from_millis(passed * average_ms));
+        if self.limit == 0.0 {
+            self.distance = distance;
+        }
+        if passed == 0 {
+            return;
+        }
+        let average = std::mem::take(&mut self.current);
+        let sigma = std::mem::take(&mut self.scatters) / f64::from(average.count());
+        let (level, distance) = average.means();
+        if self.learned.count() == 0 {
+            return self.learned.add(level, distance);
+        }
+        self.distance = distance;
+        self.limit = self.limit_at(Peers { value: level, sigma }, tolerance);
+        // One reading after a long silence is not enough.
+        self.count_beyond(passed.min(u64::from(AVERAGES) / 4) as f64, level, tolerance);
+        if self.beyond == 0.0 && self.drifts_since.take().is_some() {
+            self.pending = Moments::default();
+        }
+        if !self.is_complete() && !self.drifts() {
+            self.learn(level, tolerance);
+        }
+        if !self.drifts() && self.beyond.abs() >= self.averages_needed(tolerance) {
+            let lasted_ms = (self.beyond.abs() as u64 * average_ms).min(at.as_millis());
+            self.drifts_since = Some(at - Duration::from_millis(lasted_ms));
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.learned.count() >= 4 * AVERAGES
+    }
+
+    /// The range of evenly spread levels with the mean and the deviation of the learned ones.
+    fn levels(&self) -> [f64; 2] {
+        [-1.0, 1.0].map(|side| self.learned.means().0 + side * 3f64.sqrt() * self.learned.deviations().0)
+    }
+
+    /// How far a level is outside the learned ones.
+    fn outside(&self, level: f64) -> f64 {
+        let [low, high] = self.levels();
+        (low - level).max(level - high).max(0.0)
+    }
+
+    /// Outside the learned levels the offset is not known. The limit grows there as fast as the distance has varied with
+    /// the level, and at most as fast as the level.
+    fn limit_at(&self, peers: Peers, tolerance: &Tolerance) -> f64 {
+        let growth = (self.scatter() / self.learned.deviations().0).min(1.0);
+        tolerance.least().max(SCATTERS * self.scatter()).max(SIGMAS * peers.sigma) + growth * self.outside(peers.value)
+    }
+
+    fn count_beyond(&mut self, passed: f64, level: f64, tolerance: &Tolerance) {
+        let off = self.distance - self.offset();
+        let limit = if off * self.beyond > 0.0 { BACK * self.limit } else { self.limit };
+        // Differences between places, and errors of gain, may vanish in another season.
+        let may_vanish = tolerance.spread > 0.0 || self.outside(level) > self.learned.deviations().0;
+        let has_passed_them = self.distance * self.offset().signum() < -limit;
+        let is_nearer = may_vanish && self.distance.abs() < self.offset().abs() && !has_passed_them;
+        let is_beyond = tolerance.can_drift && off.abs() > limit && !is_nearer;
+        self.beyond = if is_beyond && self.drifts() {
+            tolerance.averages_needed().copysign(off)
+        } else if is_beyond {
+            self.beyond + passed.copysign(off)
+        } else {
+            (self.beyond.abs() - passed).max(0.0).copysign(self.beyond)
+        };
+    }
+
+    /// Withholds the averages in which the sensor is on one side of the baseline, so that an early fault does not
+    /// become part of it.
+    fn learn(&mut self, level: f64, tolerance: &Tolerance) {
+        let off = self.distance - self.offset();
+        let has_crossed = self.pending.count() > 0 && off * (self.pending.means().1 - self.offset()) < 0.0;
+        let is_near = off.abs() <= tolerance.least().max(SIGMAS * self.scatter());
+        // Without a sigma, the first averages tell what is near.
+        let is_first = tolerance.sigma == 0.0 && self.learned.count() < AVERAGES / 2;
+        let is_harmless = self.beyond == 0.0 && self.pending.count() >= AVERAGES;
+        self.pending.add(level, self.distance);
+        if is_near || has_crossed || is_first || is_harmless {
+            self.learned.merge(&std::mem::take(&mut self.pending));
+            self.beyond = 0.0;
+        }
+    }
+
+    /// Until the baseline is complete, a change may be part of the sensor's day: it must be a step, or last for all of it.
+    fn averages_needed(&self, tolerance: &Tolerance) -> f64 {
+        if self.is_complete() {
+            return tolerance.averages_needed();
+        }
+        let is_step = self.pending.deviations().1 < FLAT * (self.pending.means().1 - self.offset()).abs();
+        f64::from(if is_step { AVERAGES } else { 2 * AVERAGES })
+    }
+}
+
+impl Baseline {
+    /// The same in another unit, to which `convert` takes a value.
+    pub(super) fn converted(self, convert: impl Fn(f64) -> f64) -> Self {
+        let scale = convert(1.0) - convert(0.0);
+        Self {
+            offset: scale * self.offset,
+            distance: scale * self.distance,
+            limit: scale.abs() * self.limit,
+            levels: self.levels.map(convert),
+            following: self.following.map(|scatter| scale.abs() * scatter),
+            ..self
+        }
+    }
+}
+
+impl Tolerance {
+    /// No smaller change of a distance is a fault.
+    fn least(&self) -> f64 {
+        let sigma = self.sigma.max(self.step / 2.0);
+        SIGMAS * (sigma * sigma + self.spread * self.spread).sqrt()
+    }
+
+    /// Where places differ, the sun may shine on one of them for longer.
+    fn averages_needed(&self) -> f64 {
+        f64::from(if self.spread > 0.0 { AVERAGES } else { AVERAGES / 2 })
+    }
+}

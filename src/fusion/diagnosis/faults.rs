@@ -1,0 +1,103 @@
+//! Faults and their confidence scores, which evidence raises and clean readings lower.
+
+use serde::{Deserialize, Serialize};
+
+use crate::diagnosis::MEMORY;
+use sensorctl_values::reading::is_statistical_mark;
+use sensorctl_values::time::Wall;
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Fault {
+    /// An impossible value, or a sentinel for "nothing measured".
+    Range,
+    /// The same value again and again, while its peers move.
+    Stuck,
+    /// Jumps away and returns immediately.
+    Spike,
+    /// Scatters far more than it used to and than it claims to.
+    Noise,
+    /// Has moved away from its peers.
+    Drift,
+    /// No longer reports.
+    Silent,
+    /// Its battery is low, so its readings will soon be wrong.
+    Battery,
+}
+
+impl Fault {
+    /// All kinds.
+    pub const ALL: [Self; 7] =
+        [Self::Range, Self::Stuck, Self::Spike, Self::Noise, Self::Drift, Self::Silent, Self::Battery];
+
+    /// Whether readings with this mark keep their value.
+    pub(super) fn is_statistical(self) -> bool {
+        is_statistical_mark(self.as_str())
+    }
+
+    /// The word used in JSON, in notes and on the screen.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Range => "range",
+            Self::Stuck => "stuck",
+            Self::Spike => "spike",
+            Self::Noise => "noise",
+            Self::Drift => "drift",
+            Self::Silent => "silent",
+            Self::Battery => "battery",
+        }
+    }
+}
+
+/// A fault becomes active at this score.
+pub const CONDEMNED: f64 = 0.5;
+/// A fault clears below this score.
+pub const ABSOLVED: f64 = 0.1;
+
+/// The score of each kind of fault, from 0 to 1, and since when it is active.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Scores {
+    scores: [f32; Fault::ALL.len()],
+    /// Meaningless for an inactive fault.
+    since: [Wall; Fault::ALL.len()],
+    /// A bit for each active fault.
+    standing: u8,
+}
+
+impl Scores {
+    /// The score of a fault.
+    pub fn of(&self, fault: Fault) -> f64 {
+        f64::from(self.scores[fault as usize])
+    }
+
+    /// The wanted active fault, with its score and start. A statistical fault never hides another.
+    pub fn standing(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
+        let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
+        let fault = stands
+            .max_by(|a, b| b.is_statistical().cmp(&a.is_statistical()).then(self.of(*a).total_cmp(&self.of(*b))))?;
+        Some((fault, self.of(fault), self.since[fault as usize]))
+    }
+
+    /// Whether a fault is active.
+    pub fn stands(&self, fault: Fault) -> bool {
+        self.standing & (1 << fault as u8) != 0
+    }
+
+    /// Moves a score towards 1 or 0.
+    pub fn weigh(&mut self, fault: Fault, evidence: bool, at: Wall) {
+        let score = self.of(fault);
+        self.set(fault, score + (f64::from(u8::from(evidence)) - score) / f64::from(MEMORY), at);
+    }
+
+    /// Sets a score.
+    pub fn set(&mut self, fault: Fault, score: f64, at: Wall) {
+        self.scores[fault as usize] = score as f32;
+        if score >= CONDEMNED && !self.stands(fault) {
+            self.since[fault as usize] = at;
+            self.standing |= 1 << fault as u8;
+        } else if score < ABSOLVED {
+            self.standing &= !(1 << fault as u8);
+        }
+    }
+}

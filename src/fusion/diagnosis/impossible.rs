@@ -1,0 +1,137 @@
+//! Values that no sensor can have measured: physically impossible ones, and devices' sentinels for "nothing measured".
+//!
+//! A number such as 85 °C or 32767 can be a true value too. It is one if the sensor was near it before.
+
+use crate::diagnosis::nature::Nature;
+
+/// Why a value is impossible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impossible {
+    /// Colder than absolute zero.
+    BelowAbsoluteZero,
+    /// Relative humidity below 0 or above 100% by more than sensors are off.
+    Humidity,
+    /// An angle of more than a turn either way.
+    Angle,
+    /// A sentinel for "nothing measured", and the device that uses it.
+    NothingMeasured(&'static str),
+}
+
+/// Slightly inaccurate humidity sensors read below 0 in dry air, or above 100 in fog.
+const HUMIDITY: std::ops::RangeInclusive<f64> = -5.0..=110.0;
+const ABSOLUTE_ZERO: f64 = -273.15;
+/// A sensor that was within this part of such a number may well reach it.
+const NEAR: f64 = 0.05;
+
+/// Why `value` is impossible, if it is. `believed` is the last accepted value, if any.
+pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Impossible> {
+    let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
+    let jumped = believed.is_some_and(far);
+    if (jumped || believed.is_none())
+        && let Some(who) = nothing_measured(value, nature, jumped)
+    {
+        return Some(Impossible::NothingMeasured(who));
+    }
+    match nature {
+        Nature::Temperature(to_celsius) if to_celsius.value(value) < ABSOLUTE_ZERO - 1e-6 => {
+            Some(Impossible::BelowAbsoluteZero)
+        }
+        Nature::Humidity if !HUMIDITY.contains(&value) => Some(Impossible::Humidity),
+        Nature::Direction { turn } if value.abs() > turn => Some(Impossible::Angle),
+        _ => None,
+    }
+}
+
+/// The device that writes this number when it has measured nothing, if there is one.
+#[inline(never)]
+fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static str> {
+    match nature {
+        Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
+            .or(register(value))
+            .or(missing(value).filter(|_| outside(value, -99.0))),
+        // 99.9 is the end of the scale of a DHT22, and 99 that of many displays.
+        Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
+        // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
+        Nature::Steady => register(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
+        Nature::Ambient | Nature::Jumps { signed: false } => {
+            if value < 0.0 {
+                register(value).or(missing(value))
+            } else {
+                None
+            }
+        }
+        Nature::Jumps { signed: true } => {
+            if value.abs() > 1e9 {
+                register(value)
+            } else {
+                None
+            }
+        }
+        Nature::Direction { .. } => None,
+    }
+}
+
+/// Sentinel values of thermometers, in °C.
+fn thermometer(celsius: f64) -> Option<&'static str> {
+    // DallasTemperature.h 4.0.5: DEVICE_DISCONNECTED_C is -127, its other faults are -251 to -254. DS18B20 data sheet:
+    // the power-on reset value of the temperature register is +85 °C.
+    match () {
+        () if is(celsius, -127.0) => Some("a DS18B20 that does not answer"),
+        () if is(celsius, 85.0) => Some("a DS18B20 that was just switched on"),
+        () if [-251.0, -252.0, -253.0, -254.0].iter().any(|fault| is(celsius, *fault)) => {
+            Some("a DS18B20 with a fault")
+        }
+        () => None,
+    }
+}
+
+/// Sentinel values of registers.
+fn register(value: f64) -> Option<&'static str> {
+    // Vaisala HMW90 user's guide, table 41: 0x8000 is "not available", 0x7FFF "32767 or larger". Zigbee: 0x8000 is an
+    // invalid temperature, 0xFFFF an invalid humidity. SunSpec: 0x8000, 0xFFFF, 0x80000000 and 0xFFFFFFFF are "not
+    // implemented". Most devices put one or two digits behind the point.
+    const SHORT: [f64; 3] = [32_767.0, -32_768.0, 65_535.0];
+    const LONG: [f64; 3] = [2_147_483_647.0, -2_147_483_648.0, 4_294_967_295.0];
+    match () {
+        () if SHORT.iter().any(|full| [1.0, 10.0, 100.0].iter().any(|scale| is(value, full / scale))) => {
+            Some("a 16-bit register without a value")
+        }
+        () if LONG.iter().any(|full| is(value, *full)) => Some("a 32-bit register without a value"),
+        () => None,
+    }
+}
+
+/// Missing-value sentinels of loggers and files.
+fn missing(value: f64) -> Option<&'static str> {
+    // Campbell CR300 manual, 17.2: NAN of type FP2 appears as -7999; -6999 is that of their older loggers. Onset, tech
+    // note on -888.88: the logger gets no answer from the sensor. EBAS data submission manual: a missing value is all
+    // nines; so do weather services, and Vaisala with -999.
+    match () {
+        () if is(value, -7999.0) || is(value, -6999.0) => Some("a Campbell logger without a value"),
+        () if is(value, -888.88) || is(value, -888.888) => Some("a HOBO logger whose sensor does not answer"),
+        () if is_nines(value.abs()) => Some("a missing value"),
+        () => None,
+    }
+}
+
+/// Whether all digits of a number are nines, two at least before the point and two at most behind it.
+fn is_nines(value: f64) -> bool {
+    let mut nines = 99.0;
+    while nines < 1e10 {
+        if is(value, nines) || is(value, nines + 0.9) || is(value, nines + 0.99) {
+            return true;
+        }
+        nines = nines * 10.0 + 9.0;
+    }
+    false
+}
+
+/// Whether a value is not between `least` and a thousand.
+fn outside(value: f64, least: f64) -> bool {
+    value <= least || value >= 999.0
+}
+
+/// Equal within `f32` precision.
+fn is(value: f64, number: f64) -> bool {
+    (value - number).abs() <= 1e-6 * number.abs()
+}

@@ -1,0 +1,126 @@
+//! Spikes: a sensor's value jumps and returns immediately.
+//!
+//! A steady rise is predicted from its slope. A switched load returns to known levels and stays there. Neither is a
+//! fault: only jumps that last one or two readings are.
+
+use crate::diagnosis::pace::Passed;
+use crate::diagnosis::{CONFIRMED, RECENT};
+
+/// After a gap of this many typical reading intervals, any value is accepted.
+const LONG_SILENCE: f64 = 20.0;
+
+/// A sensor's recent levels, and how its jumps ended.
+#[derive(Clone, Copy, Debug)]
+pub struct Jumps {
+    /// The last accepted value.
+    level: f64,
+    /// By how much it had changed from the one before.
+    slope: f64,
+    /// The level before the last accepted jump.
+    other: f64,
+    /// The last suspect value.
+    doubted: f64,
+    /// Number of consecutive suspect readings.
+    doubts: u8,
+    /// Readings since the last accepted jump.
+    stayed: u8,
+    /// Fraction of jumps that returned immediately.
+    spikes: f32,
+}
+
+/// How a reading relates to the previous ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// As was to be expected.
+    Usual,
+    /// A plausible jump: to a known level, or to the level of the previous reading.
+    Switched,
+    /// An unexplained jump.
+    Suspect,
+}
+
+impl Jumps {
+    /// Starts from a sensor's first reading.
+    pub fn new(value: f64) -> Self {
+        Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: CONFIRMED, spikes: 0.6 }
+    }
+
+    /// The last accepted value.
+    pub fn level(&self) -> f64 {
+        self.level
+    }
+
+    /// Whether this value was just flagged as suspect.
+    pub fn doubts(&self, value: f64) -> bool {
+        self.doubts > 0 && value == self.doubted
+    }
+
+    /// The size of the last jump, if it is suspect.
+    pub fn suspect_by(&self) -> Option<f64> {
+        (self.doubts > 0).then_some(self.doubted - self.level)
+    }
+
+    /// Accepts the suspect value as the new level.
+    pub fn believe(&mut self) {
+        if self.doubts > 0 {
+            *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: CONFIRMED, ..*self };
+        }
+    }
+
+    /// Classifies a value; `typical` is its allowed distance from the prediction. Also returns how many readings were
+    /// spikes, which is known once the sensor has returned.
+    pub fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
+        let typical = typical * passed.turns.sqrt();
+        let near = |a: f64, b: f64| (a - b).abs() <= typical;
+        // The prediction covers no change, the same slope, and up to twice that slope.
+        let foretold = |from: f64, slope: f64| {
+            let ahead = 2.0 * slope * passed.turns;
+            value >= from + ahead.min(0.0) - typical && value <= from + ahead.max(0.0) + typical
+        };
+        if foretold(self.level, self.slope) || passed.turns > LONG_SILENCE {
+            let back = std::mem::take(&mut self.doubts);
+            if back > 0 {
+                self.learn(true);
+            }
+            self.stay();
+            self.slope = if back > 0 { 0.0 } else { (value - self.level) / passed.turns };
+            self.level = value;
+            return (Step::Usual, back);
+        }
+        let known = near(value, self.other) && self.other != self.level;
+        let again = self.doubts > 0 && foretold(self.doubted, self.doubted - self.level);
+        // If a sensor's jumps are mostly spikes, a new jump is suspect even if it goes to a known level.
+        let known_well = known && (self.spikes < 0.5 || self.stayed < CONFIRMED);
+        let believed = again || known_well || self.doubts + 1 >= CONFIRMED;
+        if !believed {
+            self.doubts += 1;
+            self.doubted = value;
+            return (Step::Suspect, 0);
+        }
+        // Back from a level that lasted only one or two readings.
+        let back = if known && self.stayed < CONFIRMED { self.stayed } else { 0 };
+        if back > 0 {
+            self.learn(true);
+        }
+        self.other = self.level;
+        self.slope = if again { value - self.doubted } else { 0.0 };
+        self.level = value;
+        self.stayed = if back > 0 { CONFIRMED } else { 1 + self.doubts };
+        self.doubts = 0;
+        (Step::Switched, back)
+    }
+
+    /// A reading more at the same level.
+    fn stay(&mut self) {
+        if self.stayed < CONFIRMED {
+            self.stayed += 1;
+            if self.stayed == CONFIRMED {
+                self.learn(false);
+            }
+        }
+    }
+
+    fn learn(&mut self, spike: bool) {
+        self.spikes += (if spike { 1.0 } else { 0.0 } - self.spikes) / RECENT;
+    }
+}

@@ -1,0 +1,539 @@
+//! Fault detection for one sensor, reading by reading, from its own values and its peers'.
+//!
+//! Reading order: [`faults`] fault kinds and scores; [`nature`] how a quantity behaves, [`impossible`] which values it
+//! cannot have; then one file for each learned property: [`pace`] the reporting interval, [`jumps`], [`scatter`],
+//! [`runs`] and [`baseline`]; [`peers`] what a sensor is compared with; [`words`] explanations.
+//!
+//! Invariant: distance from the peers is not a fault, nor is anything that a healthy sensor does daily. Only changes
+//! from a sensor's own past behaviour count.
+
+mod baseline;
+mod faults;
+mod impossible;
+mod jumps;
+mod nature;
+mod pace;
+mod peers;
+mod runs;
+mod scatter;
+#[cfg(test)]
+mod tests;
+mod words;
+
+use serde::{Deserialize, Serialize};
+
+use crate::circle::shortest;
+use crate::diagnosis::baseline::{AVERAGES, SIGMAS, Tolerance, Tracker};
+use crate::diagnosis::faults::Scores;
+use crate::diagnosis::jumps::{Jumps, Step};
+use crate::diagnosis::nature::Nature;
+use crate::diagnosis::pace::{Pace, Passed};
+use crate::diagnosis::runs::{Runs, Steps};
+use crate::diagnosis::scatter::Scatter;
+use crate::diagnosis::words::{Reason, Words};
+use crate::estimate::Estimate;
+use crate::kind::Kind;
+use crate::units::Conversion;
+use sensorctl_values::time::Wall;
+
+#[doc(hidden)]
+pub use crate::diagnosis::baseline::Baseline;
+pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
+#[doc(hidden)]
+pub use crate::diagnosis::peers::{Comparison, Levels};
+
+/// What is known of a sensor beforehand, in its own unit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Limits {
+    /// Its standard uncertainty, if stated or configured.
+    pub sigma: Option<f64>,
+    /// How far its place may truly be from its peers', as a standard deviation.
+    pub spread: f64,
+    /// The smallest possible value.
+    pub min: Option<f64>,
+    /// The largest.
+    pub max: Option<f64>,
+    /// The window for drift detection, in milliseconds. A day is twice that.
+    pub drift_after_ms: u64,
+    /// It is silent after this long, in milliseconds.
+    pub silent_after_ms: u64,
+}
+
+/// A reading as input to the diagnosis.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Observation<'a> {
+    /// Name of its channel. The last part says what is measured where the unit does not.
+    pub channel: &'a str,
+    /// What kind of quantity it is.
+    pub kind: Kind,
+    /// Its unit.
+    pub unit: Option<&'a str>,
+    /// Its value.
+    pub value: f64,
+    /// When it was measured, by the sensor's clock.
+    pub time: Wall,
+    /// When it arrived, by the gateway's.
+    pub arrived: Wall,
+}
+
+impl<'a> Observation<'a> {
+    /// A unitless amount that arrived when it was measured.
+    pub fn live(channel: &'a str, value: f64, at: Wall) -> Self {
+        Self { channel, kind: Kind::Amount, unit: None, value, time: at, arrived: at }
+    }
+}
+
+/// The peers' estimate and its standard uncertainty at the time of a reading, in the sensor's unit.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Peers {
+    /// The estimate.
+    pub value: f64,
+    /// Its standard uncertainty.
+    pub sigma: f64,
+}
+
+impl Peers {
+    /// Converts an estimate to a sensor's unit; `None` if it has no uncertainty or the unit does not convert.
+    pub fn of(estimate: &Estimate, unit: Option<&str>) -> Option<Self> {
+        let to_own = Conversion::between(estimate.subject.unit.as_deref(), unit.unwrap_or_default()).ok()?;
+        Some(Self { value: to_own.value(estimate.value?), sigma: to_own.sigma(estimate.sigma?) })
+    }
+}
+
+/// A fault.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Verdict {
+    /// The kind of fault.
+    pub fault: Fault,
+    /// Confidence, from 0 to 1.
+    pub score: f64,
+    /// Since when it is active.
+    pub since: Wall,
+    /// Why, in words.
+    pub why: String,
+}
+
+/// Number of warm-up readings.
+const WARM: u8 = 20;
+/// Readings over which the present noise, and the share of jumps that are spikes, are averaged.
+const RECENT: f32 = 4.0;
+/// Readings over which the score of a fault, and the time between two readings, are averaged.
+const MEMORY: f32 = 8.0;
+/// Repetitions that rule out chance: of readings at a new level, of a difference, or of out-of-order readings.
+const CONFIRMED: u8 = 3;
+/// A jump is farther than so many times the usual noise, ...
+const JUMP_NOISE: f64 = 10.0;
+/// ... and so many times what the sensor claims.
+const JUMP_CLAIMED: f64 = 5.0;
+/// A spike moves its score by this part of the way to 1. Three in a short time are a fault, or one in seven readings.
+const SPIKE_COUNTS: f64 = 0.25;
+/// A reading without a spike takes this part of the score away.
+const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
+/// Jumps that follow each other within so many readings are noise too.
+const JUMPS_APART: u8 = 1;
+
+/// One sensor's learned behaviour, in at most 640 bytes.
+#[derive(Clone, Debug)]
+pub struct Diagnosis {
+    unit: Option<Box<str>>,
+    nature: Nature,
+    /// Number of readings with a possible value.
+    seen: u32,
+    /// When it last reported, and when that was last checked.
+    last_seen: Wall,
+    checked_at: Wall,
+    last: f64,
+    /// The least and the greatest value.
+    least: f32,
+    greatest: f32,
+    /// Readings since the last jump.
+    since_jump: u8,
+    pace: Pace,
+    steps: Steps,
+    jumps: Jumps,
+    scatter: Scatter,
+    runs: Runs,
+    /// As of the last comparison.
+    baseline: Option<Baseline>,
+    /// Learns it from the `peers` of [`Diagnosis::observe`]. In a gateway [`Levels`] does that.
+    tracker: Option<Box<Tracker>>,
+    /// What the baseline was learned on: see [`Comparison::basis`].
+    basis: u64,
+    scores: Scores,
+}
+
+/// What a diagnosis has learned over days, for keeping it across a restart.
+#[doc(hidden)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Learned {
+    unit: Option<Box<str>>,
+    last: f64,
+    ends: [f32; 2],
+    steps: Steps,
+    scatter: Scatter,
+    runs: Runs,
+    baseline: Option<Baseline>,
+    basis: u64,
+    scores: Scores,
+}
+
+impl Diagnosis {
+    /// Creates the state for a sensor's first reading, which [`Diagnosis::observe`] then evaluates.
+    pub fn new(observation: &Observation<'_>) -> Self {
+        let Observation { value, time, arrived, .. } = *observation;
+        Self {
+            unit: observation.unit.map(Box::from),
+            nature: Nature::of(observation.kind, observation.channel, observation.unit),
+            seen: 0,
+            last_seen: arrived,
+            checked_at: arrived,
+            last: value,
+            least: value as f32,
+            greatest: value as f32,
+            since_jump: u8::MAX,
+            pace: Pace::new(time, arrived),
+            steps: Steps::default(),
+            jumps: Jumps::new(value),
+            scatter: Scatter::new(value),
+            runs: Runs::new(arrived),
+            baseline: None,
+            tracker: None,
+            basis: 0,
+            scores: Scores::default(),
+        }
+    }
+
+    /// Restores the state for a sensor's first reading after a restart. Starts afresh if the unit has changed.
+    #[doc(hidden)]
+    pub fn resume(observation: &Observation<'_>, learned: Learned) -> Self {
+        let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
+            learned;
+        if observation.unit != unit.as_deref() && !is_same_unit(observation.unit, unit.as_deref()) {
+            return Self::new(observation);
+        }
+        scores.set(Fault::Silent, 0.0, observation.arrived);
+        Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, ..Self::new(observation) }
+    }
+
+    /// What it has learned; nothing if a few readings would teach that again.
+    #[doc(hidden)]
+    pub fn learned(&self) -> Option<Learned> {
+        let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
+        let unit = self.unit.clone();
+        let ends = [least, greatest];
+        (basis != 0 || self.lasting_fault().is_some()).then_some(Learned {
+            unit,
+            last,
+            ends,
+            steps,
+            scatter,
+            runs,
+            baseline,
+            basis,
+            scores,
+        })
+    }
+
+    /// The active fault that could not be detected again without the learned state.
+    #[doc(hidden)]
+    pub fn lasting_fault(&self) -> Option<Fault> {
+        [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
+    }
+
+    /// Evaluates the sensor against its peers, instead of the `peers` of [`Diagnosis::observe`]. Those predate the
+    /// reading, by a whole interval for a slow sensor.
+    #[doc(hidden)]
+    pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
+        // One peer does not prove that a set point or a full battery should move.
+        let may_be_constant = comparison.group.1 == 2 && self.nature == Nature::Steady && !self.steps.has_varied();
+        if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis || may_be_constant {
+            self.runs.forget_peers();
+        }
+        self.learn_beside(comparison.value, comparison.peers, comparison.baseline, limits);
+    }
+
+    /// Its baseline, once it has been compared with peers.
+    #[doc(hidden)]
+    pub fn baseline(&self) -> Option<Baseline> {
+        self.baseline
+    }
+
+    /// The size of the last reading's jump, if it is a suspected spike.
+    #[doc(hidden)]
+    pub fn suspect_jump(&self) -> Option<f64> {
+        self.jumps.suspect_by()
+    }
+
+    /// Whether this is the last reading's value, and suspect.
+    #[doc(hidden)]
+    pub fn is_suspect(&self, value: Option<f64>) -> bool {
+        value.is_some_and(|value| self.jumps.doubts(value))
+    }
+
+    /// Accepts the last reading, since the peers have jumped too. Returns the fault that remains active.
+    #[doc(hidden)]
+    pub fn share_jump(&mut self) -> Option<Verdict> {
+        self.jumps.believe();
+        self.scatter.jump(self.jumps.level());
+        self.mark()
+    }
+
+    /// Evaluates a reading. Returns its own fault, or else the sensor's active fault. A change of unit resets the
+    /// state.
+    pub fn observe(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Verdict> {
+        if observation.unit != self.unit.as_deref() {
+            if is_same_unit(observation.unit, self.unit.as_deref()) {
+                self.unit = observation.unit.map(Box::from);
+            } else {
+                *self = Self::new(observation);
+            }
+        }
+        self.last_seen = observation.arrived;
+        self.scores.weigh(Fault::Silent, false, observation.arrived);
+        let own = match self.out_of_range(observation.value, limits) {
+            Some(reason) => Some((Fault::Range, reason)),
+            None => self.learn(observation, limits, peers).map(|reason| (Fault::Spike, reason)),
+        };
+        self.scores.weigh(Fault::Range, matches!(own, Some((Fault::Range, _))), observation.arrived);
+        let mark = self.mark();
+        let Some((fault, reason)) = own else { return mark };
+        if fault.is_statistical() && mark.as_ref().is_some_and(|mark| !mark.fault.is_statistical()) {
+            return mark;
+        }
+        let why = Words(reason, observation.unit).to_string();
+        Some(Verdict { fault, score: self.scores.of(fault), since: observation.arrived, why })
+    }
+
+    /// The active fault that flags the readings: any but silence.
+    fn mark(&self) -> Option<Verdict> {
+        self.verdict(|fault| fault != Fault::Silent)
+    }
+
+    /// Checks whether the sensor has fallen silent.
+    pub fn look(&mut self, now: Wall, limits: &Limits) {
+        self.checked_at = now;
+        if now.millis_after(self.last_seen) > limits.silent_after_ms as i64 {
+            self.scores.set(Fault::Silent, 1.0, now);
+        }
+    }
+
+    /// Records the sensor's battery.
+    pub fn note_battery(&mut self, at: Wall, low: bool) {
+        self.scores.weigh(Fault::Battery, low, at);
+    }
+
+    /// The active fault with the highest score, preferring those that invalidate readings.
+    pub fn standing(&self) -> Option<Verdict> {
+        self.verdict(|_| true)
+    }
+
+    fn verdict(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<Verdict> {
+        let (fault, score, since) = self.scores.standing(is_wanted)?;
+        Some(Verdict { fault, score, since, why: Words(self.reason(fault), self.unit.as_deref()).to_string() })
+    }
+
+    /// The sensor's unit.
+    pub fn unit(&self) -> Option<&str> {
+        self.unit.as_deref()
+    }
+
+    /// The smallest difference between values that the sensor has shown, once it is known, to three digits.
+    pub fn step(&self) -> Option<f64> {
+        self.steps.known().and_then(runs::three_digits)
+    }
+
+    fn out_of_range(&self, value: f64, limits: &Limits) -> Option<Reason> {
+        if let Some(min) = limits.min.filter(|min| value < *min) {
+            return Some(Reason::TooLow { value, min });
+        }
+        if let Some(max) = limits.max.filter(|max| value > *max) {
+            return Some(Reason::TooHigh { value, max });
+        }
+        let believed = (self.seen > 0).then(|| self.jumps.level());
+        impossible::judge(value, self.nature, believed).map(|why| Reason::Impossible { value, why })
+    }
+
+    /// Learns from a possible reading, and returns why it is suspect, if so. Ignores out-of-order and duplicate
+    /// readings.
+    fn learn(&mut self, observation: &Observation<'_>, limits: &Limits, peers: Option<Peers>) -> Option<Reason> {
+        if self.seen == 0 {
+            self.begin(observation);
+            return None;
+        }
+        let Some(passed) = self.pace.next(observation.time, observation.arrived, observation.value == self.last) else {
+            let jumped = Reason::Leapt { from: self.jumps.level(), to: observation.value };
+            return self.jumps.doubts(observation.value).then_some(jumped);
+        };
+        self.seen = self.seen.saturating_add(1);
+        let at = observation.arrived;
+        let value = observation.value;
+        let last = std::mem::replace(&mut self.last, value);
+        let from = self.jumps.level();
+        let is_suspect = self.nature.is_smooth() && self.learn_jump(at, value, self.claimed(limits), &passed);
+        self.learn_repeat(at, last, value);
+        if is_suspect {
+            return Some(Reason::Leapt { from, to: value });
+        }
+        self.least = self.least.min(value as f32);
+        self.greatest = self.greatest.max(value as f32);
+        // A delayed reading cannot be compared with the peers' current values.
+        if passed.live
+            && let Some(peers) = peers
+        {
+            let baseline = self.track(value, peers, limits);
+            self.learn_beside(value, peers, baseline, limits);
+        }
+        None
+    }
+
+    /// Takes the first reading that is a value.
+    fn begin(&mut self, observation: &Observation<'_>) {
+        let Observation { value, time, arrived, .. } = *observation;
+        self.seen = 1;
+        self.pace = Pace::new(time, arrived);
+        self.jumps = Jumps::new(value);
+        self.scatter.jump(value);
+        if std::mem::replace(&mut self.last, value) != value {
+            self.runs.end(arrived);
+        }
+        if self.basis == 0 {
+            self.least = value as f32;
+            self.greatest = value as f32;
+        }
+    }
+
+    /// The uncertainty that the sensor claims, or that an ordinary one has; 0 if nothing is known.
+    fn claimed(&self, limits: &Limits) -> f64 {
+        limits.sigma.or(self.nature.ordinary_sigma()).unwrap_or(0.0)
+    }
+
+    /// Steps and runs.
+    fn learn_repeat(&mut self, at: Wall, last: f64, value: f64) {
+        if value == last {
+            self.runs.go_on();
+        } else {
+            self.steps.next(last, value);
+            self.runs.end(at);
+        }
+        if !self.runs.is_stuck {
+            self.scores.set(Fault::Stuck, self.scores.of(Fault::Stuck) / 2.0, at);
+        }
+    }
+
+    /// Learns the baseline from peers that the caller has found.
+    fn track(&mut self, value: f64, peers: Peers, limits: &Limits) -> Baseline {
+        let turn = self.nature.turn();
+        let tolerance = Tolerance {
+            sigma: self.claimed(limits),
+            step: self.steps.likely(self.last),
+            spread: limits.spread,
+            drift_after_ms: limits.drift_after_ms,
+            can_drift: self.nature.is_smooth(),
+            turn,
+        };
+        let tracker = self.tracker.get_or_insert_default();
+        if !self.runs.is_stuck {
+            tracker.next(self.last_seen, shortest(value - peers.value, turn), peers, &tolerance);
+        }
+        tracker.baseline(turn)
+    }
+
+    /// Detects the faults that need peers: stuck and drift.
+    fn learn_beside(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
+        if matches!(self.nature, Nature::Jumps { .. }) {
+            return;
+        }
+        let turn = self.nature.turn();
+        let step = self.steps.likely(self.last);
+        self.baseline = Some(baseline);
+        self.runs.beside(peers.value, turn);
+        if let Some(scatter) = baseline.following {
+            let off = shortest(value - peers.value - baseline.offset, turn).abs();
+            let stated = limits.sigma.unwrap_or(0.0) + limits.spread;
+            let enough = (SIGMAS * scatter.max(peers.sigma)).max(2.0 * stated) + 1.5 * step;
+            self.runs.was_away |= off > enough && self.runs.moved().abs() > enough / 2.0;
+        }
+        self.runs.is_stuck |= self.is_stuck(peers, step, limits);
+        if self.runs.is_stuck {
+            self.scores.set(Fault::Stuck, 1.0, self.last_seen);
+        }
+        self.scores.set(Fault::Drift, f64::from(baseline.drifts_since.is_some()), self.last_seen);
+    }
+
+    /// Detects jumps and noise. Returns whether the value is suspect.
+    fn learn_jump(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
+        let step = self.steps.likely(value);
+        let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);
+        let baseline = match (self.scatter.usual(), smallest > 0.0) {
+            _ if self.seen <= u32::from(WARM) => f64::INFINITY,
+            (None, false) => f64::INFINITY,
+            (noise, _) => (JUMP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
+        };
+        let (jump, spikes) = self.jumps.next(value, baseline, passed);
+        if jump != Step::Suspect {
+            let score = self.scores.of(Fault::Spike);
+            let score = match spikes {
+                0 => score * (1.0 - SPIKE_FORGOTTEN),
+                _ => (0..spikes).fold(score, |score, _| score + (1.0 - score) * SPIKE_COUNTS),
+            };
+            self.scores.set(Fault::Spike, score, at);
+        }
+        let alone = self.since_jump > JUMPS_APART;
+        self.since_jump = if jump == Step::Usual { self.since_jump.saturating_add(1) } else { 0 };
+        match jump {
+            Step::Suspect => {}
+            Step::Switched if alone => self.scatter.jump(value),
+            _ => {
+                let noisy = self.scatter.next(value, claimed.max(step));
+                self.scores.weigh(Fault::Noise, noisy, at);
+            }
+        }
+        jump == Step::Suspect
+    }
+
+    /// Whether the held value is a fault: soon if the sensor follows its peers and has left them, else once they have moved
+    /// by more than its uncertainty and its steps explain.
+    fn is_stuck(&self, peers: Peers, step: f64, limits: &Limits) -> bool {
+        let at_end = [limits.min.zip(limits.max), self.nature.scale()].into_iter().flatten().any(|(min, max)| {
+            let is_at =
+                |end: f64| (self.last - end).abs() * 100.0 <= max - min && (peers.value - end).abs() * 5.0 <= max - min;
+            is_at(min) || is_at(max)
+        });
+        let averages =
+            self.last_seen.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
+        let has_left = self.runs.was_away && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
+        let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
+        let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
+        if self.nature.ordinary_sigma().is_none() {
+            // Nothing is known of the quantity, so a small part of its range is no movement.
+            enough = enough.max(f64::from(self.greatest - self.least) / 10.0);
+        }
+        // A sheltered place may be calm or dark for all of a day.
+        let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { f64::from(2 * AVERAGES) };
+        let is_left_behind = is_long && self.runs.is_longer(12.0, 3.0) && self.runs.moved().abs() > enough;
+        (has_left || is_left_behind) && !at_end
+    }
+
+    fn reason(&self, fault: Fault) -> Reason {
+        let since = |from: Wall| self.last_seen.millis_after(from).max(0) as f64;
+        match fault {
+            Fault::Range => Reason::OftenOutOfRange,
+            Fault::Stuck => {
+                Reason::Held { value: self.last, for_ms: since(self.runs.since()), moved: self.runs.moved() }
+            }
+            Fault::Spike => Reason::OftenJumps,
+            Fault::Noise => Reason::Scatters { now: self.scatter.now(), usual: self.scatter.usual().unwrap_or(0.0) },
+            Fault::Drift => self.baseline.map_or(Reason::LeftBaseline, |baseline| {
+                let Baseline { distance, offset, limit, drifts_since, .. } = baseline;
+                Reason::Apart { distance, offset, limit, for_ms: drifts_since.map_or(0.0, since) }
+            }),
+            Fault::Silent => Reason::Silent { for_ms: self.checked_at.millis_after(self.last_seen).max(0) as f64 },
+            Fault::Battery => Reason::BatteryLow,
+        }
+    }
+}
+
+/// Whether two units are one, in two spellings.
+fn is_same_unit(a: Option<&str>, b: Option<&str>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| Conversion::between(Some(a), b).is_ok_and(|change| change == Conversion::IDENTITY))
+}

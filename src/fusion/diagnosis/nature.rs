@@ -1,0 +1,115 @@
+//! How a quantity behaves, inferred from its kind, unit and name: which values are impossible, and whether it jumps.
+
+use crate::kind::{Kind, Measure};
+use crate::units;
+use crate::units::Conversion;
+
+/// What is physically known of a quantity.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Nature {
+    /// A temperature, and how it converts to °C.
+    Temperature(Conversion),
+    /// Relative humidity in percent.
+    Humidity,
+    /// An angle.
+    Direction {
+        /// A full turn.
+        turn: f64,
+    },
+    /// Wind and light: anything may follow anything, but sensors in one place measure the same.
+    Ambient,
+    /// Anything may follow anything without a fault, also the same value for days: power, states, counters, alarms.
+    Jumps {
+        /// Whether it may be far below 0, as a power that is fed in.
+        signed: bool,
+    },
+    /// Nothing is known but that it changes little from one reading to the next, as most quantities do.
+    Steady,
+}
+
+/// Quantities that jump and may be negative, as named in [`units`].
+const SIGNED: [&str; 5] = ["power", "apparent power", "reactive power", "current", "flow"];
+/// Quantities that jump and are never negative.
+const UNSIGNED: [&str; 3] = ["sound", "weighted sound", "data rate"];
+/// Quantities of wind and light.
+const AMBIENT: [&str; 3] = ["illuminance", "irradiance", "speed"];
+/// Rotational speed jumps too. Mains frequency does not.
+const TURNS: &str = "1/min";
+/// Parts of names of quantities that jump, for readings without a unit.
+const SIGNED_NAMES: [&str; 4] = ["power", "current", "flow", "load"];
+const AMBIENT_NAMES: [&str; 4] = ["lux", "illumin", "wind", "gust"];
+const UNSIGNED_NAMES: [&str; 5] = ["light", "window", "speed", "usage", "sound"];
+
+impl Nature {
+    /// Infers the nature of a quantity. Only the last part of `channel` is used.
+    pub fn of(kind: Kind, channel: &str, unit: Option<&str>) -> Self {
+        match kind {
+            Kind::Amount => {}
+            Kind::Direction => return Self::Direction { turn: Measure::of(Some(kind), unit).turn.unwrap_or(360.0) },
+            Kind::State | Kind::Counter | Kind::Sum | Kind::Alarm => return Self::Jumps { signed: false },
+        }
+        let name = channel.rsplit('/').next().unwrap_or(channel).to_lowercase();
+        let Some(unit) = unit.map(str::trim).filter(|unit| !unit.is_empty()) else {
+            return match () {
+                () if name.contains("temp") => Self::Temperature(Conversion::IDENTITY),
+                () if is_humidity(&name) => Self::Humidity,
+                () if SIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: true },
+                () if AMBIENT_NAMES.iter().any(|part| name.replace("window", "").contains(part)) => Self::Ambient,
+                () if UNSIGNED_NAMES.iter().any(|part| name.contains(part)) => Self::Jumps { signed: false },
+                () => Self::Steady,
+            };
+        };
+        if let Ok(to_celsius) = Conversion::between(Some(unit), "°C") {
+            return Self::Temperature(to_celsius);
+        }
+        let Some(known) = units::find(unit) else { return Self::Steady };
+        match known.measures {
+            units::SHARE if unit.to_lowercase().contains("rh") || is_humidity(&name) => Self::Humidity,
+            measures if SIGNED.contains(&measures) => Self::Jumps { signed: true },
+            measures if AMBIENT.contains(&measures) => Self::Ambient,
+            measures if UNSIGNED.contains(&measures) || known.name == TURNS => Self::Jumps { signed: false },
+            _ => Self::Steady,
+        }
+    }
+
+    /// A change that is smaller is no jump, however still the sensor was: doors are opened, people breathe.
+    pub fn smallest_jump(self, value: f64) -> f64 {
+        match self {
+            // Ovens are faster than rooms.
+            Self::Temperature(to_celsius) => (2.5 + 0.01 * to_celsius.value(value).abs()) / to_celsius.sigma(1.0),
+            Self::Humidity => 5.0,
+            Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => 0.0,
+        }
+    }
+
+    /// The standard uncertainty of an ordinary sensor that states none, if it is known.
+    pub fn ordinary_sigma(self) -> Option<f64> {
+        match self {
+            // Accurate to half a degree, and to three or four percent, as data sheets have it.
+            Self::Temperature(to_celsius) => Some(0.3 / to_celsius.sigma(1.0)),
+            Self::Humidity => Some(2.0),
+            Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => None,
+        }
+    }
+
+    /// Whether it changes little between readings, so that spikes, noise and drift can be detected.
+    pub fn is_smooth(self) -> bool {
+        matches!(self, Self::Temperature(_) | Self::Humidity | Self::Steady)
+    }
+
+    /// A full turn, if it is an angle.
+    pub fn turn(self) -> Option<f64> {
+        if let Self::Direction { turn } = self { Some(turn) } else { None }
+    }
+
+    /// The ends of its scale, if it has any.
+    pub fn scale(self) -> Option<(f64, f64)> {
+        (self == Self::Humidity).then_some((0.0, 100.0))
+    }
+}
+
+/// Whether a name, in small letters, is that of a humidity: in English, and as Romance and Germanic languages begin it.
+fn is_humidity(name: &str) -> bool {
+    ["hum", "umid", "feucht", "vocht"].iter().any(|part| name.contains(part))
+        || name.split(|c: char| !c.is_alphanumeric()).any(|word| word == "rh")
+}

@@ -1,0 +1,63 @@
+//! How much time passes between readings, although a sensor's clock may be wrong.
+
+use crate::diagnosis::{CONFIRMED, MEMORY};
+use sensorctl_values::time::Wall;
+
+/// A sensor's clock may be this much ahead of the gateway's.
+const AHEAD_MAX_MS: i64 = 60_000;
+/// Readings older than this are not merely delayed: the sensor's clock was never set.
+const OLD_MAX_MS: i64 = 366 * 86_400_000;
+/// An equal value within this fraction of the typical interval is a duplicate.
+const REPEATED: f32 = 0.125;
+
+/// When a sensor last reported, and its reporting interval.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Pace {
+    time: Wall,
+    arrived: Wall,
+    typical_ms: f32,
+    late: u8,
+}
+
+/// The time since the reading before.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Passed {
+    /// Time between the measurements, in typical intervals; at least 1.
+    pub turns: f64,
+    /// Whether the reading is current rather than delayed.
+    pub live: bool,
+}
+
+impl Pace {
+    /// Starts from a sensor's first reading.
+    pub fn new(time: Wall, arrived: Wall) -> Self {
+        Self { time: possible(time, arrived), arrived, typical_ms: 0.0, late: 0 }
+    }
+
+    /// Records the next reading. `None` if it is out of order or a duplicate. An impossible time is replaced by the
+    /// arrival time.
+    pub fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
+        let time = possible(time, arrived);
+        let measured = time.millis_after(self.time);
+        if measured < 0 && self.late < CONFIRMED {
+            self.late += 1;
+            return None;
+        }
+        let waited = arrived.millis_after(self.arrived).max(0);
+        let ms = if measured > 0 { measured } else { waited } as f32;
+        if same_value && ms < REPEATED * self.typical_ms {
+            return None;
+        }
+        *self = Self { time, arrived, typical_ms: self.typical_ms, late: 0 };
+        let known = self.typical_ms > 0.0;
+        let turns = if known { f64::from(ms / self.typical_ms).max(1.0) } else { 1.0 };
+        self.typical_ms =
+            if known { self.typical_ms + (ms.min(10.0 * self.typical_ms) - self.typical_ms) / MEMORY } else { ms };
+        Some(Passed { turns, live: 2 * waited >= measured })
+    }
+}
+
+fn possible(time: Wall, arrived: Wall) -> Wall {
+    let ahead = time.millis_after(arrived);
+    if (-OLD_MAX_MS..=AHEAD_MAX_MS).contains(&ahead) { time } else { arrived }
+}

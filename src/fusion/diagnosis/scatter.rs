@@ -1,0 +1,62 @@
+//! Noise: how much a sensor scatters from one reading to the next, now and usually.
+
+use serde::{Deserialize, Serialize};
+
+use crate::diagnosis::baseline::SIGMAS;
+use crate::diagnosis::{RECENT, WARM};
+
+/// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
+pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
+/// Readings over which the usual noise is learned.
+const BASELINE_MEMORY: f64 = 200.0;
+/// So many times the usual noise is a fault, if it is also beyond what the sensor claims.
+const NOISY: f64 = 6.0;
+/// No single reading counts for more than this many times that.
+const CAP: f64 = 2.0;
+
+/// Noise is what second differences show: a ramp, however steep, has none.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Scatter {
+    recent: [f64; 2],
+    now: f64,
+    usual: f64,
+    taught: u8,
+}
+
+impl Scatter {
+    /// Starts from a sensor's first reading.
+    pub fn new(value: f64) -> Self {
+        Self { recent: [value; 2], now: 0.0, usual: 0.0, taught: 0 }
+    }
+
+    /// The noise of the last readings, as a standard deviation.
+    pub fn now(&self) -> f64 {
+        self.now
+    }
+
+    /// The usual noise, once it is known.
+    pub fn usual(&self) -> Option<f64> {
+        (self.taught >= WARM).then_some(self.usual)
+    }
+
+    /// Goes on from another level: a jump is no noise.
+    pub fn jump(&mut self, value: f64) {
+        self.recent = [value; 2];
+    }
+
+    /// Takes a value; whether the sensor scatters more than usual and than it claims.
+    pub fn next(&mut self, value: f64, claimed: f64) -> bool {
+        let rough = (value - 2.0 * self.recent[1] + self.recent[0]).abs() / SECOND_DIFFERENCE;
+        self.recent = [self.recent[1], value];
+        let limit = self.usual().map(|baseline| (NOISY * baseline).max(SIGMAS * claimed));
+        let rough = limit.map_or(rough, |limit| rough.min(CAP * limit));
+        self.now += (rough - self.now) / f64::from(RECENT);
+        let noisy = limit.is_some_and(|limit| self.now > limit);
+        // A load that is off, or a dark room, teaches nothing about noise.
+        if !noisy && rough > 0.0 {
+            self.taught = self.taught.saturating_add(1);
+            self.usual += (rough - self.usual) / if self.taught > WARM { BASELINE_MEMORY } else { f64::from(RECENT) };
+        }
+        noisy
+    }
+}

@@ -1,0 +1,27 @@
+//! Versions of the algorithms.
+
+use serde::{Deserialize, Serialize};
+
+/// The algorithm version. Every ledger records it, so that its estimates can always be recomputed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Edition(pub(crate) u32);
+
+impl Edition {
+    /// The edition of ledgers that record none.
+    pub const FIRST: Self = Self(1);
+    /// The first with rules for groups of up to three sensors.
+    pub(super) const SMALL_GROUPS: Self = Self(3);
+    /// The first in which sensors that jump together are not left out as spikes.
+    pub(super) const SHARED_JUMPS: Self = Self(3);
+    /// The first in which small groups have limits by quantity, and no uncertainty is zero.
+    pub(super) const QUANTITY_LIMITS: Self = Self(4);
+    /// The first in which a record holds from its date on, keeps to the scale, and does not narrow agreement.
+    pub(super) const DATED_RECORDS: Self = Self(4);
+    /// The first in which a sensor that is alone in its group keeps its value under a statistical mark.
+    pub(super) const ADVISORY_MARKS: Self = Self(4);
+    /// The first that knows the spellings of a quantity, and the quantity and the interval that a reading states.
+    pub(super) const DESCRIBED_SENSORS: Self = Self(4);
+    /// The edition of new ledgers.
+    pub const NEWEST: Self = Self(4);
+}

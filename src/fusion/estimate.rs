@@ -1,0 +1,634 @@
+//! The result of fusion: a value, its uncertainty, an interval that contains the true value, and the rejected sensors.
+
+#[doc(hidden)]
+pub mod first;
+
+use serde::{Deserialize, Serialize};
+
+use crate::circle::Cut;
+use crate::edition::Edition;
+use crate::grid::{Cell, Grid};
+use crate::interval;
+use crate::interval::{Interval, faults_tolerated};
+use crate::kind::Kind;
+use crate::location::{Location, locate};
+use crate::operation::Operation;
+use crate::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
+use crate::robust::Datum;
+use crate::small::{self, Agreement};
+use crate::sureness::{Prior, Weighed, said};
+use sensorctl_values::id::RegionId;
+use sensorctl_values::time::Wall;
+
+/// Reason of a sensor whose gateway calls it good, but whose value lies too far from the others'.
+pub const OUTLIER: &str = "outlier";
+/// Rejection reason for a reading that another gateway has also received from the same device.
+pub const COPY: &str = "copy";
+
+/// What an estimate is of.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Subject {
+    /// What is measured: the channel that several gateways have; in a rule's group the last part of the channels' names,
+    /// or as the rule says.
+    pub quantity: String,
+    /// The group: a region's name, or the name of a rule.
+    pub group: String,
+    /// The region whose sensors these are; absent if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<RegionId>,
+    /// Unit of all numbers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+}
+
+/// Whether an estimate is trustworthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// The truth is in the interval while no more sensors are wrong than are tolerated.
+    Ok,
+    /// More sensors contradict each other than are tolerated: the numbers show how they scatter, and no more.
+    Inconsistent,
+    /// There is no estimate: no sensor takes part, or the quantity has no mean.
+    Insufficient,
+}
+
+impl Status {
+    /// The word used in JSON and on the screen.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Inconsistent => "inconsistent",
+            Self::Insufficient => "insufficient",
+        }
+    }
+}
+
+/// A fused value. Field order is the order of the bytes in documents.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Estimate {
+    /// What it is of.
+    #[serde(flatten)]
+    pub subject: Subject,
+    /// What kind of quantity that is.
+    #[serde(default, skip_serializing_if = "Kind::is_amount")]
+    pub kind: Kind,
+    /// The robust location; of states how many are on, of alarms the highest value. Absent if there is none.
+    pub value: Option<f64>,
+    /// Its standard uncertainty; states have none, nor has a single sensor that states none.
+    pub sigma: Option<f64>,
+    /// Holds the truth while at most `tolerates` sensors are wrong, and the value give or take two sigma.
+    pub interval: Option<Interval>,
+    /// Sensors with a fresh reading, faulty ones included.
+    pub n: u64,
+    /// Sensors whose values are part of `value`.
+    pub used: u64,
+    /// Those with a fresh reading that are not, by name; of a sketch, those that are known to be faulty.
+    pub rejected: Vec<Rejected>,
+    /// Rejected ones beyond those that are named.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unnamed: u64,
+    /// Sensors whose last reading is too old.
+    pub stale: u64,
+    /// So many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
+    /// outlier of three.
+    pub tolerates: u64,
+    /// Whether it is trustworthy.
+    pub status: Status,
+    /// How far `value` may be from what all single values would give, if a sketch took their place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approximate: Option<f64>,
+    /// By how much the sensors disagree more than they claim; 1 if they do not.
+    pub inflation: f64,
+    /// When the oldest reading was taken that takes part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<Wall>,
+    /// When the newest was.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newest: Option<Wall>,
+    /// The sensor whose value it is, if it is that of one: of alarms the highest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<Sensor>,
+    /// The part of `sigma` that the sensors have in common. Absent if it is not known for all of them: `sigma` then only
+    /// tells how well they agree.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// Whether it is the value of reference instruments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reference: bool,
+    /// How it is computed from other estimates, if it is a derived value.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub derived: Option<Operation>,
+    /// Sensors whose values count although they have a statistical mark.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marked: Vec<Rejected>,
+}
+
+fn is_zero(value: &u64) -> bool {
+    *value == 0
+}
+
+/// One sensor's part in an estimate.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Contribution {
+    /// The sensor.
+    #[serde(flatten)]
+    pub sensor: Sensor,
+    /// Its value in the group's unit.
+    pub value: Option<f64>,
+    /// Its standard uncertainty at the time of the estimate, staleness and place included.
+    pub sigma: Option<f64>,
+    /// When it was read.
+    pub time: Wall,
+    /// Its share of the estimate; all shares add up to 1.
+    pub weight: f64,
+    /// How many of its own uncertainties it lies from the estimate.
+    pub residual: Option<f64>,
+    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it. A sensor beside a reference has no weight, and
+    /// no reason.
+    pub reason: Option<String>,
+}
+
+/// A voter's part in an estimate.
+#[derive(Debug)]
+pub(super) struct Part<'a> {
+    /// The sensor.
+    pub member: &'a Member,
+    /// Its standard uncertainty, if it was weighed.
+    pub sigma: Option<f64>,
+    /// Its weight in the value, in any scale.
+    pub weight: f64,
+    /// How far its value lies from the estimate.
+    pub off: Option<f64>,
+    /// Why it is no part of it.
+    pub reason: Option<&'static str>,
+}
+
+impl<'a> Part<'a> {
+    /// The part of one of `voters` unweighted voters. A single voter has the whole weight.
+    fn plain(member: &'a Member, voters: usize) -> Self {
+        Self { member, sigma: None, weight: f64::from(voters == 1), off: None, reason: None }
+    }
+}
+
+/// The estimate of a partial at `at`.
+///
+/// Members beyond `terms.ttl_ms` are stale. Of amounts and directions, value and sigma are those of the
+/// [`location`](super::location). The interval is made by `terms.method` of the members' intervals, `value ± coverage *
+/// sigma`, known faulty ones left out and outliers not: it needs no judgement of theirs. Then it is widened to hold the
+/// value give or take two sigma.
+///
+/// Inconsistent if no point lies in all but the tolerated number of the intervals (Marzullo's criterion), or if more are
+/// outliers than are tolerated.
+pub fn estimate(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
+    match partial.members() {
+        Some(members) => exact(subject, &sort(members, terms, at), terms, at).0,
+        None => sketched(subject, partial, terms, at),
+    }
+}
+
+/// The estimate with each sensor's contribution, in sensor order. A sketch yields no contributions.
+pub fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> (Estimate, Vec<Contribution>) {
+    let Some(members) = partial.members() else {
+        return (sketched(subject, partial, terms, at), Vec::new());
+    };
+    let sorted = sort(members, terms, at);
+    let (estimate, parts) = exact(subject, &sorted, terms, at);
+    let told = contributions(&sorted, &parts);
+    (estimate, told)
+}
+
+fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> (Estimate, Vec<Part<'a>>) {
+    if terms.edition == Edition::FIRST {
+        return first::exact(subject, sorted, terms, at);
+    }
+    let faulty = sorted.faulty.len() as u64;
+    let voters = sorted.fresh.len() as u64;
+    let mut estimate = blank(subject, faulty, voters, sorted.stale.len() as u64, terms);
+    estimate.rejected = sorted.faulty.iter().map(|(member, reason)| rejected(member, reason.clone())).collect();
+    estimate.oldest = sorted.fresh.iter().map(|(member, _)| member.time).min();
+    estimate.newest = sorted.fresh.iter().map(|(member, _)| member.time).max();
+    if let [(member @ Member { fault: Some(mark), .. }, _)] = sorted.fresh[..]
+        && terms.edition >= Edition::ADVISORY_MARKS
+    {
+        estimate.marked.push(rejected(member, mark.clone()));
+    }
+    let values = || sorted.fresh.iter().map(|(_, value)| *value);
+    estimate.kind = terms.measure.kind.unwrap_or_else(|| Kind::by_values(values()));
+    let plain = |(member, _): &(&'a Member, f64)| Part::plain(member, sorted.fresh.len());
+    let parts = match estimate.kind {
+        Kind::Amount | Kind::Direction if sorted.fresh.iter().any(|(member, _)| member.reference) => {
+            by_reference(&mut estimate, &sorted.fresh, terms, at)
+        }
+        Kind::Amount | Kind::Direction => average(&mut estimate, &sorted.fresh, terms, at),
+        Kind::State => {
+            estimate.count_on(values().filter(|value| *value != 0.0).count() as u64, voters);
+            sorted.fresh.iter().map(plain).collect()
+        }
+        Kind::Alarm => {
+            let louder =
+                |a: &&(&Member, f64), b: &&(&Member, f64)| a.1.total_cmp(&b.1).then(b.0.sensor.cmp(&a.0.sensor));
+            if let Some((member, value)) = sorted.fresh.iter().max_by(louder) {
+                estimate.take(*value, member.sigma, &member.sensor, voters);
+            }
+            // A detector beyond its range may be broken, or saturated.
+            let is_higher = |(member, _): &(&Member, String)| member.out_of_range() > estimate.value;
+            if terms.edition >= Edition::ADVISORY_MARKS && voters > 0 && sorted.faulty.iter().any(is_higher) {
+                estimate.status = Status::Inconsistent;
+            }
+            let weight = |part: &Part<'_>| f64::from(estimate.from.as_ref() == Some(&part.member.sensor));
+            sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
+        }
+        Kind::Counter | Kind::Sum => {
+            // One counter is what it says; several have no mean.
+            if let [(member, value)] = sorted.fresh[..] {
+                estimate.take(value, member.sigma, &member.sensor, voters);
+            }
+            sorted.fresh.iter().map(plain).collect()
+        }
+    };
+    estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+    (estimate, parts)
+}
+
+/// Fills in the estimate of the reference instruments alone: sensors that share an error must not outvote them.
+fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
+    let (references, others): (Vec<_>, Vec<_>) = voters.iter().partition(|(member, _)| member.reference);
+    // The interval depends on the references, however many others there are.
+    estimate.tolerates = estimate.n - voters.len() as u64 + budget(references.len() as u64, terms);
+    estimate.reference = true;
+    estimate.oldest = references.iter().map(|(member, _)| member.time).min();
+    estimate.newest = references.iter().map(|(member, _)| member.time).max();
+    let mut parts = average(estimate, &references, terms, at);
+    if let [(member, _)] = references[..] {
+        estimate.from = Some(member.sensor.clone());
+    }
+    parts.extend(others.iter().map(|(member, _)| Part::plain(member, 0)));
+    parts
+}
+
+/// Fills in the estimate of an amount or a direction. Calibrated sensors that agree less than they did side by side are in
+/// different places, and are judged as they would be without the scatter of their records.
+fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
+    let before = voters.iter().any(|(member, _)| member.stated_sigma.is_some()).then(|| estimate.clone());
+    let parts = weighted_average(estimate, voters, terms, at);
+    let agreeing = |estimate: &Estimate| if estimate.status == Status::Ok { estimate.used } else { 0 };
+    let Some(mut wider) = before else { return parts };
+    if agreeing(estimate) == voters.len() as u64 {
+        return parts;
+    }
+    let members: Vec<Member> = voters.iter().map(|(member, _)| member.apart()).collect();
+    let apart: Vec<(&Member, f64)> = members.iter().zip(voters).map(|(member, (_, value))| (member, *value)).collect();
+    let wider_parts = weighted_average(&mut wider, &apart, terms, at);
+    if agreeing(&wider) <= agreeing(estimate) {
+        return parts;
+    }
+    *estimate = wider;
+    let both = wider_parts.into_iter().zip(voters);
+    both.map(|(Part { sigma, weight, off, reason, .. }, (member, _))| Part { member, sigma, weight, off, reason })
+        .collect()
+}
+
+/// Fills in the estimate of voters with the uncertainties that they have.
+fn weighted_average<'a>(
+    estimate: &mut Estimate,
+    voters: &[(&'a Member, f64)],
+    terms: &Terms,
+    at: Wall,
+) -> Vec<Part<'a>> {
+    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
+    let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
+    let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
+    let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
+    let priors = said(&fresh, terms, at);
+    let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
+    let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
+    let agreement = if has_small_rules {
+        small::compare(&priors, terms, estimate.subject.unit.as_deref())
+    } else {
+        Agreement::Usual
+    };
+    let mut budget = budget(fresh.len() as u64, terms);
+    let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
+        if let (true, [(member, value)]) = (has_small_rules, voters) {
+            let sigma = member.shared_sigma.filter(|sigma| *sigma > 0.0 || terms.edition < Edition::QUANTITY_LIMITS);
+            estimate.take(*value, sigma, &member.sensor, 1);
+            estimate.shared_sigma = member.shared_sigma;
+        }
+        return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
+    };
+    // Two of three are a majority: the median of their claims holds the truth if one is wrong.
+    let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
+    if has_small_rules && is_two_of_three && terms.tolerate != Some(0) {
+        budget = 1;
+        estimate.tolerates += 1;
+    }
+    let claim = |(d, prior): (&Datum, &Prior)| {
+        // The scatter of values that contradict each other is no uncertainty of theirs.
+        let sigma = if agreement == Agreement::Contradiction { small::known_sigma(prior) } else { d.sigma };
+        (Interval::around(d.value, terms.coverage * sigma), 1)
+    };
+    let intervals: Vec<(Interval, u64)> = weighed.data.iter().zip(&priors).map(claim).collect();
+    let part = |(i, d): (usize, &Datum)| Part {
+        member: fresh[i].0,
+        sigma: Some(d.sigma),
+        weight: location.weights[i],
+        off: Some(d.value - location.value),
+        reason: (!location.part[i]).then_some(OUTLIER),
+    };
+    let parts: Vec<Part<'a>> = weighed.data.iter().enumerate().map(part).collect();
+    let out = parts.iter().filter(|part| part.reason.is_some());
+    estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
+    estimate.used = location.part.iter().filter(|part| **part).count() as u64;
+    let agreed = if agreement != Agreement::Contradiction { terms.method.apply(&intervals, budget) } else { None };
+    estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    if let Some(shared) = shared_sigma(&parts) {
+        estimate.widen(shared, terms);
+        let is_known = |part: &Part<'_>| part.reason.is_some() || part.member.shared_sigma.is_some();
+        estimate.shared_sigma = parts.iter().all(is_known).then_some(shared);
+    }
+    estimate.bend(cut, &location, &weighed);
+    parts
+}
+
+/// The uncertainty that the sensors have in common, if any of them knows one. Errors that are fully correlated add up by
+/// their weights, and not by the root of their number (JCGM 100:2008, 5.2.2).
+fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
+    let known = || parts.iter().filter_map(|part| Some((part.weight, part.member.shared_sigma?)));
+    let total: f64 = known().map(|(weight, _)| weight).sum();
+    (total > 0.0).then(|| known().map(|(weight, shared)| weight / total * shared).sum())
+}
+
+/// Gives every value an uncertainty and finds their middle. An outlier of a small group has no part in either.
+fn weigh_and_locate(
+    priors: &[Prior],
+    agreement: Agreement,
+    budget: u64,
+    sigmas: Option<[f64; 2]>,
+) -> Option<(Weighed, Location)> {
+    let weigh = |priors: &[Prior]| small::weigh_within(priors, sigmas);
+    let Agreement::Outlier(outlier) = agreement else {
+        let weighed = weigh(priors);
+        return locate(&weighed, budget).map(|location| (weighed, location));
+    };
+    let mut pair = priors.to_vec();
+    let far = pair.remove(outlier);
+    let mut weighed = weigh(&pair);
+    let mut location = locate(&weighed, 0)?;
+    let sigma = far.sigma.unwrap_or(weighed.data[0].sigma.max(weighed.data[1].sigma));
+    weighed.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
+    weighed.part.insert(outlier, false);
+    location.part.insert(outlier, false);
+    location.weights.insert(outlier, 0.0);
+    Some((weighed, location))
+}
+
+fn sketched(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
+    let Some(sketch) = partial.sketch(terms, at) else { return blank(subject, 0, 0, 0, terms) };
+    of_sketch(subject, &sketch, terms)
+}
+
+/// The estimate of all sensors in a sketch.
+pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
+    if terms.edition == Edition::FIRST {
+        return first::of_sketch(subject, sketch, terms);
+    }
+    let voters = sketch.grid.n();
+    let mut estimate = blank(subject, sketch.faulty, voters, sketch.stale, terms);
+    estimate.rejected = sketch.named.clone();
+    estimate.oldest = sketch.oldest;
+    estimate.newest = sketch.newest;
+    let by_values = || Kind::by_values(sketch.grid.cells().map(|cell| cell.range.lo));
+    estimate.kind = terms.measure.kind.unwrap_or_else(by_values);
+    match estimate.kind {
+        Kind::Amount | Kind::Direction => average_sketch(&mut estimate, sketch, terms),
+        Kind::State => {
+            let on = sketch.grid.cells().filter(|cell| cell.range.lo != 0.0).map(|cell| cell.count).sum();
+            estimate.count_on(on, voters);
+        }
+        Kind::Alarm => {
+            if let Some(highest) = sketch.extremes.highest.first() {
+                estimate.take(highest.value, None, &highest.sensor, voters);
+            }
+        }
+        Kind::Counter | Kind::Sum => {}
+    }
+    let told = estimate.rejected.len() as u64;
+    estimate.unnamed = match estimate.kind {
+        Kind::Amount | Kind::Direction => (estimate.n - estimate.used).saturating_sub(told),
+        Kind::State | Kind::Alarm | Kind::Counter | Kind::Sum => sketch.faulty.saturating_sub(told),
+    };
+    estimate
+}
+
+fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
+    let turn = if estimate.kind == Kind::Direction { terms.measure.turn } else { None };
+    let cut = turn.map(|turn| Cut::of(sketch.grid.cells().map(|cell| cell.middle()), turn));
+    let moved = |cell: Cell| {
+        let by = cut.map_or(0.0, |cut| cut.straight(cell.middle()) - cell.middle());
+        Cell { range: Interval::new(cell.range.lo + by, cell.range.hi + by), ..cell }
+    };
+    let cells: Vec<Cell> = sketch.grid.cells().map(moved).collect();
+    let data: Vec<Datum> =
+        cells.iter().map(|cell| Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }).collect();
+    let budget = budget(sketch.grid.n(), terms);
+    let weighed = Weighed { part: vec![true; data.len()], data, student: None };
+    let Some(mut location) = locate(&weighed, budget) else { return };
+    // Every value moves by half a cell at most, and so do medians; the deviations that make the gate and the weights by
+    // twice that.
+    let approximate = 2.0 * sketch.grid.error();
+    location.sigma = (location.sigma * location.sigma + approximate * approximate / 4.0).sqrt();
+    estimate.approximate = Some(approximate);
+    let reach = |cell: &Cell| {
+        let reach = terms.coverage * cell.sigma;
+        (Interval::new(cell.range.lo - reach, cell.range.hi + reach), cell.count)
+    };
+    let intervals: Vec<(Interval, u64)> = cells.iter().map(reach).collect();
+    // The ends that are kept are exact; beyond them cells, rounded outward, are safe.
+    let agreed = if (budget as usize) < sketch.lowers.len() && cut.is_none() {
+        let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
+        interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
+    } else {
+        terms.method.apply(&intervals, budget)
+    };
+    let used = weighed.data.iter().zip(&location.part).filter(|(_, part)| **part);
+    estimate.used = used.map(|(d, _)| d.count).sum();
+    let outliers = estimate.n - sketch.faulty - estimate.used;
+    let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
+    let listed = sketch.extremes.iter().filter(|end| location.rejects(straight(end.value), end.sigma));
+    let listed = listed.take(outliers as usize).map(|end| Rejected {
+        node: end.sensor.node.clone(),
+        channel: end.sensor.channel.clone(),
+        reason: OUTLIER.to_owned(),
+        off: Some(straight(end.value) - location.value),
+    });
+    estimate.rejected.extend(listed);
+    estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
+    estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    if let Some(shared) = sketch.shared_sigma {
+        estimate.widen(shared, terms);
+        estimate.shared_sigma = Some(shared);
+    }
+    estimate.bend(cut, &location, &weighed);
+}
+
+pub(super) fn data_of(grid: &Grid) -> Vec<Datum> {
+    grid.cells().map(|cell| Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }).collect()
+}
+
+/// How many of the voters may be wrong.
+pub(super) fn budget(voters: u64, terms: &Terms) -> u64 {
+    let most = faults_tolerated(voters);
+    terms.tolerate.map_or(most, |wanted| wanted.min(most))
+}
+
+pub(super) fn blank(subject: Subject, faulty: u64, voters: u64, stale: u64, terms: &Terms) -> Estimate {
+    Estimate {
+        subject,
+        kind: Kind::Amount,
+        value: None,
+        sigma: None,
+        interval: None,
+        n: faulty + voters,
+        used: 0,
+        rejected: Vec::new(),
+        unnamed: 0,
+        stale,
+        tolerates: faulty + budget(voters, terms),
+        status: Status::Insufficient,
+        approximate: None,
+        inflation: 1.0,
+        oldest: None,
+        newest: None,
+        from: None,
+        shared_sigma: None,
+        reference: false,
+        derived: None,
+        marked: Vec::new(),
+    }
+}
+
+/// The hull of all intervals: the fallback when it is unknown which sensors are right.
+pub(super) fn span(all: &[(Interval, u64)]) -> Interval {
+    let lo = all.iter().map(|(interval, _)| interval.lo).fold(f64::INFINITY, f64::min);
+    let hi = all.iter().map(|(interval, _)| interval.hi).fold(f64::NEG_INFINITY, f64::max);
+    Interval::new(lo, hi)
+}
+
+impl Estimate {
+    /// Fills in the results and sets the status.
+    fn conclude(
+        &mut self,
+        location: &Location,
+        weighed: &Weighed,
+        all: &[(Interval, u64)],
+        agreed: Option<Interval>,
+        budget: u64,
+    ) {
+        let out: u64 = weighed.data.iter().zip(&location.part).filter(|(_, part)| !**part).map(|(d, _)| d.count).sum();
+        self.value = Some(location.value);
+        self.inflation = location.inflation;
+        if let Some(agreed) = agreed
+            && out <= budget
+            && interval::is_consistent(all, budget)
+        {
+            let low = location.value - 2.0 * location.sigma;
+            let high = location.value + 2.0 * location.sigma;
+            self.status = Status::Ok;
+            self.sigma = Some(location.sigma);
+            self.interval = Some(Interval::new(agreed.lo.min(low), agreed.hi.max(high)));
+        } else {
+            let span = span(all);
+            self.status = Status::Inconsistent;
+            self.sigma = Some(span.width() / 2.0);
+            self.interval = Some(span);
+        }
+    }
+
+    /// Adds an uncertainty that all sensors have in common. It explains no disagreement, so the status stays.
+    fn widen(&mut self, shared: f64, terms: &Terms) {
+        let reach = terms.coverage.max(2.0) * shared;
+        self.sigma = self.sigma.map(|sigma| (sigma * sigma + shared * shared).sqrt());
+        self.interval = self.interval.map(|interval| Interval::new(interval.lo - reach, interval.hi + reach));
+    }
+
+    /// Converts an estimate on the unrolled circle back to an angle. There is no mean if some sensors point the
+    /// opposite way, and no distance exceeds half a turn.
+    fn bend(&mut self, cut: Option<Cut>, location: &Location, weighed: &Weighed) {
+        let (Some(cut), Some(value), Some(sigma), Some(interval)) = (cut, self.value, self.sigma, self.interval) else {
+            return;
+        };
+        let used = weighed.data.iter().zip(&location.part).filter(|(_, part)| **part).map(|(d, _)| d.value);
+        let (low, high) = used.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
+        if high - low >= cut.half() {
+            self.status = Status::Inconsistent;
+        }
+        let by = cut.back(value);
+        let lo = interval.lo.max(value - cut.half());
+        let hi = interval.hi.min(value + cut.half());
+        self.value = Some(value + by);
+        self.sigma = Some(sigma.min(cut.half() / 3f64.sqrt()));
+        self.interval = Some(Interval::new(lo + by, hi + by));
+    }
+
+    /// So many of the voters are on.
+    fn count_on(&mut self, on: u64, voters: u64) {
+        if voters > 0 {
+            self.value = Some(on as f64);
+            self.used = voters;
+            self.status = Status::Ok;
+        }
+    }
+
+    /// The value of one voter stands for all.
+    fn take(&mut self, value: f64, sigma: Option<f64>, from: &Sensor, voters: u64) {
+        self.value = Some(value);
+        self.sigma = sigma;
+        self.from = Some(from.clone());
+        self.used = voters;
+        self.status = Status::Ok;
+    }
+
+    /// Lists at most `most` rejected sensors, and counts the others.
+    #[must_use]
+    pub fn naming(mut self, most: usize) -> Self {
+        self.unnamed += self.rejected.len().saturating_sub(most) as u64;
+        self.rejected.truncate(most);
+        self
+    }
+}
+
+fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
+    let total: f64 = parts.iter().map(|part| part.weight).sum();
+    let told = |part: &Part<'_>| Contribution {
+        sensor: part.member.sensor.clone(),
+        value: part.member.value,
+        sigma: part.sigma.or(part.member.sigma),
+        time: part.member.time,
+        weight: if total > 0.0 { part.weight / total } else { 0.0 },
+        residual: part.off.zip(part.sigma).map(|(off, sigma)| off / sigma),
+        reason: part.reason.map(str::to_owned),
+    };
+    let mut found: Vec<Contribution> = parts.iter().map(told).collect();
+    let stale = sorted.stale.iter().map(|member| (*member, "stale".to_owned()));
+    let copies = sorted.copies.iter().map(|member| (*member, COPY.to_owned()));
+    let faulty = sorted.faulty.iter().map(|(member, reason)| (*member, reason.clone()));
+    for (member, reason) in stale.chain(copies).chain(faulty) {
+        found.push(Contribution {
+            sensor: member.sensor.clone(),
+            value: member.value,
+            sigma: member.sigma,
+            time: member.time,
+            weight: 0.0,
+            residual: None,
+            reason: Some(reason),
+        });
+    }
+    found.sort_by(|a, b| a.sensor.cmp(&b.sensor));
+    found
+}
+
+#[cfg(test)]
+mod tests;

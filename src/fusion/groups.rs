@@ -1,0 +1,580 @@
+//! Keeping groups up to date reading by reading: one changed reading touches its own groups, and no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::derived::Derived;
+use crate::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain};
+use crate::members::Members;
+use crate::params::{Edition, Rules};
+use crate::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
+use crate::places::{Held, held, member, places};
+use crate::units;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::time::Wall;
+use sensorctl_values::vec_map::VecMap;
+
+pub use crate::places::{GLOBAL, GroupKey, is_meant, quantity};
+
+/// All groups, with the newest reading of each of their sensors.
+#[derive(Clone, Debug)]
+pub struct Groups {
+    rules: Rules,
+    groups: BTreeMap<GroupKey, VecMap<RegionId, Members>>,
+    /// Which groups a sensor is in.
+    memberships: BTreeMap<Sensor, Vec<(GroupKey, RegionId)>>,
+}
+
+impl Groups {
+    /// None yet.
+    pub fn new(rules: Rules) -> Self {
+        Self { rules, groups: BTreeMap::new(), memberships: BTreeMap::new() }
+    }
+
+    /// The rules that make them.
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// Takes a sensor's newest reading.
+    pub fn put(&mut self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) {
+        let sensor = Sensor { node: node.clone(), channel: channel.clone() };
+        let own = member(&self.rules, region, sensor.clone(), reading);
+        let unit = reading.unit.as_deref();
+        let edition = self.rules.params().edition;
+        let placed = places(&self.rules, region, node, channel, reading);
+        let mut members: Vec<(GroupKey, Held)> =
+            placed.map(|(group, rule)| (group.to_key(), held(&own, unit, rule, edition))).collect();
+        let fused = members.len();
+        // A derived value has the sensors of its inputs, so that it comes and goes with them.
+        for derived in self.rules.derived() {
+            if members[..fused].iter().any(|(key, _)| derived.takes(key)) {
+                members.push((derived.key().clone(), held(&own, unit, None, edition)));
+            }
+        }
+        let same = self.memberships.get(&sensor).is_some_and(|memberships| {
+            memberships.iter().zip(&members).all(|((key, at), (new, _))| key == new && at == region)
+                && memberships.len() == members.len()
+        });
+        if !same {
+            self.remove(&sensor);
+            let memberships = members.iter().map(|(key, _)| (key.clone(), region.clone())).collect();
+            self.memberships.insert(sensor.clone(), memberships);
+        }
+        for (key, member) in members {
+            let regions = self.groups.entry(key).or_insert_with(|| VecMap::with_capacity(1));
+            regions.entry(region.clone()).or_default().insert(member);
+        }
+    }
+
+    /// Takes a sensor out.
+    pub fn remove(&mut self, sensor: &Sensor) {
+        for (key, region) in self.memberships.remove(sensor).unwrap_or_default() {
+            let Some(regions) = self.groups.get_mut(&key) else { continue };
+            if let Some(group) = regions.get_mut(&region) {
+                group.remove(sensor);
+            }
+            regions.retain(|_, group| !group.is_empty());
+            if regions.is_empty() {
+                self.groups.remove(&key);
+            }
+        }
+    }
+
+    /// The groups that a sensor is in.
+    pub fn of(&self, sensor: &Sensor) -> &[(GroupKey, RegionId)] {
+        self.memberships.get(sensor).map_or(&[], Vec::as_slice)
+    }
+
+    /// All sensors with the time of their newest reading.
+    pub fn sensors(&self) -> impl Iterator<Item = (&Sensor, Wall)> {
+        self.memberships.iter().filter_map(|(sensor, memberships)| {
+            let (key, region) = memberships.first()?;
+            Some((sensor, self.groups.get(key)?.get(region)?.get(sensor)?.member.time))
+        })
+    }
+
+    /// All sensors that were put and not removed, also those that are in no group.
+    #[doc(hidden)]
+    pub fn known(&self) -> impl ExactSizeIterator<Item = &Sensor> {
+        self.memberships.keys()
+    }
+
+    /// How many sensors a group has: in one region, or in all.
+    pub fn len_of(&self, key: &GroupKey, region: Option<&RegionId>) -> usize {
+        self.regions(key, region).map(|(_, sensors)| sensors.len()).sum()
+    }
+
+    /// The sensor that is alone in a group.
+    pub fn lone<'a>(&'a self, key: &GroupKey, region: Option<&'a RegionId>) -> Option<&'a Member> {
+        let mut sensors = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
+        let first = sensors.next()?;
+        sensors.next().is_none().then_some(&first.member)
+    }
+
+    fn regions<'a>(
+        &'a self,
+        key: &GroupKey,
+        region: Option<&'a RegionId>,
+    ) -> impl Iterator<Item = (&'a RegionId, &'a Members)> + Clone {
+        let regions = self.groups.get(key).into_iter().flatten();
+        regions.filter(move |(of, _)| region.is_none_or(|region| region == *of))
+    }
+
+    /// The unit that most of a group's sensors have.
+    pub(super) fn unit_of(&self, key: &GroupKey, region: Option<&RegionId>) -> Option<String> {
+        let current = self.regions(key, region).flat_map(|(_, sensors)| sensors.iter());
+        units::common(current.filter_map(|current| Some((current.unit.as_deref()?, 1))))
+    }
+
+    /// A group's partial, of one region or of all, in the unit that most of its sensors have; that unit; and how it is
+    /// estimated.
+    fn partial(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Partial, Option<String>, Terms) {
+        let regions = self.regions(key, region);
+        let unit = self.unit_of(key, region);
+        let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, unit.as_deref());
+        let mut partial = Partial::default();
+        for (of, sensors) in regions {
+            let members: Vec<Member> = sensors.iter().map(|current| current.in_unit(unit.as_deref())).collect();
+            partial.merge(&Partial::of(of.clone(), Share::new(members, EXACT_MAX, &terms, at)));
+        }
+        (partial, unit, terms)
+    }
+
+    /// A group's estimate: of one region, or of all.
+    pub fn estimate(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> Estimate {
+        if let Some(derived) = self.derived(key) {
+            let inputs = self.inputs(derived, region).map(|key| (key, self.estimate(key, region, at)));
+            let mut inputs: Vec<_> = inputs.collect();
+            if derived.is_extreme() {
+                let marked = inputs.iter_mut().flat_map(|(key, input)| self.take_marked(key, input, at));
+                let marked: Vec<_> = marked.collect();
+                inputs.extend(marked);
+            }
+            let mut found = derived.estimate(region, &inputs, &self.rules.terms(None));
+            if self.may_be_exceeded(derived, &found) {
+                found.status = Status::Inconsistent;
+            }
+            return found;
+        }
+        let (partial, unit, terms) = self.partial(key, region, at);
+        estimate(key.subject(region, unit), &partial, &terms, at)
+    }
+
+    /// The estimate with each sensor's contribution; for a derived value, the contributions to each input.
+    pub fn explain(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Estimate, Vec<Contribution>) {
+        if let Some(derived) = self.derived(key) {
+            let parts = self.inputs(derived, region).flat_map(|key| self.explain(key, region, at).1);
+            return (self.estimate(key, region, at), parts.collect());
+        }
+        let (partial, unit, terms) = self.partial(key, region, at);
+        explain(key.subject(region, unit), &partial, &terms, at)
+    }
+
+    /// Takes the sensors that a group's estimate has left out as outliers or for a statistical mark, and gives each an
+    /// estimate of its own.
+    fn take_marked<'a>(&self, key: &'a GroupKey, of: &mut Estimate, at: Wall) -> Vec<(&'a GroupKey, Estimate)> {
+        let subject = &of.subject;
+        let terms = self.rules.terms(key.rule.as_deref()).of(key.kind, subject.unit.as_deref());
+        let outliers = of.rejected.iter().filter(|it| it.reason == OUTLIER);
+        let outliers: BTreeSet<Sensor> =
+            outliers.map(|it| Sensor { node: it.node.clone(), channel: it.channel.clone() }).collect();
+        let mut found = Vec::new();
+        for (region, sensors) in self.regions(key, subject.region.as_ref()) {
+            for current in sensors
+                .iter()
+                .filter(|current| current.member.is_only_marked() || outliers.contains(&current.member.sensor))
+            {
+                let sensor = &current.member.sensor;
+                let share = Share::new(vec![current.in_unit(subject.unit.as_deref())], EXACT_MAX, &terms, at);
+                let mut alone = estimate(subject.clone(), &Partial::of(region.clone(), share), &terms, at);
+                match of.rejected.iter().position(|it| it.node == sensor.node && it.channel == sensor.channel) {
+                    Some(index) => alone.marked = vec![Rejected { off: None, ..of.rejected.remove(index) }],
+                    None if of.unnamed > 0 && alone.n > 0 => of.unnamed -= 1,
+                    None => continue,
+                }
+                of.n -= 1;
+                found.push((key, alone));
+            }
+        }
+        found
+    }
+
+    /// Whether a sensor that is rejected as out of range reads beyond an extreme. It may be broken, or saturated.
+    fn may_be_exceeded(&self, derived: &Derived, extreme: &Estimate) -> bool {
+        extreme.rejected.iter().any(|rejected| {
+            let sensor = Sensor { node: rejected.node.clone(), channel: rejected.channel.clone() };
+            let current = self.regions(derived.key(), None).find_map(|(_, sensors)| sensors.get(&sensor));
+            let value = current.and_then(|current| current.in_unit(extreme.subject.unit.as_deref()).out_of_range());
+            value.zip(extreme.value).is_some_and(|(value, extreme)| derived.is_beyond(value, extreme))
+        })
+    }
+
+    fn derived(&self, key: &GroupKey) -> Option<&Derived> {
+        self.rules.derived().iter().find(|derived| derived.key() == key)
+    }
+
+    /// The groups that a derived value is computed from, in order.
+    fn inputs<'a>(&'a self, derived: &'a Derived, region: Option<&'a RegionId>) -> impl Iterator<Item = &'a GroupKey> {
+        let sensors = self.regions(derived.key(), region).flat_map(|(_, sensors)| sensors.iter());
+        let keys = sensors.flat_map(|current| self.of(&current.member.sensor)).map(|(key, _)| key);
+        keys.filter(|key| derived.takes(key) && self.derived(key).is_none()).collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// The sensors of a group in one region, with their numbers in `unit`.
+    pub(super) fn members(&self, key: &GroupKey, region: &RegionId, unit: Option<&str>) -> Vec<Member> {
+        self.regions(key, Some(region))
+            .flat_map(|(_, sensors)| sensors.iter())
+            .map(|current| current.in_unit(unit))
+            .collect()
+    }
+
+    /// Every region's groups, in order; where a rule's group has several regions, that of all of them first.
+    pub fn subjects(&self) -> Vec<(GroupKey, Option<RegionId>)> {
+        self.subjects_without(|_, _, _| false)
+    }
+
+    /// The same without those automatic groups of a single sensor that `is_omitted` names.
+    #[doc(hidden)]
+    pub fn subjects_without(
+        &self,
+        is_omitted: impl Fn(&GroupKey, &RegionId, &Member) -> bool,
+    ) -> Vec<(GroupKey, Option<RegionId>)> {
+        let mut found = Vec::new();
+        for (key, regions) in &self.groups {
+            if regions.len() > 1 && spans_regions(&self.rules, key.rule.as_deref()) {
+                found.push((key.clone(), None));
+            }
+            for (region, members) in regions {
+                if key.rule.is_some() || !members.only().is_some_and(|only| is_omitted(key, region, &only.member)) {
+                    found.push((key.clone(), Some(region.clone())));
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Whether a group is also estimated across regions: if a rule makes it. In edition 1 all were.
+#[doc(hidden)]
+pub fn spans_regions(rules: &Rules, rule: Option<&str>) -> bool {
+    rule.is_some_and(|name| !rules.is_derived(name)) || rules.params().edition == Edition::FIRST
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::derived::{DerivedRule, Operation};
+    use crate::kind::Kind;
+    use crate::params::{FusionParams, GroupRule, SensorRule};
+    use sensorctl_values::reading::Quality;
+
+    const NOW: Wall = Wall::from_millis(1_700_000_000_000);
+
+    fn node(name: &str) -> NodeId {
+        NodeId::new(name).unwrap()
+    }
+
+    fn reading(value: f64, unit: &str) -> Reading {
+        Reading { unit: Some(unit.into()), sigma: Some(0.1), ..Reading::new(value, NOW) }
+    }
+
+    fn put(groups: &mut Groups, region: &str, name: &str, channel: &str, value: f64, unit: &str) {
+        take(groups, region, name, channel, &reading(value, unit));
+    }
+
+    fn take(groups: &mut Groups, region: &str, name: &str, channel: &str, reading: &Reading) {
+        groups.put(&RegionId::new(region).unwrap(), &node(name), &Channel::new(channel).unwrap(), reading);
+    }
+
+    fn by_rules(rules: &[GroupRule]) -> Groups {
+        Groups::new(Rules::new(FusionParams { groups: rules.to_vec(), ..FusionParams::default() }).unwrap())
+    }
+
+    fn rule(name: &str, channel: &str) -> GroupRule {
+        GroupRule { name: name.into(), channels: vec![channel.into()], ..GroupRule::default() }
+    }
+
+    fn subjects(groups: &Groups) -> Vec<(String, String)> {
+        let shown = groups.subjects().into_iter().map(|(key, region)| {
+            let subject = key.subject(region.as_ref(), None);
+            (subject.quantity, subject.group)
+        });
+        shown.collect()
+    }
+
+    fn of(quantity: &str, group: &str) -> (String, String) {
+        (quantity.to_owned(), group.to_owned())
+    }
+
+    /// The first group of this name.
+    fn estimate_of(groups: &Groups, group: &str) -> Estimate {
+        let all = groups.subjects().into_iter().map(|(key, region)| groups.estimate(&key, region.as_ref(), NOW));
+        all.into_iter().find(|estimate| estimate.subject.group == group).unwrap()
+    }
+
+    #[test]
+    fn gateways_of_a_region_that_have_the_same_channel_are_a_group() {
+        let mut groups = by_rules(&[]);
+        put(&mut groups, "eu", "a", "lobby/temp", 20.0, "°C");
+        put(&mut groups, "eu", "b", "lobby/temp", 20.1, "°C");
+        put(&mut groups, "eu", "b", "kitchen/temp", 23.0, "°C");
+        put(&mut groups, "us", "c", "lobby/temp", 28.0, "°C");
+        assert_eq!(subjects(&groups), [of("kitchen/temp", "eu"), of("lobby/temp", "eu"), of("lobby/temp", "us")]);
+        assert_eq!(groups.subjects().iter().map(|(key, at)| groups.len_of(key, at.as_ref())).max(), Some(2));
+        groups.remove(&Sensor { node: node("c"), channel: Channel::new("lobby/temp").unwrap() });
+        assert_eq!(subjects(&groups), [of("kitchen/temp", "eu"), of("lobby/temp", "eu")]);
+    }
+
+    #[test]
+    fn what_a_machine_says_of_itself_is_fused_only_if_a_rule_says_so() {
+        let mut groups = by_rules(&[rule("racks", "**/fan1")]);
+        let own = Reading { machine: true, ..reading(40.0, "°C") };
+        take(&mut groups, "eu", "a", "temp/cpu", &own);
+        take(&mut groups, "eu", "b", "temp/cpu", &own);
+        put(&mut groups, "eu", "a", "hwmon/nct6775/temp1", 40.0, "°C");
+        put(&mut groups, "eu", "a", "hwmon/nct6775/fan1", 900.0, "rpm");
+        assert_eq!(subjects(&groups), [of("fan1", "racks")]);
+    }
+
+    #[test]
+    fn units_that_measure_the_same_are_one_group_in_the_unit_that_most_have() {
+        let mut groups = by_rules(&[]);
+        for (gateway, value, unit) in
+            [("a", 21.0, "°C"), ("b", 21.1, "C"), ("c", 69.8, "°F"), ("d", 294.15, "K"), ("e", 21.0, "℃")]
+        {
+            put(&mut groups, "eu", gateway, "temp", value, unit);
+        }
+        put(&mut groups, "eu", "f", "temp", 1013.0, "hPa");
+        assert_eq!(subjects(&groups), [of("temp", "eu"), of("temp", "eu")], "pressures are another group");
+        let estimates: Vec<Estimate> =
+            groups.subjects().iter().map(|(key, at)| groups.estimate(key, at.as_ref(), NOW)).collect();
+        let temperature = estimates.iter().find(|estimate| estimate.n == 5).unwrap();
+        assert_eq!((temperature.subject.unit.as_deref(), temperature.used), (Some("°C"), 5));
+        assert!((temperature.value.unwrap() - 21.02).abs() < 0.05, "{temperature:?}");
+    }
+
+    #[test]
+    fn a_rule_joins_regions_and_each_of_them_has_an_estimate_as_well() {
+        let mut groups = by_rules(&[rule("all", "**/temp")]);
+        put(&mut groups, "eu", "a", "lobby/temp", 20.0, "°C");
+        put(&mut groups, "us", "b", "hall/temp", 68.0, "°F");
+        put(&mut groups, "us", "c", "hall/temp", 68.2, "°F");
+        let estimates: Vec<(Option<String>, u64)> = groups
+            .subjects()
+            .iter()
+            .map(|(key, at)| groups.estimate(key, at.as_ref(), NOW))
+            .filter(|estimate| estimate.subject.group == "all")
+            .map(|estimate| (estimate.subject.unit, estimate.n))
+            .collect();
+        let unit = |unit: &str| Some(unit.to_owned());
+        assert_eq!(estimates, [(unit("°F"), 3), (unit("°C"), 1), (unit("°F"), 2)]);
+    }
+
+    #[test]
+    fn one_rule_makes_a_group_of_each_room() {
+        let mut groups = by_rules(&[rule("climate", "{room}/**/temp")]);
+        for (channel, value) in [("lobby/a/temp", 20.0), ("lobby/b/temp", 20.1), ("kitchen/temp", 24.0)] {
+            put(&mut groups, "eu", "a", channel, value, "°C");
+        }
+        assert_eq!(estimate_of(&groups, "climate/lobby").n, 2);
+        assert_eq!(estimate_of(&groups, "climate/kitchen").value, Some(24.0));
+    }
+
+    #[test]
+    fn a_channel_that_is_no_sensor_takes_part_in_nothing() {
+        let mut groups = by_rules(&[rule("all", "**")]);
+        put(&mut groups, "eu", "a", "sensorctl-load/7", 1e9, "°C");
+        assert!(groups.subjects().is_empty());
+        put(&mut groups, "eu", "a", "7", 20.0, "°C");
+        put(&mut groups, "eu", "a", "sensorctl-load/7", 1e9, "°C");
+        assert_eq!(subjects(&groups).len(), 2, "that of its channel, and the rule's");
+        assert!(groups.subjects().iter().all(|(key, region)| groups.len_of(key, region.as_ref()) == 1));
+    }
+
+    #[test]
+    fn a_sensor_that_moves_or_changes_what_it_measures_stands_in_one_place() {
+        let mut groups = by_rules(&[]);
+        put(&mut groups, "eu", "a", "temp", 20.0, "°C");
+        put(&mut groups, "us", "a", "temp", 20.0, "°C");
+        put(&mut groups, "us", "a", "temp", 1013.0, "hPa");
+        assert_eq!(subjects(&groups), [of("temp", "us")]);
+        assert_eq!(groups.subjects()[0].0.measures.as_deref(), Some("pressure"));
+    }
+
+    #[test]
+    fn a_rule_converts_units_and_rejects_what_does_not_convert() {
+        let hall = GroupRule {
+            nodes: vec!["gw-*".into()],
+            quantity: Some("temperature".into()),
+            unit: Some("°C".into()),
+            channels: vec!["hall/*".into(), "temp".into()],
+            ..rule("hall", "")
+        };
+        let mut groups = by_rules(&[hall]);
+        put(&mut groups, "eu", "gw-1", "temp", 20.0, "°C");
+        put(&mut groups, "eu", "gw-2", "hall/a", 68.0, "°F");
+        put(&mut groups, "eu", "gw-3", "hall/b", 20.05, "°C");
+        put(&mut groups, "eu", "gw-4", "hall/c", 1000.0, "hPa");
+        take(&mut groups, "eu", "gw-5", "hall/d", &Reading::new(20.0, NOW));
+        put(&mut groups, "eu", "other", "temp", 90.0, "°C");
+        let estimate = estimate_of(&groups, "hall");
+        assert_eq!((estimate.n, estimate.used, estimate.status), (5, 3, Status::Ok));
+        let rejected: Vec<(&str, &str)> =
+            estimate.rejected.iter().map(|r| (r.channel.as_str(), r.reason.as_str())).collect();
+        assert_eq!(rejected, [("hall/c", "unit hPa"), ("hall/d", "no unit")]);
+        assert!((estimate.value.unwrap() - 20.0).abs() < 0.1, "{estimate:?}");
+    }
+
+    #[test]
+    fn what_a_gateway_says_of_its_sensor_counts() {
+        let sensor = SensorRule { sensors: "**/temp".into(), max: Some(60.0), ..SensorRule::default() };
+        let rules = Rules::new(FusionParams { sensors: vec![sensor], ..FusionParams::default() }).unwrap();
+        let mut groups = Groups::new(rules);
+        put(&mut groups, "eu", "a", "temp", 20.0, "°C");
+        put(&mut groups, "eu", "b", "temp", 122.15, "°C");
+        let note = Some("drift: 4.1 °C from its peers".into());
+        take(&mut groups, "eu", "c", "temp", &Reading { quality: Quality::Uncertain, note, ..reading(24.0, "°C") });
+        let reasons: Vec<String> =
+            estimate_of(&groups, "eu").rejected.into_iter().map(|rejected| rejected.reason).collect();
+        assert_eq!(reasons, ["range", "drift"]);
+    }
+
+    #[test]
+    fn a_marked_sensor_leaves_the_mean_of_its_group_and_nothing_else() {
+        let derived = |name: &str, operation, of: &str| DerivedRule {
+            name: name.into(),
+            operation,
+            of: vec![of.into()],
+            quantity: None,
+        };
+        let derived = vec![
+            derived("hottest", Operation::Maximum, "*/temp"),
+            derived("hottest-group", Operation::Maximum, "racks:temp"),
+            derived("sum", Operation::Sum, "*/temp"),
+        ];
+        let params = FusionParams { groups: vec![rule("racks", "*/temp")], derived, ..FusionParams::default() };
+        let mut groups = Groups::new(Rules::new(params).unwrap());
+        put(&mut groups, "eu", "gw", "b/temp", 24.0, "°C");
+        put(&mut groups, "eu", "gw", "c/temp", 24.0, "°C");
+        let mut under = |mark: &str| {
+            let hot =
+                Reading { quality: Quality::Uncertain, note: Some(format!("{mark}: why")), ..reading(44.0, "°C") };
+            take(&mut groups, "eu", "gw", "a/temp", &hot);
+            ["racks", "eu", "hottest", "hottest-group", "sum"].map(|name| estimate_of(&groups, name))
+        };
+        for mark in ["drift", "spike", "noise"] {
+            let found = under(mark);
+            assert!(found[1..].iter().all(|it| it.marked[0].reason == mark && it.used == it.n), "{found:?}");
+            assert_eq!(found.map(|it| it.value), [24.0, 44.0, 44.0, 44.0, 92.0].map(Some));
+        }
+        assert_eq!(under("range").map(|it| it.value), [Some(24.0), None, Some(24.0), Some(24.0), None]);
+        assert!(under("range")[2..4].iter().all(|maximum| maximum.status == Status::Inconsistent));
+        put(&mut groups, "eu", "gw", "a/temp", 44.0, "°C");
+        let hottest = estimate_of(&groups, "hottest-group");
+        assert_eq!((hottest.value, &*hottest.marked[0].reason), (Some(44.0), OUTLIER));
+    }
+
+    /// The estimate of sensors that all state this sigma.
+    fn fused(values: &[f64], unit: &str, sigma: Option<f64>) -> Estimate {
+        let mut groups = by_rules(&[]);
+        for (i, value) in values.iter().enumerate() {
+            take(&mut groups, "eu", &format!("gw-{i}"), "x", &Reading { sigma, ..reading(*value, unit) });
+        }
+        estimate_of(&groups, "eu")
+    }
+
+    #[test]
+    fn whether_a_pair_agrees_depends_on_its_quantity_and_unit() {
+        for (unit, first, near, far) in [
+            ("ppm", 400.0, 520.0, 780.0),
+            ("pH", 4.1, 4.6, 9.0),
+            ("V", 12.6, 12.1, 3.1),
+            ("kV", 0.0126, 0.0121, 0.0031),
+            ("µg/m³", 4.0, 15.0, 40.0),
+            ("hPa", 1013.0, 1009.0, 980.0),
+        ] {
+            let status = [near, far].map(|second| fused(&[first, second], unit, None).status);
+            assert_eq!(status, [Status::Ok, Status::Inconsistent], "{unit}");
+        }
+        assert!((2.0..4.0).contains(&fused(&[50.0, 54.0], "%", None).sigma.unwrap()));
+    }
+
+    #[test]
+    fn no_estimate_has_an_uncertainty_of_zero() {
+        for sigma in [None, Some(0.0)] {
+            for values in [&[79.68, 79.681][..], &[79.68, 79.681, 83.0], &[79.68; 3]] {
+                let found = fused(values, "%", sigma);
+                assert!(
+                    found.sigma > Some(0.2) && found.rejected.is_empty() && found.status == Status::Ok,
+                    "{found:?}"
+                );
+            }
+            assert_eq!(fused(&[79.68], "%", sigma).sigma, None);
+            assert!(fused(&[0.0; 5], "W", sigma).sigma > Some(0.1));
+        }
+    }
+
+    #[test]
+    fn a_reading_counts_for_the_ttl_of_its_group() {
+        let ttl = Some("2h".to_owned().try_into().unwrap());
+        let mut groups = by_rules(&[GroupRule { ttl, ..rule("radio", "*/temp") }]);
+        put(&mut groups, "eu", "a", "attic/temp", 20.0, "°C");
+        let (key, region) = groups.subjects().pop().unwrap();
+        let after = |minutes: u64| {
+            groups.estimate(&key, region.as_ref(), Wall::from_millis(NOW.as_millis() + minutes * 60_000))
+        };
+        assert_eq!([after(119).value, after(121).value], [Some(20.0), None]);
+    }
+
+    #[test]
+    fn a_rules_bounds_are_values_that_can_be() {
+        let sensor = SensorRule { sensors: "**/hum".into(), min: Some(0.0), max: Some(100.0), ..SensorRule::default() };
+        let rules = Rules::new(FusionParams { sensors: vec![sensor], ..FusionParams::default() }).unwrap();
+        let fault = |value: f64| {
+            let sensor = Sensor { node: node("a"), channel: Channel::new("hum").unwrap() };
+            member(&rules, &RegionId::new("eu").unwrap(), sensor, &Reading::new(value, NOW)).fault
+        };
+        assert!([0.0, 50.0, 100.0].into_iter().all(|value| fault(value).is_none()));
+        assert!([-0.1, 100.1].into_iter().all(|value| fault(value).as_deref() == Some("range")));
+    }
+
+    #[test]
+    fn a_kind_that_is_given_counts_more_than_name_and_unit() {
+        let level = GroupRule { kind: Some(Kind::Alarm), ..rule("tanks", "**/level") };
+        let mut groups = by_rules(&[level]);
+        for (gateway, value) in [("a", 2.0), ("b", 2.1), ("c", 7.0)] {
+            put(&mut groups, "eu", gateway, "tank/level", value, "m");
+        }
+        let (alarm, amount) = (estimate_of(&groups, "tanks"), estimate_of(&groups, "eu"));
+        assert_eq!((alarm.kind, alarm.value, amount.kind), (Kind::Alarm, Some(7.0), Kind::Amount));
+        assert_eq!(alarm.from.unwrap().node, node("c"));
+        for (value, status) in [(-999.0, Status::Ok), (600.0, Status::Inconsistent)] {
+            let invalid = Reading { quality: Quality::Uncertain, note: Some("range".into()), ..reading(value, "m") };
+            take(&mut groups, "eu", "c", "tank/level", &invalid);
+            assert_eq!(estimate_of(&groups, "tanks").status, status);
+        }
+    }
+
+    /// The narrowest last: that is where its peers are looked for.
+    #[test]
+    fn a_sensor_is_in_the_group_of_its_channel_and_then_in_those_of_the_rules_that_name_it() {
+        let mut groups = by_rules(&[rule("hall", "hall/*")]);
+        put(&mut groups, "eu", "a", "hall/temp", 20.0, "°C");
+        put(&mut groups, "us", "b", "temp", 20.0, "°C");
+        let sensor = |name: &str, channel: &str| Sensor { node: node(name), channel: Channel::new(channel).unwrap() };
+        let in_groups = |groups: &Groups, sensor: &Sensor| {
+            let places = groups.of(sensor).iter();
+            places.map(|(key, region)| (key.quantity.clone(), key.rule.clone(), region.to_string())).collect::<Vec<_>>()
+        };
+        let place = |quantity: &str, rule: Option<&str>, region: &str| {
+            (quantity.to_owned(), rule.map(str::to_owned), region.to_owned())
+        };
+        let (a, b) = (sensor("a", "hall/temp"), sensor("b", "temp"));
+        assert_eq!(in_groups(&groups, &a), [place("hall/temp", None, "eu"), place("temp", Some("hall"), "eu")]);
+        assert_eq!(in_groups(&groups, &b), [place("temp", None, "us")]);
+        assert!(in_groups(&groups, &sensor("b", "hall/temp")).is_empty());
+        groups.remove(&a);
+        assert!(in_groups(&groups, &a).is_empty());
+    }
+}

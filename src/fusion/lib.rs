@@ -1,0 +1,43 @@
+//! Fusion: one estimate with its uncertainty from many sensors, some of which may be faulty.
+//!
+//! Arithmetic only: no clock, no messages, no chance. Times are arguments. Only `+ - * /`, `sqrt` and comparisons
+//! are used, which IEEE 754 rounds in one way, and every order in which numbers are added is fixed; so what is
+//! agreed upon is the same to the bit wherever it is computed again.
+//!
+//! Reading order: [`interval`] intervals that tolerate F faults of n, [`robust`] robust location and scale,
+//! [`sureness`] each sensor's uncertainty, [`location`] a group's location, [`small`] groups of two and three,
+//! [`circle`] angles, [`partial`] mergeable state, [`estimate`] the result, [`units`] and [`kind`] what a reading
+//! measures, [`params`], [`template`] and [`places`] grouping, [`calibration`] sensor corrections, [`derived`] values
+//! computed from estimates, [`groups`] incremental updates,
+//! [`diagnosis`] sensor faults, [`smooth`] smoothing over time. Modules named `first` hold edition 1.
+
+mod edition;
+mod member;
+mod operation;
+mod group_key;
+pub mod interval;
+pub mod robust;
+mod sureness;
+mod location;
+mod members;
+mod small;
+mod circle;
+mod moments;
+pub mod grid;
+pub mod partial;
+pub mod estimate;
+pub mod units;
+pub mod kind;
+#[doc(hidden)]
+pub mod calibration;
+#[doc(hidden)]
+pub mod derived;
+pub mod params;
+mod synonyms;
+mod template;
+mod compat;
+#[doc(hidden)]
+pub mod places;
+pub mod groups;
+pub mod diagnosis;
+pub mod smooth;

@@ -1,0 +1,780 @@
+//! Grouping rules, sensor accuracy, and all other parameters of estimates.
+//!
+//! Documents carry the complete [`FusionParams`], so verifying an estimate needs only the readings in addition.
+
+mod record;
+mod retention;
+mod scale;
+mod stored;
+mod ttl;
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use glob::Pattern as Glob;
+use serde::{Deserialize, Serialize};
+
+use crate::calibration::{Record, date};
+use crate::derived::{Derived, DerivedRule};
+pub use crate::edition::Edition;
+use crate::interval::Method;
+use crate::kind::{Kind, Measure};
+use crate::params::stored::StoredParams;
+use crate::partial::{NUMBER_MAX, Terms};
+use crate::template::Template;
+use crate::units;
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::pattern::{OPTIONS, Pattern};
+use sensorctl_values::reading::Reading;
+use sensorctl_values::spelling::{check_label, written};
+use sensorctl_values::time::Wall;
+
+#[doc(hidden)]
+pub use crate::params::{retention::Retention, ttl::Ttl};
+
+/// How estimates are computed. What is at its default is not written.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "StoredParams", into = "StoredParams")]
+pub struct FusionParams {
+    /// The algorithm version.
+    pub edition: Edition,
+    /// A reading older than this takes no part, in milliseconds.
+    pub ttl_ms: u64,
+    /// How fast a reading that is not renewed loses its worth: its variance grows by the square of this, times itself,
+    /// every second.
+    pub walk: f64,
+    /// A sensor's interval is its value give or take this many standard uncertainties.
+    pub coverage: f64,
+    /// What makes the fault-tolerant interval.
+    pub method: Method,
+    /// Groups beside those of one channel.
+    pub groups: Vec<GroupRule>,
+    /// What is known of sensors; the first that names a sensor counts.
+    pub sensors: Vec<SensorRule>,
+    /// Values that are computed from estimates.
+    #[doc(hidden)]
+    pub derived: Vec<DerivedRule>,
+    /// Channels that are no sensors, as globs: they take part in nothing, whatever a group names.
+    pub exclude: Vec<String>,
+}
+
+const DEFAULT_TTL_MS: u64 = 300_000;
+
+impl Default for FusionParams {
+    fn default() -> Self {
+        Self {
+            edition: Edition::NEWEST,
+            ttl_ms: DEFAULT_TTL_MS,
+            walk: 0.1,
+            coverage: 4.0,
+            method: Method::default(),
+            groups: Vec::new(),
+            sensors: Vec::new(),
+            derived: Vec::new(),
+            exclude: ["sensorctl-*/*", "cpu/load", "memory/used"].map(String::from).into(),
+        }
+    }
+}
+
+/// A group of sensors that measure the same thing.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct GroupRule {
+    /// Its name.
+    pub name: String,
+    /// The display label. If a rule makes several groups, it contains `{room}` like `name`, or else the distinguishing
+    /// part is added.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// Its channels, as globs: `**/temp`. With `{room}/**/temp` each room is a group of its own, called `name/lobby`, or
+    /// as the name says that has `{room}` in it.
+    pub channels: Vec<String>,
+    /// Its gateways, as globs; all of them if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    /// What it measures; the last part of each channel's name if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quantity: Option<String>,
+    /// The unit that readings are converted to; the one that most of them have if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unit: Option<String>,
+    /// The kind of quantity; inferred from unit and name if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<Kind>,
+    /// Faulty sensors to tolerate; as many as their number allows if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tolerate: Option<u64>,
+    /// What makes the interval, if not the same as everywhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub method: Option<Method>,
+    /// How long readings of its sensors count, if not as long as everywhere.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Ttl>,
+    /// The standard uncertainty that its sensors have in common, which averaging does not reduce. In `unit`, or without
+    /// that in each sensor's own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+}
+
+/// Properties of sensors that do not report them. Numbers are in the readings' own unit.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SensorRule {
+    /// Which: `[[REGION/]NODE:]CHANNEL`, each part a glob.
+    pub sensors: String,
+    /// Standard uncertainty of those that state none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sigma: Option<f64>,
+    /// How far their places may truly be from what their group measures, as a standard deviation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spread: Option<f64>,
+    /// Below this no such sensor can measure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min: Option<f64>,
+    /// Above this no such sensor can measure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max: Option<f64>,
+    /// The kind of quantity; inferred from unit and name if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<Kind>,
+    /// How long their readings count, if not as long as their groups say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Ttl>,
+    /// For how long a full history retains their readings, at the cost of others.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep: Option<Retention>,
+    /// Whether they are reference instruments: while one has a value, the other sensors of its group take no part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reference: Option<bool>,
+    /// Calibration: estimates use `gain * value + offset`. 0 if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offset: Option<f64>,
+    /// Calibration: the factor. 1 if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gain: Option<f64>,
+    /// Calibration: the standard uncertainty of a corrected value against its peers. It replaces any sigma while
+    /// they agree that well.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scatter: Option<f64>,
+    /// Calibration: the standard uncertainty that corrected values have in common. It replaces that of their group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_sigma: Option<f64>,
+    /// Calibration: the least and the greatest raw value that it was made with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range: Option<[f64; 2]>,
+    /// Calibration: from when on it holds, as `2026-01-31` or in RFC 3339. With any other text it always does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub date: Option<String>,
+    /// Calibration: what it was made against.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<String>,
+}
+
+impl SensorRule {
+    /// Whether it has a calibration record.
+    #[doc(hidden)]
+    pub fn has_record(&self) -> bool {
+        self.offset.is_some() || self.gain.is_some()
+    }
+
+    /// From when on its record holds; `None` if it always has.
+    #[doc(hidden)]
+    pub fn holds_from(&self) -> Option<Wall> {
+        date::parse(self.date.as_deref()?)
+    }
+
+    /// Whether it has settings that are looked up one by one: a record, `ttl` or `reference`.
+    fn has_additions(&self) -> bool {
+        self.has_record() || self.ttl.is_some() || self.keep.is_some() || self.reference.is_some()
+    }
+
+    /// Whether it has no others, and so hides no later rule.
+    fn has_only_additions(&self) -> bool {
+        let numbers = [self.sigma, self.spread, self.min, self.max];
+        self.has_additions() && self.kind.is_none() && numbers.iter().all(Option::is_none)
+    }
+}
+
+/// Why rules are refused. The operator must correct them.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{rule}: {why}")]
+pub struct RuleError {
+    /// The group or sensor pattern.
+    pub rule: String,
+    /// What is wrong with it.
+    pub why: String,
+}
+
+/// The params, ready to be applied.
+#[derive(Clone, Debug)]
+pub struct Rules {
+    params: FusionParams,
+    groups: Vec<Compiled>,
+    sensors: Vec<Pattern>,
+    /// Indexes of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
+    describing: Vec<usize>,
+    /// Indexes of the rules with additions, by their channel; those with a glob are under the empty name. Thousands of
+    /// sensors may each have a record.
+    adding: BTreeMap<String, Vec<usize>>,
+    derived: Vec<Derived>,
+    exclude: Vec<Glob>,
+    /// Rule indexes by name.
+    by_name: BTreeMap<String, usize>,
+}
+
+#[derive(Clone, Debug)]
+struct Compiled {
+    channels: Vec<Glob>,
+    /// Channels with `{names}`, and the name that groups get of them.
+    templates: Vec<Template>,
+    name: Option<Template>,
+    nodes: Vec<Glob>,
+}
+
+/// A setting of a group that is allowed and probably not meant.
+pub struct RuleWarning {
+    /// The index of the group's rule.
+    pub group: usize,
+    /// The key of the setting.
+    pub setting: &'static str,
+    /// What is wrong with it.
+    pub text: String,
+}
+
+impl Rules {
+    /// Reads the patterns and checks the numbers.
+    ///
+    /// # Errors
+    /// [`RuleError`] names the first rule that is wrong.
+    pub fn new(params: FusionParams) -> Result<Self, RuleError> {
+        if !(Edition::FIRST..=Edition::NEWEST).contains(&params.edition) {
+            let why = format!("edition {} is newer than this program; take a newer one", params.edition.0);
+            return Err(RuleError { rule: "fusion".into(), why });
+        }
+        let mut by_name = BTreeMap::new();
+        let mut groups = Vec::new();
+        for (at, rule) in params.groups.iter().enumerate() {
+            let error = |why: String| RuleError { rule: format!("group {:?}", rule.name), why };
+            if rule.name.is_empty() || by_name.insert(rule.name.clone(), at).is_some() {
+                return Err(error("every group needs a name of its own".into()));
+            }
+            rule.label.as_deref().map_or(Ok(()), check_label).map_err(|why| error(format!("its label {why}")))?;
+            if rule.shared_sigma.is_some_and(|sigma| !(0.0..=NUMBER_MAX).contains(&sigma)) {
+                return Err(error("shared_sigma must be a number that is not negative".into()));
+            }
+            groups.push(Compiled::of(rule, params.edition).map_err(error)?);
+        }
+        let exclude = params.exclude.iter().map(|text| {
+            let rule = "exclude".to_owned();
+            Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is no glob: {}", e.msg) })
+        });
+        let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
+        let mut sensors = Vec::new();
+        let mut describing = Vec::new();
+        let mut adding = BTreeMap::<_, Vec<_>>::new();
+        for (at, rule) in params.sensors.iter().enumerate() {
+            let error = |why: String| RuleError { rule: format!("sensors {:?}", rule.sensors), why };
+            sensors.push(Pattern::parse(&rule.sensors).map_err(|e| error(e.to_string()))?);
+            for (name, value) in [("sigma", rule.sigma), ("spread", rule.spread)] {
+                if value.is_some_and(|value| !(value >= 0.0 && value.is_finite())) {
+                    return Err(error(format!("{name} must not be negative")));
+                }
+            }
+            if rule.min.zip(rule.max).is_some_and(|(min, max)| min.partial_cmp(&max) != Some(std::cmp::Ordering::Less))
+            {
+                return Err(error("min must be below max".into()));
+            }
+            Record::check(rule).map_err(error)?;
+            if !rule.has_only_additions() {
+                describing.push(at);
+            }
+            if rule.has_additions() {
+                let channel = rule.sensors.split_once(':').map_or(&*rule.sensors, |(_, channel)| channel);
+                let only = if channel.contains(['*', '?', '[']) { "".into() } else { written(channel) };
+                adding.entry(only.into_owned()).or_default().push(at);
+            }
+        }
+        let mut derived: Vec<Derived> = Vec::new();
+        for rule in &params.derived {
+            let error = |why: String| RuleError { rule: format!("derived {:?}", rule.name), why };
+            let is_made = groups.iter().any(|group| group.name.as_ref().is_some_and(|n| n.fit(&rule.name).is_some()));
+            let is_taken = by_name.contains_key(&rule.name) || derived.iter().any(|other| other.name() == rule.name);
+            if rule.name.is_empty() || is_made || is_taken {
+                return Err(error("it needs a name that no group and no other derived value has".into()));
+            }
+            derived.push(Derived::of(rule, &params.derived, params.edition).map_err(error)?);
+        }
+        let finite = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
+        if !finite {
+            return Err(RuleError {
+                rule: "fusion".into(),
+                why: "walk and coverage must be positive, and 1000 at most".into(),
+            });
+        }
+        Ok(Self { params, groups, sensors, describing, adding, derived, exclude, by_name })
+    }
+
+    /// What is allowed and probably not meant: channels that no sensor can have, and units that nothing converts to.
+    pub fn warnings(&self) -> Vec<RuleWarning> {
+        let mut warnings = Vec::new();
+        for (group, rule) in self.params.groups.iter().enumerate() {
+            let name = &rule.name;
+            for text in &rule.channels {
+                if let Some(letter) = impossible(text) {
+                    let hint = match letter {
+                        ',' => "; write each pattern as a text of its own: [\"a/temp\", \"b/temp\"]",
+                        ':' => "; gateways belong into nodes = [...]",
+                        _ => "",
+                    };
+                    let text = format!("group {name:?}: no channel has {letter:?}, so {text:?} matches none{hint}");
+                    warnings.push(RuleWarning { group, setting: "channels", text });
+                }
+            }
+            if let Some(unit) = rule.unit.as_deref().filter(|unit| units::find(unit).is_none()) {
+                let text =
+                    format!("group {name:?}: the unit {unit:?} is not known, so only readings in that very unit count");
+                warnings.push(RuleWarning { group, setting: "unit", text });
+            }
+        }
+        warnings
+    }
+
+    /// The source parameters.
+    pub fn params(&self) -> &FusionParams {
+        &self.params
+    }
+
+    /// A channel's name as rules write it. Gateways that know edition 1 alone compare the ASCII that is stored.
+    fn name_of<'a>(&self, channel: &'a Channel) -> Cow<'a, str> {
+        if self.params.edition == Edition::FIRST { channel.as_str().into() } else { channel.written() }
+    }
+
+    /// Whether a channel is no sensor and takes part in nothing.
+    pub fn excludes(&self, channel: &Channel) -> bool {
+        let name = self.name_of(channel);
+        self.exclude.iter().any(|glob| glob.matches_with(&name, OPTIONS))
+    }
+
+    /// The group rules that name a sensor, each with the name of the group that it makes.
+    pub fn groups_of<'a>(
+        &'a self,
+        node: &'a NodeId,
+        channel: &'a Channel,
+    ) -> impl Iterator<Item = (Cow<'a, str>, &'a GroupRule)> {
+        let rules = self.params.groups.iter().zip(&self.groups);
+        let name = self.name_of(channel);
+        rules.filter_map(move |(rule, compiled)| {
+            let here = compiled.nodes.is_empty() || fits(&compiled.nodes, node.as_str());
+            if !here {
+                return None;
+            }
+            Some((compiled.group(rule, &name)?, rule))
+        })
+    }
+
+    /// What is known of a sensor.
+    pub fn sensor(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
+        let name = self.name_of(channel);
+        let fits = |at: &&usize| self.sensors[**at].matches(region.as_str(), node.as_str(), &name);
+        self.describing.iter().find(fits).map(|at| &self.params.sensors[*at])
+    }
+
+    /// The first rule that names a sensor and has a certain addition.
+    fn addition(
+        &self,
+        (region, node, channel): (&RegionId, &NodeId, &Channel),
+        has: impl Fn(&SensorRule) -> bool,
+    ) -> Option<&SensorRule> {
+        if self.adding.is_empty() {
+            return None;
+        }
+        let name = self.name_of(channel);
+        let fits = |at: &&usize| {
+            has(&self.params.sensors[**at]) && self.sensors[**at].matches(region.as_str(), node.as_str(), &name)
+        };
+        let first = [&*name, ""].into_iter().filter_map(|key| self.adding.get(key)?.iter().find(fits)).min();
+        first.map(|at| &self.params.sensors[*at])
+    }
+
+    /// The rule with the calibration record that a sensor has at a time: the first that holds by then, or a newer one with
+    /// the same `sensors`.
+    #[doc(hidden)]
+    pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
+        let holds = |rule: &SensorRule| rule.has_record() && rule.holds_from() <= Some(at);
+        let mut found = self.addition((region, node, channel), holds)?;
+        while let Some(newer) = self.addition((region, node, channel), |rule| {
+            rule.sensors == found.sensors && rule.holds_from() > found.holds_from() && holds(rule)
+        }) {
+            found = newer;
+        }
+        Some(found)
+    }
+
+    /// All rules that name a sensor, in order.
+    #[doc(hidden)]
+    pub fn naming(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Vec<&SensorRule> {
+        let name = self.name_of(channel);
+        let all = self.params.sensors.iter().zip(&self.sensors);
+        all.filter(|(_, pattern)| pattern.matches(region.as_str(), node.as_str(), &name))
+            .map(|(rule, _)| rule)
+            .collect()
+    }
+
+    /// A reading's value as the record of its time corrects it, in the reading's unit and within the quantity's scale.
+    /// `None` if it has no value, or no record applies. Ignores the quality.
+    #[doc(hidden)]
+    pub fn calibrated(&self, region: &RegionId, node: &NodeId, channel: &Channel, reading: &Reading) -> Option<f64> {
+        let record = Record::of(self.calibration(region, node, channel, reading.time)?);
+        self.correct(&record, self.sensor(region, node, channel), reading)
+    }
+
+    /// The same, given the record and what is `known` of the sensor.
+    pub(super) fn correct(&self, record: &Record, known: Option<&SensorRule>, reading: &Reading) -> Option<f64> {
+        let raw = reading.value?;
+        let value = if self.params.edition >= Edition::DATED_RECORDS {
+            scale::correct(record, raw, reading.unit.as_deref(), known)
+        } else {
+            record.correct(raw)
+        };
+        value.is_finite().then_some(value)
+    }
+
+    /// Whether a sensor is a reference instrument.
+    #[doc(hidden)]
+    pub fn is_reference(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> bool {
+        let rule = self.addition((region, node, channel), |rule| rule.reference.is_some());
+        rule.is_some_and(|rule| rule.reference == Some(true))
+    }
+
+    /// How long a sensor's reading counts, in milliseconds: by its own rule, or else the longest `ttl` of its groups, or else
+    /// as everywhere.
+    #[doc(hidden)]
+    pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
+        self.ttl_of(region, node, channel, None)
+    }
+
+    /// The same for a sensor that may state its [interval](Reading::interval_s). Without a rule, it may miss one report.
+    #[doc(hidden)]
+    pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
+        let own = self.addition((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
+        let of_groups = || {
+            self.params.groups.iter().find(|rule| rule.ttl.is_some())?;
+            self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max()
+        };
+        own.or_else(of_groups).map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
+    }
+
+    /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.
+    #[doc(hidden)]
+    pub fn general_ttl_ms(&self, interval_s: Option<u32>) -> u64 {
+        let FusionParams { edition, ttl_ms, .. } = self.params;
+        match interval_s {
+            Some(seconds) if edition >= Edition::DESCRIBED_SENSORS && ttl_ms >= DEFAULT_TTL_MS => {
+                ttl_ms.max((2 * u64::from(seconds) + 60) * 1000)
+            }
+            _ => ttl_ms,
+        }
+    }
+
+    /// The longest time for which any reading counts, in milliseconds.
+    #[doc(hidden)]
+    pub fn longest_ttl_ms(&self) -> u64 {
+        let groups = self.params.groups.iter();
+        let sensors = self.params.sensors.iter();
+        let stated = groups.filter_map(|rule| rule.ttl).chain(sensors.filter_map(|rule| rule.ttl));
+        stated.map(Ttl::as_millis).fold(self.params.ttl_ms, u64::max)
+    }
+
+    /// The texts of [`Rules::warnings`].
+    pub fn doubts(&self) -> Vec<String> {
+        self.warnings().into_iter().map(|warning| warning.text).collect()
+    }
+
+    /// The derived values.
+    pub(super) fn derived(&self) -> &[Derived] {
+        &self.derived
+    }
+
+    /// Whether this is the name of a derived value.
+    #[doc(hidden)]
+    pub fn is_derived(&self, name: &str) -> bool {
+        self.derived.iter().any(|derived| derived.name() == name)
+    }
+
+    /// What kind of quantity a sensor measures: as its rule says, or that of a group that it is in, or else as name and
+    /// unit tell. An amount if none of them does.
+    pub fn kind(&self, region: &RegionId, node: &NodeId, channel: &Channel, unit: Option<&str>) -> Kind {
+        let of_sensor = self.sensor(region, node, channel).and_then(|rule| rule.kind);
+        let of_group = || self.groups_of(node, channel).find_map(|(_, rule)| rule.kind);
+        of_sensor.or_else(of_group).or_else(|| Kind::told(channel.as_str(), unit)).unwrap_or_default()
+    }
+
+    /// How the estimates of a group are computed: of the group that a rule makes, or of a channel.
+    pub fn terms(&self, group: Option<&str>) -> Terms {
+        let rule = group.and_then(|name| self.rule_of(name));
+        Terms {
+            edition: self.params.edition,
+            measure: Measure::default(),
+            ttl_ms: self.params.ttl_ms,
+            walk: self.params.walk,
+            coverage: self.params.coverage,
+            tolerate: rule.and_then(|rule| rule.tolerate),
+            method: rule.and_then(|rule| rule.method).unwrap_or(self.params.method),
+        }
+    }
+
+    /// The rule that makes the group of this name.
+    pub fn rule_of(&self, group: &str) -> Option<&GroupRule> {
+        self.params.groups.get(self.place_of(group)?)
+    }
+
+    /// The label of the group with this name, if its rule has one.
+    pub fn label_of(&self, group: &str) -> Option<String> {
+        let at = self.place_of(group)?;
+        let label = self.params.groups[at].label.as_ref()?;
+        let Some(name) = &self.groups[at].name else { return Some(label.clone()) };
+        let values = name.fit(group)?;
+        let fill = |text: String, (name, value): (&String, &&str)| text.replace(&format!("{{{name}}}"), value);
+        let filled = name.names().iter().zip(&values).fold(label.clone(), fill);
+        Some(if filled == *label { format!("{label} {}", values.join(" ")) } else { filled })
+    }
+
+    fn place_of(&self, group: &str) -> Option<usize> {
+        let made =
+            || self.groups.iter().position(|compiled| compiled.name.as_ref().is_some_and(|n| n.fit(group).is_some()));
+        self.by_name.get(group).copied().or_else(made)
+    }
+}
+
+/// A character in a pattern that no channel can contain.
+fn impossible(pattern: &str) -> Option<char> {
+    let filled = Template::parse(pattern).and_then(Result::ok).map(|template| template.fill(|_| "x".into()));
+    let of_globs = |letter: &char| "*?[]!".contains(*letter);
+    let plain = filled.unwrap_or_else(|| pattern.to_owned());
+    plain.chars().filter(|letter| !of_globs(letter)).find(|letter| Channel::new(&letter.to_string()).is_err())
+}
+
+fn fits(globs: &[Glob], text: &str) -> bool {
+    globs.iter().any(|glob| glob.matches_with(text, OPTIONS))
+}
+
+impl Compiled {
+    fn of(rule: &GroupRule, edition: Edition) -> Result<Self, String> {
+        if rule.channels.is_empty() {
+            return Err("channels is empty; write for instance [\"**/temp\"]".into());
+        }
+        let glob = |text: &String| Glob::new(text).map_err(|e| format!("{text:?} is no glob: {}", e.msg));
+        let mut channels = Vec::new();
+        let mut templates = Vec::new();
+        for text in &rule.channels {
+            // Edition 1 has no templates: braces were letters, which no channel has.
+            if edition > Edition::FIRST
+                && let Some(template) = Template::parse(text)
+            {
+                templates.push(template.map_err(|why| format!("{text:?}: {why}"))?)
+            } else {
+                channels.push(glob(text)?)
+            }
+        }
+        let nodes = rule.nodes.iter().map(glob).collect::<Result<Vec<_>, _>>()?;
+        let Some(first) = templates.first() else { return Ok(Self { channels, templates, name: None, nodes }) };
+        let sorted = |template: &Template| {
+            let mut names = template.names().to_vec();
+            names.sort();
+            names
+        };
+        if !channels.is_empty() || templates.iter().any(|template| sorted(template) != sorted(first)) {
+            return Err("either all channels have the same {names}, or none has any".into());
+        }
+        let in_braces = |name: &String| format!("{{{name}}}");
+        let named = match Template::parse(&rule.name) {
+            Some(template) => template?,
+            None => {
+                let text =
+                    format!("{}/{}", rule.name, first.names().iter().map(in_braces).collect::<Vec<_>>().join("/"));
+                Template::parse(&text).expect("it has braces")?
+            }
+        };
+        match named.names().iter().find(|name| !first.names().contains(name)) {
+            Some(name) => Err(format!("its name has {{{name}}}, and its channels have not")),
+            None => Ok(Self { channels, templates, name: Some(named), nodes }),
+        }
+    }
+
+    /// The name of the group that a channel is in by this rule.
+    fn group<'a>(&self, rule: &'a GroupRule, channel: &str) -> Option<Cow<'a, str>> {
+        if fits(&self.channels, channel) {
+            return Some(Cow::Borrowed(&rule.name));
+        }
+        let name = self.name.as_ref()?;
+        self.templates.iter().find_map(|template| {
+            let values = template.fit(channel)?;
+            let value = |name: &str| {
+                let at = template.names().iter().position(|known| known == name);
+                at.map(|at| values[at].to_owned()).unwrap_or_default()
+            };
+            Some(Cow::Owned(name.fill(value)))
+        })
+    }
+}
+
+impl Default for Rules {
+    fn default() -> Self {
+        Self::new(FusionParams::default()).expect("the defaults are sound")
+    }
+}
+
+impl PartialEq for Rules {
+    fn eq(&self, other: &Self) -> bool {
+        self.params == other.params
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_that_is_wrong_is_named() {
+        let refused = |groups: Vec<GroupRule>, sensors: Vec<SensorRule>| {
+            Rules::new(FusionParams { groups, sensors, ..FusionParams::default() }).unwrap_err().to_string()
+        };
+        let hall = GroupRule { name: "hall".into(), channels: vec!["**/temp".into()], ..GroupRule::default() };
+        assert!(refused(vec![hall.clone(), hall.clone()], vec![]).contains("a name of its own"));
+        assert!(refused(vec![GroupRule { channels: vec!["[".into()], ..hall.clone() }], vec![]).contains("is no glob"));
+        assert!(refused(vec![GroupRule { channels: vec![], ..hall }], vec![]).contains("channels is empty"));
+        let exclude = vec!["load/[".to_owned()];
+        let wrong = Rules::new(FusionParams { exclude, ..FusionParams::default() }).unwrap_err().to_string();
+        assert!(wrong.starts_with("exclude: \"load/[\" is no glob"), "{wrong}");
+        let sensor = SensorRule { sensors: "temp".into(), min: Some(2.0), max: Some(1.0), ..SensorRule::default() };
+        assert_eq!(refused(vec![], vec![sensor]), "sensors \"temp\": min must be below max");
+    }
+
+    #[test]
+    fn defaults_are_not_written() {
+        let read = |text: &str| serde_json::from_str::<FusionParams>(text).unwrap();
+        assert_eq!(serde_json::to_string(&FusionParams::default()).unwrap(), r#"{"edition":4}"#);
+        assert_eq!(read(r#"{"edition":4}"#), FusionParams::default());
+        assert_eq!(read("{}"), FusionParams { edition: Edition::FIRST, ..FusionParams::default() });
+        let newer = Rules::new(read(r#"{"edition":5}"#)).unwrap_err().to_string();
+        assert_eq!(newer, "fusion: edition 5 is newer than this program; take a newer one");
+    }
+
+    /// A gateway of an earlier version reads rules strictly, and everything else leniently.
+    #[test]
+    fn kinds_are_written_beside_the_rules() {
+        let door = GroupRule { kind: Some(Kind::State), ..hall() };
+        let vane = SensorRule { sensors: "vane".into(), kind: Some(Kind::Direction), ..SensorRule::default() };
+        let params = FusionParams { groups: vec![hall(), door], sensors: vec![vane], ..FusionParams::default() };
+        let text = serde_json::to_string(&params).unwrap();
+        assert!(
+            text.contains(r#""group_kinds":{"1":"state"},"#) && text.contains(r#""sensor_kinds":{"0":"direction"}"#)
+        );
+        assert!(!text.contains(r#""kind""#), "{text}");
+        assert_eq!(serde_json::from_str::<FusionParams>(&text).unwrap(), params);
+    }
+
+    #[test]
+    fn newer_settings_are_written_beside_the_rules() {
+        let ttl = Some(Ttl::try_from("2h".to_owned()).unwrap());
+        let record =
+            Record { offset: -0.7, gain: 1.01, scatter: Some(0.1), shared_sigma: Some(0.2), range: Some([1.0, 9.0]) };
+        let sensor = SensorRule { ttl, reference: Some(true), ..record.to_rule("a/temp".into()) };
+        let groups = vec![GroupRule { ttl, shared_sigma: Some(0.5), ..hall() }];
+        let params = FusionParams { groups, sensors: vec![sensor], ..FusionParams::default() };
+        let json = serde_json::to_value(&params).unwrap();
+        assert_eq!(json["groups"], serde_json::json!([{"name": "hall", "channels": ["**/temp"]}]));
+        assert_eq!(json["sensors"], serde_json::json!([{"sensors": "a/temp"}]));
+        assert_eq!(serde_json::from_value::<FusionParams>(json).unwrap(), params);
+    }
+
+    #[test]
+    fn a_ttl_is_that_of_the_sensor_or_else_the_longest_of_its_groups() {
+        let ttl = |text: &str| Some(Ttl::try_from(text.to_owned()).unwrap());
+        let slow = GroupRule { name: "slow".into(), channels: vec!["radio/*".into()], ttl: ttl("2h"), ..hall() };
+        let sensors = vec![SensorRule { sensors: "wired/temp".into(), ttl: ttl("1s"), ..SensorRule::default() }];
+        let groups = vec![GroupRule { ttl: ttl("1m"), ..hall() }, slow];
+        let rules = Rules::new(FusionParams { groups, sensors, ..FusionParams::default() }).unwrap();
+        let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw-1").unwrap());
+        let of = |channel: &str| rules.ttl_ms(&region, &node, &Channel::new(channel).unwrap());
+        assert_eq!(["wired/temp", "radio/temp", "a/temp", "a/hum"].map(of), [1000, 7_200_000, 60_000, 300_000]);
+    }
+
+    fn hall() -> GroupRule {
+        GroupRule { name: "hall".into(), channels: vec!["**/temp".into()], ..GroupRule::default() }
+    }
+
+    #[test]
+    fn a_group_is_called_by_its_label() {
+        let labelled = |name: &str, channel: &str, label: &str| GroupRule {
+            name: name.into(),
+            label: Some(label.into()),
+            channels: vec![channel.into()],
+            ..GroupRule::default()
+        };
+        let groups = vec![
+            labelled("hall", "hall/*", "Kühlhaus {Nord}"),
+            labelled("rooms", "{room}/**/temp", "Raum"),
+            labelled("climate/{floor}-{room}", "{floor}/{room}/hum", "{room} (Etage {floor})"),
+        ];
+        let params = FusionParams { groups, ..FusionParams::default() };
+        let rules = Rules::new(params.clone()).unwrap();
+        assert_eq!(rules.label_of("hall").as_deref(), Some("Kühlhaus {Nord}"));
+        assert_eq!(rules.label_of("rooms/attic").as_deref(), Some("Raum attic"));
+        assert_eq!(rules.label_of("climate/2-east").as_deref(), Some("east (Etage 2)"));
+        assert_eq!(rules.label_of("main"), None);
+        assert!(!serde_json::to_string(&params).unwrap().contains("label"), "gateways of earlier versions refuse it");
+        let refused = |label: &str| {
+            let groups = vec![labelled("hall", "hall/*", label)];
+            Rules::new(FusionParams { groups, ..FusionParams::default() }).unwrap_err().to_string()
+        };
+        assert_eq!(refused("a\nb"), r#"group "hall": its label has '\n' in it; a label is one line of text"#);
+        assert!(refused("").contains("leave it out") && refused(&"ü".repeat(101)).contains("has 101 characters"));
+    }
+
+    #[test]
+    fn a_rule_that_nothing_can_match_is_doubted() {
+        let doubts = |channel: &str, unit: &str| {
+            let rule = GroupRule { channels: vec![channel.into()], unit: Some(unit.into()), ..hall() };
+            Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() })
+                .unwrap()
+                .warnings()
+                .into_iter()
+                .map(|warning| warning.text)
+                .collect::<Vec<_>>()
+                .join("\n")
+        };
+        assert_eq!(doubts("cold/*/temp[12]", "ºC") + &doubts("{room}/**/temp", "K"), "");
+        assert!(doubts("cold/a/temp, cold/b/temp", "°C").contains("each pattern as a text of its own"));
+        assert!(doubts("gw-1:cold/*/temp", "°C").contains("nodes = [...]"));
+        assert!(doubts("cold/*/temp ", "°C").contains("no channel has ' '"));
+        assert!(doubts("**/temp", "bananas").contains("\"bananas\" is not known"));
+    }
+
+    fn group_of(rule: GroupRule, channel: &str) -> Option<String> {
+        let rules = Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() }).unwrap();
+        let (node, channel) = (NodeId::new("gw-1").unwrap(), Channel::new(channel).unwrap());
+        rules.groups_of(&node, &channel).next().map(|(name, _)| name.into_owned())
+    }
+
+    #[test]
+    fn one_rule_makes_a_group_of_each_room() {
+        let rooms = GroupRule { name: "rooms".into(), channels: vec!["{room}/**/temp".into()], ..GroupRule::default() };
+        assert_eq!(group_of(rooms.clone(), "lobby/north/temp").as_deref(), Some("rooms/lobby"));
+        assert_eq!(group_of(rooms.clone(), "lobby/hum"), None);
+        let named = GroupRule { name: "climate of {room}".into(), tolerate: Some(0), ..rooms.clone() };
+        assert_eq!(group_of(named.clone(), "lobby/temp").as_deref(), Some("climate of lobby"));
+        let rules = Rules::new(FusionParams { groups: vec![hall(), named], ..FusionParams::default() }).unwrap();
+        assert_eq!(rules.terms(Some("climate of kitchen")).tolerate, Some(0));
+        assert_eq!(rules.terms(Some("hall")).tolerate, None);
+        let why = |channels: &[&str], name: &str| {
+            let channels = channels.iter().map(|text| (*text).to_owned()).collect();
+            let rule = GroupRule { name: name.into(), channels, ..GroupRule::default() };
+            Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() }).unwrap_err().to_string()
+        };
+        assert!(why(&["{room}/temp", "temp"], "rooms").contains("either all channels have the same {names}"));
+        assert!(why(&["{room}/temp"], "{floor}").contains("its name has {floor}"));
+        assert!(why(&["{room/temp"], "rooms").contains("{ without }"));
+    }
+}

@@ -1,0 +1,58 @@
+//! The keys of a sensor rule that make up its calibration record.
+
+use crate::calibration::Record;
+use crate::member::NUMBER_MAX;
+use crate::params::SensorRule;
+use sensorctl_values::spelling::check_label;
+
+impl Record {
+    /// The record of a rule.
+    pub fn of(rule: &SensorRule) -> Self {
+        let SensorRule { scatter, shared_sigma, range, .. } = *rule;
+        Self { offset: rule.offset.unwrap_or(0.0), gain: rule.gain.unwrap_or(1.0), scatter, shared_sigma, range }
+    }
+
+    /// The rule that gives it to `sensors`.
+    pub fn to_rule(&self, sensors: String) -> SensorRule {
+        let Self { offset, gain, scatter, shared_sigma, range } = *self;
+        SensorRule {
+            sensors,
+            offset: Some(offset),
+            gain: Some(gain),
+            scatter,
+            shared_sigma,
+            range,
+            ..SensorRule::default()
+        }
+    }
+
+    /// Checks the keys of a rule that belong to a record.
+    pub(super) fn check(rule: &SensorRule) -> Result<(), String> {
+        let Self { offset, gain, scatter, shared_sigma, range } = Self::of(rule);
+        let has_details = scatter.or(shared_sigma).is_some() || range.is_some();
+        if !rule.has_record() && (has_details || rule.date.is_some() || rule.origin.is_some()) {
+            let keys = "scatter, shared_sigma, range, date and origin";
+            return Err(format!("{keys} belong to a calibration record; add offset or gain"));
+        }
+        if !(0.0..=NUMBER_MAX).contains(&offset.abs()) {
+            return Err("offset must be a finite number".into());
+        }
+        if gain == 0.0 || !(0.0..=NUMBER_MAX).contains(&gain.abs()) {
+            return Err("gain must be a finite number other than 0; with 1 values stay as they are".into());
+        }
+        for (name, sigma) in [("scatter", scatter), ("shared_sigma", shared_sigma)] {
+            if sigma.is_some_and(|sigma| !(0.0..=NUMBER_MAX).contains(&sigma)) {
+                return Err(format!("{name} must be a number that is not negative"));
+            }
+        }
+        if range.is_some_and(|[low, high]| !(-NUMBER_MAX <= low && low <= high && high <= NUMBER_MAX)) {
+            return Err("range must be [least, greatest]".into());
+        }
+        for (name, text) in [("date", &rule.date), ("origin", &rule.origin)] {
+            if text.as_deref().is_some_and(|text| check_label(text).is_err()) {
+                return Err(format!("{name} must be one line of 1 to 100 characters"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! [`FusionParams`] as documents have them.
+//!
+//! Earlier versions reject a document whose rules have an unknown field, but skip unknown fields next to the rules. So
+//! every newer setting is stored next to them, by rule index. Settings that affect no estimate are omitted: labels, a
+//! calibration record's origin, and a free-text date.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::calibration::date;
+use crate::derived::DerivedRule;
+use crate::interval::Method;
+use crate::kind::Kind;
+use crate::params::{Edition, FusionParams, GroupRule, Retention, SensorRule, Ttl};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct StoredParams {
+    #[serde(skip_serializing_if = "is_first")]
+    edition: Edition,
+    #[serde(skip_serializing_if = "is_default_ttl")]
+    ttl_ms: u64,
+    #[serde(skip_serializing_if = "is_default_walk")]
+    walk: f64,
+    #[serde(skip_serializing_if = "is_default_coverage")]
+    coverage: f64,
+    #[serde(skip_serializing_if = "Method::is_default")]
+    method: Method,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    groups: Vec<GroupRule>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    group_kinds: BTreeMap<usize, Kind>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    group_settings: BTreeMap<usize, Settings>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    sensors: Vec<SensorRule>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sensor_kinds: BTreeMap<usize, Kind>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    sensor_settings: BTreeMap<usize, Settings>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    derived: Vec<DerivedRule>,
+    #[serde(skip_serializing_if = "is_default_exclude")]
+    exclude: Vec<String>,
+}
+
+/// The settings of a group or a sensor that editions 3 and 4 add.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Settings {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<Ttl>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep: Option<Retention>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reference: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    offset: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gain: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scatter: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shared_sigma: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    range: Option<[f64; 2]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    date: Option<String>,
+}
+
+impl Default for StoredParams {
+    fn default() -> Self {
+        Self::from(FusionParams { edition: Edition::FIRST, ..FusionParams::default() })
+    }
+}
+
+impl From<FusionParams> for StoredParams {
+    fn from(params: FusionParams) -> Self {
+        let FusionParams { edition, ttl_ms, walk, coverage, method, mut groups, mut sensors, derived, exclude } =
+            params;
+        groups.iter_mut().for_each(|rule| rule.label = None);
+        sensors.iter_mut().for_each(|rule| rule.origin = None);
+        let if_any = |settings: Settings| (settings != Settings::default()).then_some(settings);
+        let group_settings = take(&mut groups, |rule| {
+            if_any(Settings { ttl: rule.ttl.take(), shared_sigma: rule.shared_sigma.take(), ..Settings::default() })
+        });
+        let sensor_settings = take(&mut sensors, |rule| {
+            if_any(Settings {
+                ttl: rule.ttl.take(),
+                keep: rule.keep.take(),
+                reference: rule.reference.take(),
+                offset: rule.offset.take(),
+                gain: rule.gain.take(),
+                scatter: rule.scatter.take(),
+                shared_sigma: rule.shared_sigma.take(),
+                range: rule.range.take(),
+                date: rule.date.take().filter(|text| date::parse(text).is_some()),
+            })
+        });
+        Self {
+            edition,
+            ttl_ms,
+            walk,
+            coverage,
+            method,
+            group_kinds: take(&mut groups, |rule| rule.kind.take().map(Kind::fused)),
+            group_settings,
+            groups,
+            sensor_kinds: take(&mut sensors, |rule| rule.kind.take().map(Kind::fused)),
+            sensor_settings,
+            sensors,
+            derived,
+            exclude,
+        }
+    }
+}
+
+impl From<StoredParams> for FusionParams {
+    fn from(stored: StoredParams) -> Self {
+        let StoredParams { edition, ttl_ms, walk, coverage, method, mut groups, mut sensors, derived, exclude, .. } =
+            stored;
+        put_back(&mut groups, stored.group_kinds, |rule, kind| rule.kind = Some(kind));
+        put_back(&mut groups, stored.group_settings, |rule, s| (rule.ttl, rule.shared_sigma) = (s.ttl, s.shared_sigma));
+        put_back(&mut sensors, stored.sensor_kinds, |rule, kind| rule.kind = Some(kind));
+        put_back(&mut sensors, stored.sensor_settings, |rule, settings| {
+            let Settings { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, date } = settings;
+            let rest = std::mem::take(rule);
+            *rule = SensorRule { ttl, keep, reference, offset, gain, scatter, shared_sigma, range, date, ..rest };
+        });
+        Self { edition, ttl_ms, walk, coverage, method, groups, sensors, derived, exclude }
+    }
+}
+
+/// Takes something out of each rule that has it.
+fn take<R, T>(rules: &mut [R], take: impl Fn(&mut R) -> Option<T>) -> BTreeMap<usize, T> {
+    rules.iter_mut().enumerate().filter_map(|(at, rule)| Some((at, take(rule)?))).collect()
+}
+
+fn put_back<R, T>(rules: &mut [R], taken: BTreeMap<usize, T>, put: impl Fn(&mut R, T)) {
+    for (at, value) in taken {
+        if let Some(rule) = rules.get_mut(at) {
+            put(rule, value);
+        }
+    }
+}
+
+fn is_first(edition: &Edition) -> bool {
+    *edition == Edition::FIRST
+}
+
+fn is_default_ttl(value: &u64) -> bool {
+    *value == FusionParams::default().ttl_ms
+}
+
+fn is_default_walk(value: &f64) -> bool {
+    *value == FusionParams::default().walk
+}
+
+fn is_default_coverage(value: &f64) -> bool {
+    *value == FusionParams::default().coverage
+}
+
+fn is_default_exclude(value: &[String]) -> bool {
+    *value == FusionParams::default().exclude
+}

@@ -1,0 +1,205 @@
+//! Grouping: the groups that a reading belongs to, and its member record in each.
+//!
+//! Without a rule, a group is one channel across a region's gateways: `lobby/temp` on two gateways measures the same
+//! thing, and `kitchen/temp` another. A machine's own metrics are not grouped with others.
+
+use std::borrow::Cow;
+
+use glob::Pattern as Glob;
+
+use crate::calibration::Record;
+use crate::compat;
+pub use crate::group_key::{GLOBAL, GroupKey, measures};
+use crate::kind::Kind;
+use crate::params::{Edition, GroupRule, Rules};
+use crate::partial::{Member, Sensor};
+use crate::units::Conversion;
+use crate::{synonyms, units};
+use sensorctl_values::id::{Channel, NodeId, RegionId};
+use sensorctl_values::pattern::OPTIONS;
+use sensorctl_values::reading::{Quality, Reading};
+use sensorctl_values::spelling::written;
+
+/// A borrowed group key, with the same ordering.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupRef<'a> {
+    quantity: &'a str,
+    measures: Option<&'a str>,
+    pub rule: Option<Cow<'a, str>>,
+    kind: Option<Kind>,
+}
+
+impl GroupRef<'_> {
+    pub fn to_key(&self) -> GroupKey {
+        GroupKey {
+            quantity: self.quantity.to_owned(),
+            measures: self.measures.map(str::to_owned),
+            rule: self.rule.as_deref().map(str::to_owned),
+            kind: self.kind,
+        }
+    }
+}
+
+/// The groups of a reading: that of its channel first, then those that rules make, each with its rule; none of a channel
+/// that is no sensor.
+pub fn places<'a>(
+    rules: &'a Rules,
+    region: &RegionId,
+    node: &'a NodeId,
+    channel: &'a Channel,
+    reading: &'a Reading,
+) -> impl Iterator<Item = (GroupRef<'a>, Option<&'a GroupRule>)> {
+    let unit = reading.unit.as_deref();
+    let is_first = rules.params().edition == Edition::FIRST;
+    let given =
+        if is_first { None } else { rules.sensor(region, node, channel).and_then(|rule| rule.kind).map(Kind::fused) };
+    let measures = move |unit: &'a str| if is_first { unit } else { measures(unit) };
+    let kind =
+        move |name: &str, unit: Option<&str>| if is_first { None } else { given.or_else(|| Kind::told(name, unit)) };
+    let own = (is_first || !compat::is_of_machine(channel, reading)).then(|| {
+        let quantity = if is_first { quantity(channel) } else { channel.as_str() };
+        let group = GroupRef { quantity, measures: unit.map(measures), rule: None, kind: kind(quantity, unit) };
+        (group, None)
+    });
+    let by_rule = move |(name, rule): (Cow<'a, str>, &'a GroupRule)| {
+        let unit = rule.unit.as_deref().or(unit);
+        // The second name tells the kind, which must be the same for all spellings.
+        let (quantity, telling) = match rule.quantity.as_deref() {
+            Some(given) => (given, given),
+            None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
+            None => {
+                let name = synonyms::in_group(&rule.channels, quantity(channel), reading.quantity.as_deref());
+                (name, synonyms::usual(name).unwrap_or(channel.as_str()))
+            }
+        };
+        let group = GroupRef {
+            quantity,
+            measures: unit.map(measures),
+            rule: Some(name),
+            kind: rule.kind.map(Kind::fused).or_else(|| kind(telling, unit)),
+        };
+        (group, Some(rule))
+    };
+    let is_sensor = !rules.excludes(channel);
+    own.into_iter().chain(rules.groups_of(node, channel).map(by_rule)).filter(move |_| is_sensor)
+}
+
+/// What a channel measures: the last part of its name.
+pub fn quantity(channel: &Channel) -> &str {
+    channel.as_str().rsplit('/').next().unwrap_or_default()
+}
+
+/// Whether `wanted` matches this quantity: by full path, last part, synonym or glob.
+pub fn is_meant(wanted: &str, quantity: &str) -> bool {
+    let wanted = &*written(wanted);
+    let quantity = &*written(quantity);
+    let last = quantity.rsplit('/').next().unwrap_or_default();
+    let glob = || Glob::new(wanted).is_ok_and(|glob| glob.matches_with(quantity, OPTIONS));
+    quantity == wanted
+        || last == wanted
+        || synonyms::are_synonyms(wanted, quantity)
+        || (wanted.contains(['*', '?', '[']) && glob())
+}
+
+/// A member with the unit that its numbers are in.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Held {
+    pub member: Member,
+    pub unit: Option<String>,
+}
+
+/// A reading as a member of the group of its channel.
+pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Reading) -> Member {
+    let known = rules.sensor(region, &sensor.node, &sensor.channel);
+    let outside = |value: f64| {
+        known.is_some_and(|rule| rule.min.is_some_and(|min| value < min) || rule.max.is_some_and(|max| value > max))
+    };
+    let fault = match reading.quality {
+        Quality::Good if reading.value.is_some_and(outside) => Some("range".to_owned()),
+        Quality::Good => None,
+        Quality::Uncertain => Some(reason(reading.note.as_deref(), "uncertain")),
+        Quality::Bad => Some("failed".to_owned()),
+    };
+    // Edition 1 knows neither; its summaries are compared to the byte.
+    let later = rules.params().edition > Edition::FIRST;
+    let Sensor { node, channel } = &sensor;
+    let record = rules.calibration(region, node, channel, reading.time).map(Record::of);
+    // No measurement is exact: a sigma or a step of zero states none.
+    let edition = rules.params().edition;
+    let is_stated = |number: &f64| *number > 0.0 || edition < Edition::QUANTITY_LIMITS;
+    let record = record.map(|record| Record { scatter: record.scatter.filter(is_stated), ..record });
+    let member = Member {
+        reference: rules.is_reference(region, node, channel),
+        ttl_ms: Some(rules.ttl_of(region, node, channel, reading.interval_s))
+            .filter(|ttl_ms| *ttl_ms != rules.params().ttl_ms),
+        sensor,
+        value: reading.value,
+        sigma: reading.sigma.filter(is_stated).or_else(|| known?.sigma.filter(is_stated)),
+        stated_sigma: None,
+        spread: known.and_then(|rule| rule.spread).unwrap_or(0.0),
+        step: reading.step.filter(|step| later && is_stated(step)),
+        device: if later { reading.device.clone() } else { None },
+        time: reading.time,
+        fault,
+        shared_sigma: None,
+    };
+    match record {
+        Some(record) => record.apply(member, rules.correct(&record, known, reading), edition),
+        None => member,
+    }
+}
+
+/// A member that measures in `unit`, as the group has it that a rule makes: in the rule's unit, if that says one.
+pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> Held {
+    // A calibration has measured what the group only states, and a reference shares nothing.
+    let in_group = |member: Member| {
+        let of_group = if member.reference { None } else { rule.and_then(|rule| rule.shared_sigma) };
+        Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
+    };
+    let Some(wanted) = rule.and_then(|rule| rule.unit.as_deref()) else {
+        return Held { member: in_group(member.clone()), unit: unit.map(str::to_owned) };
+    };
+    let conversion = match edition {
+        Edition::FIRST => units::first::between(unit, wanted),
+        _ => Conversion::between(unit, wanted),
+    };
+    let member = match conversion {
+        Ok(conversion) => member.clone().converted(conversion),
+        Err(error) => {
+            let fault = match edition {
+                Edition::FIRST => format!("unit {}", error.from),
+                _ if error.from == units::NONE => units::NONE.to_owned(),
+                _ => format!("unit {}", error.from),
+            };
+            Member { value: None, fault: Some(fault), ..member.clone() }
+        }
+    };
+    Held { member: in_group(member), unit: Some(wanted.to_owned()) }
+}
+
+impl Held {
+    /// The member in another unit, if that is one of what its own measures.
+    pub fn in_unit(&self, unit: Option<&str>) -> Member {
+        let other = unit.filter(|unit| self.unit.as_deref() != Some(unit));
+        let conversion = other.and_then(|unit| Conversion::between(self.unit.as_deref(), unit).ok());
+        self.member.clone().converted(conversion.unwrap_or(Conversion::IDENTITY))
+    }
+}
+
+/// The first word of a note, if it has one.
+fn reason(note: Option<&str>, other: &str) -> String {
+    let word = note.and_then(|note| note.split(|c: char| !c.is_alphanumeric() && c != '-' && c != ' ').next());
+    word.map(str::trim).filter(|word| !word.is_empty()).unwrap_or(other).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quantity_is_meant_by_its_path_its_last_part_or_a_glob() {
+        assert!(is_meant("lobby/temp", "lobby/temp") && is_meant("temp", "lobby/temp") && is_meant("temp", "temp"));
+        assert!(is_meant("lobby/*", "lobby/temp") && is_meant("**/temp", "lobby/north/temp"));
+        assert!(!is_meant("lobby", "lobby/temp") && !is_meant("emp", "temp") && !is_meant("lobby/*", "lobby/a/temp"));
+    }
+}

@@ -1,0 +1,150 @@
+//! Groups of two and three sensors of which some state no uncertainty.
+//!
+//! So few values cannot give their own scatter: a wrong one widens it until it is covered. They are compared with a
+//! fixed limit for the quantity instead. The numbers here belong to editions 3 and 4, and checkpoints are verified with them.
+
+use crate::edition::Edition;
+use crate::partial::Terms;
+use crate::robust::median_of;
+use crate::sureness::{Prior, Weighed, weigh};
+use crate::units;
+use crate::units::Conversion;
+
+/// Thermometers contradict each other from 3 K on: so many times the least sigma of a temperature.
+const LEAST_SIGMAS: f64 = 30.0;
+/// Values in percent contradict each other from this difference on.
+const PERCENT: f64 = 15.0;
+/// Directions contradict each other from this part of a turn on.
+const TURN: f64 = 0.125;
+/// Values in these units contradict each other if they differ by more than so much, and by more than this part of the
+/// larger one. A unit that is not listed takes the first row of its quantity.
+const BY_UNIT: [(&str, f64, f64); 21] = [
+    ("ppm", 10.0, 0.4),
+    ("ppb", 25.0, 0.5),
+    ("mg/L", 1.0, 0.4),
+    ("mg/m³", 0.1, 0.5),
+    ("µg/m³", 15.0, 0.5),
+    ("pH", 1.0, 0.0),
+    ("V", 0.5, 0.2),
+    ("mV", 10.0, 0.2),
+    ("A", 0.5, 0.5),
+    ("mA", 2.0, 0.5),
+    ("W", 10.0, 0.5),
+    ("bar", 0.2, 0.2),
+    ("hPa", 10.0, 0.01),
+    ("mbar", 10.0, 0.01),
+    ("inHg", 0.3, 0.01),
+    ("kPa", 1.0, 0.1),
+    ("Pa", 10.0, 0.1),
+    ("m/s", 3.0, 0.5),
+    ("mm/h", 10.0, 0.5),
+    ("µS/cm", 50.0, 0.3),
+    ("m", 0.1, 0.3),
+];
+/// The same for all other quantities.
+const OTHERWISE: (f64, f64) = (10.0, 0.5);
+/// The third of three is an outlier if it is beyond the limit, and so many times as far away as the two are apart.
+const FAR: f64 = 3.0;
+/// Where the quantity has no fixed limit, it is also one at this ratio, if it is off by a tenth of their value.
+const VERY_FAR: f64 = 20.0;
+
+/// How the values of a small group relate to each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Agreement {
+    /// No value is beyond the limit, or the group is not of this kind.
+    Usual,
+    /// Two agree, and the one with this index is far from both.
+    Outlier(usize),
+    /// They contradict each other, and nothing tells which is right.
+    Contradiction,
+}
+
+/// Compares the values of a group whose unit is `unit`.
+pub(super) fn compare(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Agreement {
+    if values.iter().all(|prior| prior.sigma.is_some()) {
+        return Agreement::Usual;
+    }
+    let fixed = fixed_limit(terms, unit);
+    let (absolute, relative) = limit(terms, unit).unwrap_or(OTHERWISE);
+    let contradict = |a: &Prior, b: &Prior| {
+        let limit = absolute.max(relative * a.value.abs().max(b.value.abs()));
+        (a.value - b.value).abs() > limit.max(terms.coverage * (known_sigma(a) + known_sigma(b)))
+    };
+    match values {
+        [a, b] if contradict(a, b) => Agreement::Contradiction,
+        [_, _, _] => {
+            let mut order = [0, 1, 2];
+            order.sort_by(|a, b| values[*a].value.total_cmp(&values[*b].value));
+            let [low, middle, high] = order;
+            let gap = |end: usize| (values[end].value - values[middle].value).abs();
+            let (near, far) = if gap(low) <= gap(high) { (low, high) } else { (high, low) };
+            let centre = &values[middle];
+            let is_beyond = contradict(&values[middle], &values[far]);
+            let apart = gap(near) + 2.0 * known_sigma(centre).max(known_sigma(&values[far]));
+            let stands_out = fixed.is_none() && gap(far) > VERY_FAR * apart && gap(far) > centre.value.abs() / 10.0;
+            if !contradict(centre, &values[near]) && (stands_out || is_beyond && gap(far) > FAR * gap(near)) {
+                Agreement::Outlier(far)
+            } else if is_beyond {
+                Agreement::Contradiction
+            } else {
+                Agreement::Usual
+            }
+        }
+        _ => Agreement::Usual,
+    }
+}
+
+/// The uncertainty that is known without looking at the other values.
+pub(super) fn known_sigma(prior: &Prior) -> f64 {
+    prior.sigma.unwrap_or(prior.least * prior.aged)
+}
+
+/// The least and the greatest uncertainty that the scatter of a small group can give its sensors. Two values may be equal
+/// by chance, and Student's factor makes far more of their distance than sensors of the quantity are wrong by.
+pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Option<[f64; 2]> {
+    if terms.edition < Edition::QUANTITY_LIMITS || !(2..=3).contains(&values.len()) {
+        return None;
+    }
+    let (absolute, relative) = limit(terms, unit)?;
+    let size = median_of(values.iter().map(|prior| prior.value.abs()))?;
+    // A unit does not tell the range of an instrument, so small values have a smaller floor.
+    let least = if relative > 0.0 { absolute.min(relative * size) } else { absolute };
+    Some([least / LEAST_SIGMAS, absolute.max(relative * size) / FAR])
+}
+
+/// Gives the sensors that state no uncertainty one within a [`sigma_range`]. Two may always have that of their distance.
+pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> Weighed {
+    let Some([least, greatest]) = range else { return weigh(priors) };
+    let priors: Vec<Prior> = priors.iter().map(|prior| Prior { least: prior.least.max(least), ..*prior }).collect();
+    let mut weighed = weigh(&priors);
+    if let [a, b] = priors[..]
+        && a.sigma.or(b.sigma).is_none()
+    {
+        let greatest = greatest.max((a.value - b.value).abs());
+        for (datum, prior) in weighed.data.iter_mut().zip([a, b]) {
+            datum.sigma = datum.sigma.min(greatest.max(prior.least) * prior.aged);
+        }
+    }
+    weighed
+}
+
+/// The absolute and the relative limit of a quantity, if it has its own.
+fn limit(terms: &Terms, unit: Option<&str>) -> Option<(f64, f64)> {
+    if let Some(fixed) = fixed_limit(terms, unit) {
+        return Some((fixed, 0.0));
+    }
+    if terms.edition < Edition::QUANTITY_LIMITS {
+        return None;
+    }
+    let unit = units::find(unit?)?;
+    let is_same_quantity = |name: &str| units::find(name).is_some_and(|listed| listed.measures == unit.measures);
+    let listed = BY_UNIT.iter().find(|(name, ..)| *name == unit.name);
+    let (name, absolute, relative) = listed.or_else(|| BY_UNIT.iter().find(|(name, ..)| is_same_quantity(name)))?;
+    Some((Conversion::between(Some(name), unit.name).ok()?.sigma(*absolute), *relative))
+}
+
+fn fixed_limit(terms: &Terms, unit: Option<&str>) -> Option<f64> {
+    let is_percent = unit.and_then(units::find).is_some_and(|unit| unit.name == "%");
+    let temperature = (terms.measure.least_sigma > 0.0).then_some(LEAST_SIGMAS * terms.measure.least_sigma);
+    temperature.or(terms.measure.turn.map(|turn| TURN * turn)).or(is_percent.then_some(PERCENT))
+}

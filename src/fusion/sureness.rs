@@ -1,0 +1,211 @@
+//! Each sensor's uncertainty, from its stated value, its resolution, and the group's scatter.
+
+pub(crate) mod first;
+
+use crate::interval::faults_tolerated;
+use crate::member::{Member, Terms};
+use crate::robust;
+use crate::robust::Datum;
+use sensorctl_values::time::Wall;
+
+/// A value with what is known of its uncertainty beforehand.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Prior {
+    /// The value.
+    pub value: f64,
+    /// Its standard uncertainty, if stated.
+    pub sigma: Option<f64>,
+    /// Lower bound of the uncertainty if none is stated.
+    pub least: f64,
+    /// By how much its uncertainty has grown since it was read.
+    pub aged: f64,
+}
+
+/// Values with the uncertainty that each is taken to have.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Weighed {
+    /// The same values, in the same order.
+    pub data: Vec<Datum>,
+    /// Whether each value is near enough to the others. Decided here if no sensor states an uncertainty.
+    pub part: Vec<bool>,
+    /// If no sensor states one: the small-sample correction factor included in all uncertainties.
+    pub student: Option<f64>,
+}
+
+/// The fresh members with their uncertainties.
+pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
+    let weighed = weigh(&said(fresh, terms, at));
+    fresh.iter().map(|(member, _)| *member).zip(weighed.data).collect()
+}
+
+/// The members' values with their prior uncertainties.
+///
+/// A stated uncertainty `sigma` becomes `sqrt(sigma^2 (1 + walk^2 age) + spread^2)`, age in seconds. It is never below
+/// the sensor's step by the root of three: rounding hides half a step, and of noise about as much again.
+///
+/// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
+pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
+    let observed = if fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
+        likely_step(fresh.iter().map(|(_, value)| *value))
+    } else {
+        0.0
+    };
+    let of_member = |(member, value): &(&Member, f64)| {
+        let age_s = at.millis_after(member.time).max(0) as f64 / 1000.0;
+        let aged = (1.0 + terms.walk * terms.walk * age_s).sqrt();
+        let by_step = member.step.or(member.sigma.is_none().then_some(observed)).unwrap_or(0.0) / 3f64.sqrt();
+        let sigma = member.sigma.map(|sigma| {
+            let own = sigma.max(by_step) * aged;
+            (own * own + member.spread * member.spread).sqrt()
+        });
+        Prior { value: *value, sigma, least: by_step.max(terms.measure.least_sigma).max(member.spread), aged }
+    };
+    fresh.iter().map(of_member).collect()
+}
+
+/// Assigns each value an uncertainty. Those without one get the group's scatter, but at least the median of the stated
+/// ones.
+pub(super) fn weigh(priors: &[Prior]) -> Weighed {
+    let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|priors| Some((priors.sigma?, 1))).collect();
+    let silent = priors.len() - stated.len();
+    let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
+    let typical = robust::median(&mut stated).unwrap_or(0.0);
+    let mut sizes: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.value.abs(), 1)).collect();
+    let size = robust::median(&mut sizes).unwrap_or(0.0);
+    let weighed = priors.iter().map(|priors| {
+        let learned = || (scatter * student).max(typical).max(priors.least) * priors.aged;
+        // Numbers have no more digits: it keeps a weight finite.
+        let digits = (priors.value.abs().max(size) * 1e-12).max(1e-100);
+        Datum { value: priors.value, sigma: priors.sigma.unwrap_or_else(learned).max(digits), count: 1 }
+    });
+    let all_silent = silent == priors.len() && silent > 0;
+    Weighed {
+        data: weighed.collect(),
+        part: if all_silent { near } else { vec![true; priors.len()] },
+        student: all_silent.then_some(student),
+    }
+}
+
+/// The standard deviation of values that lie near each other, Student's factor for so many, and which these are.
+///
+/// Near is what lies within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
+/// that range, for values that are equal may differ by as much.
+fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
+    let n = priors.len();
+    let mut values: Vec<f64> = priors.iter().map(|priors| priors.value).collect();
+    values.sort_unstable_by(f64::total_cmp);
+    let middle = values[(n - 1) / 2] + (values[n / 2] - values[(n - 1) / 2]) / 2.0;
+    let honest = n - faults_tolerated(n as u64) as usize;
+    let narrowest = values.windows(honest).map(|run| run[honest - 1] - run[0]).fold(f64::INFINITY, f64::min);
+    let mut least: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.sigma.unwrap_or(priors.least), 1)).collect();
+    let step = 3f64.sqrt() * robust::median(&mut least).unwrap_or(0.0);
+    let reach = reach(n) * (narrowest + step);
+    let near: Vec<bool> = priors.iter().map(|priors| (priors.value - middle).abs() <= reach).collect();
+    let retained = || priors.iter().zip(&near).filter(|(_, near)| **near).map(|(priors, _)| priors.value);
+    let count = retained().count();
+    if count < 2 {
+        return (0.0, 1.0, near);
+    }
+    let mean = retained().sum::<f64>() / count as f64;
+    let squares: f64 = retained().map(|value| (value - mean) * (value - mean)).sum();
+    (CUT_OFF * (squares / (count - 1) as f64).sqrt(), robust::student(count as u64 - 1), near)
+}
+
+/// What leaving out the outermost of healthy values takes away from their standard deviation.
+const CUT_OFF: f64 = 1.04;
+
+/// How far from the median a healthy value may lie, in narrowest ranges of all but the tolerated number: 97% of groups of
+/// `n` normal values have none beyond (of three, 99%). By simulation of 1,000 to 300,000 groups each.
+fn reach(n: usize) -> f64 {
+    const REACH: [f64; 28] = [
+        0.994, 6.729, 3.370, 2.395, 3.651, 2.808, 2.358, 2.979, 2.566, 2.290, 2.701, 2.439, 2.239, 2.536, 2.352, 2.212,
+        2.434, 2.292, 2.175, 2.366, 2.252, 2.152, 2.307, 2.224, 2.138, 2.270, 2.197, 2.126,
+    ];
+    match n {
+        0..=2 => f64::INFINITY,
+        3..=30 => REACH[n - 3],
+        31..=1_000 => 2.25,
+        1_001..=10_000 => 2.45,
+        _ => 2.9,
+    }
+}
+
+/// The step in which sensors seem to measure whose own is not known: none unless two of them say the same. Else the last
+/// decimal that any of them has, or the coarsest of a half, a quarter, ... that all values fit.
+fn likely_step(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_unstable_by(f64::total_cmp);
+    let all = values.len();
+    values.dedup();
+    if values.len() == all {
+        return 0.0;
+    }
+    let fits = |scale: f64| values.iter().all(|value| is_whole(value * scale));
+    let mut decimals = 1.0;
+    while !fits(decimals) && decimals < 1e22 {
+        decimals *= 10.0;
+    }
+    let mut halves = 2.0;
+    while !fits(halves) && halves < 1024.0 {
+        halves *= 2.0;
+    }
+    let step = 1.0 / if halves <= 512.0 && halves < decimals { halves } else { decimals };
+    if decimals < 1e22 { step } else { 0.0 }
+}
+
+fn is_whole(value: f64) -> bool {
+    let whole = value.round();
+    (value - whole).abs() <= 1e-9 * whole.abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn silent(values: &[f64], least: f64) -> Vec<Prior> {
+        values.iter().map(|value| Prior { value: *value, sigma: None, least, aged: 1.0 }).collect()
+    }
+
+    fn step(values: &[f64]) -> f64 {
+        likely_step(values.iter().copied())
+    }
+
+    #[test]
+    fn the_step_of_equal_values_is_the_one_that_all_fit() {
+        assert_eq!(step(&[21.0625, 21.0625, 21.125]), 1.0 / 16.0);
+        assert_eq!(step(&[21.5, 21.5, 22.0]), 0.5);
+        assert_eq!(step(&[45.0, 45.0, 46.0]), 1.0);
+        assert_eq!(step(&[21.3, 21.3, 22.0]), 0.1);
+        assert_eq!(step(&[50.0, 50.0, 400.0]), 1.0);
+        assert_eq!((step(&[21.3, 21.4, 22.0]), step(&[])), (0.0, 0.0), "nobody says the same as another");
+        assert!(step(&[1.0 / 3.0, 1.0 / 3.0]) < 1e-8);
+        let tiny = step(&[1.01e-12, 1.01e-12]);
+        assert!((tiny / 1e-14 - 1.0).abs() < 1e-9, "{tiny}");
+    }
+
+    /// Three values that scatter by 1 are no proof that they scatter by 1: their factor is 4.53 / 2.
+    #[test]
+    fn few_silent_values_get_students_factor() {
+        let weighed = weigh(&silent(&[20.0, 21.0, 22.0], 0.0));
+        assert!((weighed.data[0].sigma - CUT_OFF * 4.527 / 2.0).abs() < 1e-9, "{weighed:?}");
+        assert_eq!(weighed.student, Some(4.527 / 2.0));
+        assert_eq!(weigh(&silent(&[20.0, 20.0, 20.0], 0.1)).data[0].sigma, 0.1);
+    }
+
+    #[test]
+    fn one_that_is_far_from_silent_peers_is_no_part_and_does_not_raise_their_scatter() {
+        let weighed = weigh(&silent(&[20.0, 20.1, 19.9, 20.05, 31.0], 0.0));
+        assert_eq!(weighed.part, [true, true, true, true, false]);
+        assert!(weighed.data[0].sigma < 0.2, "{weighed:?}");
+    }
+
+    #[test]
+    fn who_states_nothing_is_no_surer_than_half_of_those_who_do() {
+        let mut said = silent(&[20.0, 20.0, 20.0, 20.0], 0.0);
+        said[0].sigma = Some(0.5);
+        said[1].sigma = Some(0.3);
+        let weighed = weigh(&said);
+        assert_eq!(weighed.data.iter().map(|d| d.sigma).collect::<Vec<_>>(), [0.5, 0.3, 0.4, 0.4]);
+        assert_eq!((weighed.part, weighed.student), (vec![true; 4], None));
+    }
+}

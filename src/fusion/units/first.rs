@@ -1,0 +1,74 @@
+//! Conversions of edition 1, to the bit: its table of units, and the few other spellings that it knew.
+//!
+//! A text without letters is the unit 1 here, so a reading without a unit becomes a hundred times as much in a group
+//! of `%`. Ledgers were written so.
+
+use std::sync::LazyLock;
+
+use crate::units::{Conversion, UnitError};
+
+/// Units by dimension: `[dimension]`, and below it the names of each unit with its scale and offset to the base unit.
+const TABLE: &str = include_str!("first.tsv");
+
+/// A name with its conversion to the base unit.
+type Named = (&'static str, Conversion);
+
+/// Each dimension's names in order of text, and the name of the dimension.
+static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| {
+    let mut dimensions: Vec<(&str, Vec<Named>)> = Vec::new();
+    for line in TABLE.lines() {
+        if let Some(name) = line.strip_prefix('[') {
+            dimensions.push((name.trim_end_matches(']'), Vec::new()));
+            continue;
+        }
+        let mut columns = line.split('\t');
+        let names = columns.next().expect("a line has a first column");
+        let mut number = || columns.next().map_or(0.0, |text| text.parse().expect("the table holds numbers"));
+        let conversion = Conversion { scale: number(), offset: number() };
+        let (_, units) = dimensions.last_mut().expect("a dimension is above its units");
+        units.extend(names.split('|').map(|name| (name, conversion)));
+    }
+    // Of two units of the same name the first counts: the sort keeps their order.
+    dimensions.iter_mut().for_each(|(_, units)| units.sort_by_key(|(name, _)| *name));
+    dimensions
+});
+
+/// Finds the conversion between two units as edition 1 did.
+///
+/// # Errors
+/// [`UnitError`] names both if they measure different things, or the table does not have one of them.
+pub(crate) fn between(from: Option<&str>, to: &str) -> Result<Conversion, UnitError> {
+    let from_text = from.unwrap_or_default();
+    if from_text == to || alias(from_text) == alias(to) {
+        return Ok(Conversion::IDENTITY);
+    }
+    let both = |units: &Vec<Named>| Some((named(units, alias(from_text))?.1, named(units, alias(to))?.1));
+    let known = DIMENSIONS.iter().find_map(|(_, units)| both(units));
+    let (from, to) = known.ok_or_else(|| UnitError::new(from_text, to))?;
+    Ok(Conversion { scale: from.scale / to.scale, offset: (from.offset - to.offset) / to.scale })
+}
+
+/// A unit that is written exactly so: its dimension, its name in the table, and its conversion to the base unit.
+pub(crate) fn find(unit: &str) -> Option<(&'static str, &'static str, Conversion)> {
+    DIMENSIONS.iter().find_map(|(dimension, units)| {
+        let (name, base) = named(units, unit)?;
+        Some((*dimension, name, base))
+    })
+}
+
+fn named(units: &[Named], unit: &str) -> Option<Named> {
+    let at = units.partition_point(|(name, _)| *name < unit);
+    units.get(at).filter(|(name, _)| *name == unit).copied()
+}
+
+/// What people write, as the table has it.
+fn alias(unit: &str) -> &str {
+    match unit.trim() {
+        "C" | "degC" | "celsius" | "Celsius" => "°C",
+        "F" | "degF" | "fahrenheit" | "Fahrenheit" => "°F",
+        "%RH" | "percent" | "pct" => "%",
+        "lux" => "lx",
+        "mBar" => "mbar",
+        other => other,
+    }
+}
