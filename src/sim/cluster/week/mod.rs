@@ -204,6 +204,13 @@ impl Cluster {
 
     fn has_majority(&self, m: usize) -> bool {
         let region = self.region_of(m);
-        2 * region.iter().filter(|other| self.reaches(m, **other)).count() > region.len()
+        let group = self.group_of(m);
+        let newest = self.oracles.quorums.documents_from(&group, self.newest_index(&group).unwrap_or_default()).next();
+        let voters = newest.and_then(|document| document.voters_in(&group));
+        // The replacement for a lost disk has no vote until a majority gives it one. A site of one needs nobody for that.
+        let votes = |other: usize| {
+            region.len() == 1 || voters.as_ref().is_none_or(|all| all.contains(&self.members[other].voter))
+        };
+        2 * region.iter().filter(|other| self.reaches(m, **other) && votes(**other)).count() > region.len()
     }
 }
