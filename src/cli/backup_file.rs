@@ -41,7 +41,7 @@ pub fn read(text: &str) -> Result<(Document, Option<Body>), String> {
     match document.header().body {
         Some(body) if body == found => Ok((document, Some(Body::of_text(readings.as_bytes())))),
         Some(body) => Err(format!("its readings hash to {}, not to {}", found.short(), body.short())),
-        None => Err("its checkpoint names no readings".to_owned()),
+        None => Err("its checkpoint references no readings".to_owned()),
     }
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn read_file(
                 let payload = payload.map(|text| BASE64.decode(text.as_bytes())).transpose();
                 let payload = payload.map_err(|error| damaged(&error))?;
                 if payload.as_ref().is_some_and(|payload| !header.holds(payload)) {
-                    return Err(damaged(&"its readings are not those that its header names"));
+                    return Err(damaged(&"its readings do not match the hash in its header"));
                 }
                 keep(
                     contents.regions.last(),

@@ -41,7 +41,8 @@ pub fn measured(text: &str) -> Result<Measured, String> {
         Ok(ParsedValue::Value(value, unit)) => Ok(Measured { value, unit }),
         Err(why) if text.contains(',') => Err(why),
         Ok(ParsedValue::Nothing(_)) | Err(_) => {
-            Err("it must be a finite number; if the sensor gave none, leave the value out and say --quality bad".into())
+            Err("it must be a finite number; if the sensor gave none, leave the value out and pass --quality bad"
+                .into())
         }
     }
 }

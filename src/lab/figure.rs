@@ -56,7 +56,7 @@ pub fn value<T>(figures: &[Figure<T>], name: &str, of: &T) -> Option<f64> {
 
 /// The figure with this name, for people.
 pub fn shown<T>(figures: &[Figure<T>], name: &str, of: &T) -> String {
-    let figure = figures.iter().find(|figure| figure.name == name).expect("a table shows figures that there are");
+    let figure = figures.iter().find(|figure| figure.name == name).expect("the column names a known figure");
     (figure.value)(of).map_or_else(|| NONE.to_owned(), |value| figure.unit.show(value))
 }
 

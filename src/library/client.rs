@@ -74,7 +74,7 @@ impl Client {
         if let Some((region, why)) =
             answer.forwarded.iter().find_map(|forwarded| Some((&forwarded.region, forwarded.error.as_ref()?)))
         {
-            return Err(Error::new(ErrorKind::Unavailable, format!("region {region} could not be asked: {why}")));
+            return Err(Error::new(ErrorKind::Unavailable, format!("region {region} could not be queried: {why}")));
         }
         Ok(answer.readings.into_iter().map(Reading::of).collect())
     }

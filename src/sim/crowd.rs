@@ -409,7 +409,7 @@ impl ScaleSim {
             Effect::Notice(notice) => self.show(node, Activity::Notice(&notice)),
             Effect::Reply { request, reply } => self.replies.push((request, reply)),
             Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
-            Effect::Stop { why } => panic!("n{node} stops in a crowd without faults: {why:?}"),
+            Effect::Stop { why } => panic!("n{node} stops in a simulation without faults: {why:?}"),
         }
     }
 

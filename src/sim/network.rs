@@ -288,7 +288,7 @@ impl Network {
             queue.at(due.max(stalled), SimEvent::Deliver { conn, side });
             return Arrival::Nothing;
         }
-        let (_, flight) = way.flights.pop_front().expect("looked at above");
+        let (_, flight) = way.flights.pop_front().expect("checked above");
         way.moved += 1;
         if let Some(&(due, _)) = way.flights.front() {
             way.scheduled = true;

@@ -185,7 +185,7 @@ impl Trace {
                 Ok(())
             }
         }
-        write!(Into(&mut self.step), "{what:?}").expect("a vector takes everything");
+        write!(Into(&mut self.step), "{what:?}").expect("writing to a Vec does not fail");
     }
 
     /// Adds the bytes of this step to the hash.

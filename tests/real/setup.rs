@@ -194,5 +194,5 @@ fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
     first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
     let printed = first.ok(&["token", "gateway"]);
     let (code, said) = image.setup(&["--join", printed.trim()]);
-    assert!(code == Some(1) && said.contains("says itself to which cluster"), "{said}");
+    assert!(code == Some(1) && said.contains("already sets the cluster"), "{said}");
 }

@@ -101,7 +101,7 @@ fn a_directory_that_cannot_be_used_is_a_clear_error() {
     );
     fs::write(&config, text).unwrap();
     let said = c.fails(1, &["node", "--config", &config.display().to_string()]);
-    assert!(said.contains("a file stands where the directory should be"), "{said}");
+    assert!(said.contains("the path is a file, not a directory"), "{said}");
 }
 
 /// Takes a small disk away at the end, so that its directory can go.

@@ -59,7 +59,7 @@ fn gateways_that_are_told_to_restart_at_once_do_it_one_after_another() {
     let mut spans: Vec<(String, String)> = ["gw-1", "gw-2", "gw-3"]
         .map(|node| {
             let log = c.log(node);
-            let after = log.lines().skip_while(|line| !line.contains("leaving, to begin anew"));
+            let after = log.lines().skip_while(|line| !line.contains("leaving, to restart"));
             let lines: Vec<&str> = after.collect();
             let back = lines.iter().find(|line| line.contains("started id=")).expect("it began anew");
             (time(lines[0]), time(back))

@@ -46,7 +46,7 @@ impl Credentials {
         if token.kind != TokenKind::Client {
             let hint =
                 "use it there, with `sensorctl join`; `sensorctl token read` on any gateway makes one for clients";
-            return Err(CliError::usage("this token lets a new gateway in").hint(hint));
+            return Err(CliError::usage("this token is for joining a new gateway").hint(hint));
         }
         let keys = Arc::new(RwLock::new(saved.keys.iter().copied().collect()));
         Ok(Self { token, keys, learned: OnceCell::new() })
@@ -151,7 +151,7 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
             }
         }
         Err(error) if error.kind == Kind::Unreachable => {
-            eprintln!("the token is kept, but no gateway can be asked now:\n{}", error.message);
+            eprintln!("the token is saved, but no gateway can be reached now:\n{}", error.message);
         }
         Err(error) => return Err(error),
     }
@@ -212,7 +212,7 @@ mod tests {
         };
         client(&maker.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
         let stranger = client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap_err();
-        assert!(stranger.message.contains("it was told nothing"), "{}", stranger.message);
+        assert!(stranger.message.contains("no secret was sent to it"), "{}", stranger.message);
         maker.admit(other.keyring.key(), "gw-2");
         client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
     }

@@ -66,7 +66,7 @@ impl Client {
 
     /// The address of the gateway called `name`: its own if that can be reached, else one through another gateway.
     pub(super) async fn look_up(&self, name: &str) -> Result<String, CliError> {
-        let mut failure = CliError::unreachable("no gateway is known that could be asked");
+        let mut failure = CliError::unreachable("no gateway address is known");
         for addr in &self.target.addrs {
             let status = match self.get_from::<Status>(addr, "/v1/status", LOOK_UP_TIMEOUT).await {
                 Ok(status) => status,

@@ -190,7 +190,7 @@ impl Home {
             [] => Err(CliError::failed("there is no local cluster").hint("start one with `sensorctl cluster start`")),
             several => {
                 Err(CliError::usage("which cluster is meant?")
-                    .hint(format!("say --name, one of: {}", several.join(", "))))
+                    .hint(format!("pass --name, one of: {}", several.join(", "))))
             }
         }
     }
@@ -242,7 +242,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError
         Err(error) => return Err(CliError::because(format!("cannot read {}", path.display()), &error)),
     };
     serde_json::from_str(&text).map(Some).map_err(|error| {
-        CliError::because(format!("{} is damaged", path.display()), &error).hint("remove it, or put it right by hand")
+        CliError::because(format!("{} is damaged", path.display()), &error).hint("remove it, or correct it by hand")
     })
 }
 
@@ -257,7 +257,7 @@ fn write_json_as<T: Serialize>(path: &Path, value: &T, mode: u32) -> Result<(), 
     if let Some(dir) = path.parent() {
         fs::create_dir_all(dir).map_err(failed)?;
     }
-    let text = serde_json::to_string_pretty(value).expect("our own types are JSON");
+    let text = serde_json::to_string_pretty(value).expect("the type serializes to JSON");
     file::replace_with(path, (text + "\n").as_bytes(), &file::Options { mode, ..Default::default() }).map_err(failed)
 }
 

@@ -215,11 +215,11 @@ impl Client {
             return Ok(response);
         }
         if failures.is_empty() {
-            return Err(CliError::unreachable("no API address is known for the gateways that are meant"));
+            return Err(CliError::unreachable("no API address is known for the selected gateways"));
         }
         let hint = match &self.target.cluster {
             Some(name) => format!("`sensorctl cluster status --name {name}` shows its processes"),
-            None => "is it running? Say --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
+            None => "is it running? Pass --node HOST:PORT to ask another, or `sensorctl cluster start`".to_owned(),
         };
         let more = failures.len().saturating_sub(FAILURES_LISTED);
         failures.truncate(FAILURES_LISTED);
@@ -397,7 +397,7 @@ fn unreachable(addr: &str, error: &reqwest::Error) -> String {
     if cause::<io::Error>(error).is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
         return format!("nobody listens on {addr}");
     }
-    format!("{addr} cannot be asked: {}", error.without_url_text())
+    format!("cannot query {addr}: {}", error.without_url_text())
 }
 
 /// What went wrong, without repeating the address.
@@ -424,7 +424,7 @@ async fn read<T: DeserializeOwned>(response: Response) -> Result<T, CliError> {
         }
     })?;
     serde_json::from_slice(&bytes)
-        .map_err(|error| CliError::because("the answer makes no sense to this version of sensorctl", &error))
+        .map_err(|error| CliError::because("this version of sensorctl cannot parse the response", &error))
 }
 
 #[cfg(test)]

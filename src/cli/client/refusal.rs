@@ -49,7 +49,7 @@ impl From<RequestError> for CliError {
     }
 }
 
-const TOKEN_HINT: &str = "`sensorctl context add NAME TOKEN` keeps it here, and SENSORCTL_TOKEN takes it from scripts";
+const TOKEN_HINT: &str = "`sensorctl context add NAME TOKEN` saves a token here; scripts can set SENSORCTL_TOKEN";
 
 /// The response if it is a success, else its error.
 pub(super) async fn checked(response: Response) -> Result<Response, RequestError> {

@@ -75,7 +75,7 @@ pub struct Processes(System);
 impl Processes {
     /// Takes a snapshot of these processes.
     pub fn look(pids: &[u32]) -> Self {
-        let mut system = System::new().expect("an empty system needs nothing");
+        let mut system = System::new().expect("creating an empty System does not fail");
         let pids: Vec<Pid> = pids.iter().map(|pid| Pid::from_u32(*pid)).collect();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&pids), true, ProcessRefreshKind::nothing());
         Self(system)

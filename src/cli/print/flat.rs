@@ -58,11 +58,11 @@ fn write_all_columns(
 
 /// One newline-terminated row with exactly `columns`, for a stream whose header is already written.
 pub fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
-    let row: BTreeMap<String, Option<String>> = cells(item).expect("a row is JSON").into_iter().collect();
+    let row: BTreeMap<String, Option<String>> = cells(item).expect("a row serializes to JSON").into_iter().collect();
     let mut csv = csv::Writer::from_writer(Vec::new());
     let record = columns.iter().map(|column| row.get(*column).and_then(Option::as_deref).unwrap_or_default());
-    csv.write_record(record).expect("a vector takes everything");
-    String::from_utf8(csv.into_inner().expect("a vector takes everything")).expect("cells are text")
+    csv.write_record(record).expect("writing to a Vec does not fail");
+    String::from_utf8(csv.into_inner().expect("writing to a Vec does not fail")).expect("cells are text")
 }
 
 /// Names and values of one row. `None` is null, where other rows may have an object.

@@ -180,7 +180,7 @@ pub fn json_line<T: Serialize>(schema: &'static str, row: &T) -> String {
         #[serde(flatten)]
         row: &'a T,
     }
-    escape::json(&serde_json::to_string(&Line { schema, row }).expect("a row is JSON"))
+    escape::json(&serde_json::to_string(&Line { schema, row }).expect("a row serializes to JSON"))
 }
 
 /// A duration in milliseconds for people.

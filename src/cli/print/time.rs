@@ -55,7 +55,7 @@ fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
 pub fn minute_at(ms: u64) -> String {
     let day = |time: Timestamp| time.to_zoned(zone().clone()).date();
     let Some(time) = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) else {
-        return "a time that no calendar has".to_owned();
+        return "a time out of range".to_owned();
     };
     let format = if day(time) == day(Timestamp::now()) { "%H:%M" } else { "%Y-%m-%d %H:%M" };
     time.to_zoned(zone().clone()).strftime(format).to_string()
@@ -67,7 +67,9 @@ pub fn minute_at(ms: u64) -> String {
 /// What may be written.
 pub fn moment(text: &str) -> Result<Timestamp, String> {
     moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| {
-        format!("{text:?} is no time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30")
+        format!(
+            "{text:?} is not a time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30"
+        )
     })
 }
 

@@ -87,7 +87,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             if document.hash().to_string() == written.hash {
                 Ok(())
             } else {
-                Err("it is another checkpoint than the one that was asked for".to_owned())
+                Err("it is not the requested checkpoint".to_owned())
             }
         })
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
@@ -147,7 +147,7 @@ fn replace_keeping_complete(new: &Path, file: &Path, is_complete: bool) -> std::
     if is_complete {
         return std::fs::remove_file(backup_path);
     }
-    print_note(&format!("the backup from before a part was missing is kept as {}", backup_path.display()));
+    print_note(&format!("the last complete backup is kept as {}", backup_path.display()));
     Ok(())
 }
 
@@ -234,7 +234,7 @@ async fn write_history(
             blocks += 1;
         }
         if lost > 0 {
-            missing.push(format!("{lost} blocks of {}, which are damaged or whose keepers do not answer", chain.node));
+            missing.push(format!("{lost} blocks of {}, which are damaged or whose replicas do not answer", chain.node));
         }
     }
     tails.into_iter().try_for_each(|tail| file.tail(tail))?;

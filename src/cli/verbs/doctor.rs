@@ -122,8 +122,8 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
         warning(
             "tokens",
             tokens.collect(),
-            "tokens of removed gateways still count:",
-            "`sensorctl token rm NAME` ends one",
+            "tokens of removed gateways are still valid:",
+            "`sensorctl token rm NAME` revokes one",
         ),
     ];
     warnings.into_iter().flatten().collect()

@@ -90,7 +90,9 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
     let silent = found.forwarded.iter().filter(|other| other.node.is_none()).map(|other| other.region.as_str());
     match silent.collect::<Vec<_>>().join(", ") {
         regions if regions.is_empty() => Ok(rows.len()),
-        regions => Err(CliError::unreachable(format!("channels in {regions} are not forgotten: nobody answers there"))),
+        regions => {
+            Err(CliError::unreachable(format!("channels in {regions} are not forgotten: no gateway answers there")))
+        }
     }
 }
 

@@ -19,10 +19,10 @@ use sensorctl_shell::process::Program;
 
 #[derive(Args)]
 pub struct NodeArgs {
-    /// Its configuration
+    /// The gateway's configuration file
     #[arg(long, value_name = "FILE", env = "SENSORCTL_CONFIG")]
     config: PathBuf,
-    /// A setting that wins over environment and file, for instance log.level=debug
+    /// A setting that overrides environment and file, for instance log.level=debug
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     set: Vec<String>,
 }
@@ -65,7 +65,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     let config = load()?;
     telemetry::init(&config.log_level, config.log_format).map_err(|why| CliError::new(Kind::Config, why))?;
     for doubt in &config.doubts {
-        warn!(%doubt, "the configuration may not do what is meant");
+        warn!(%doubt, "the configuration may not work as intended");
     }
     let runtime = process::runtime()?;
     let manager = Manager::find();
@@ -124,7 +124,7 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
             }
             () = door.restart_asked(), if !leaves => {
                 (leaves, again) = (true, true);
-                info!("leaving, to begin anew");
+                info!("leaving, to restart");
                 manager.status("begins anew");
                 gateway.leave().await;
             }
@@ -134,7 +134,7 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
                 if leaves && !again {
                     return Err(CliError::silent(Kind::Interrupted));
                 }
-                info!("leaving; once more stops at once");
+                info!("leaving; a second signal stops at once");
                 manager.stopping();
                 if !leaves {
                     gateway.leave().await;

@@ -122,7 +122,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     }
     let plot = Plot { schema: "sensorctl/plot/v1", series: lines.into_values().collect() };
     let rows = points(&plot.series);
-    output::print_rows(cx.format, &plot, (FIELDS, &rows), |_| unreachable!("people are shown a chart"))
+    output::print_rows(cx.format, &plot, (FIELDS, &rows), |_| unreachable!("table output is drawn as a chart"))
 }
 
 /// What was measured since a time: no more points than a screen has columns, unless more were asked for.
@@ -151,7 +151,7 @@ fn answered(silent: &[String]) -> Result<(), CliError> {
     if silent.is_empty() {
         Ok(())
     } else {
-        Err(CliError::unreachable(format!("nobody who keeps them gives readings of {}", silent.join(", "))))
+        Err(CliError::unreachable(format!("no history replica returns the readings of {}", silent.join(", "))))
     }
 }
 
@@ -189,7 +189,7 @@ async fn history(client: &Client, args: &PlotArgs, selection: &Selection, lines:
         for region in regions.into_iter().filter(|region| *region != own.trim_start_matches("region:")) {
             match past(client, args, selection, &pattern.for_region(region), since, lines).await {
                 Err(error) if error.kind == Kind::Failed => {
-                    print_note(&format!("only the present of {region}: {}", error.message))
+                    print_note(&format!("only current readings of {region}: {}", error.message))
                 }
                 outcome => outcome?,
             }

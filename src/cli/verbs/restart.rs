@@ -45,7 +45,7 @@ pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     progress.show("waiting until it runs again");
     if let Some(missing) = until_ready(&client, READY_TIMEOUT).await {
         let why = format!("the gateway is not ready {} s after its restart: {missing}", READY_TIMEOUT.as_secs());
-        return Err(CliError::unreachable(why).hint("its log says more"));
+        return Err(CliError::unreachable(why).hint("see its log for details"));
     }
     drop(progress);
     let own: NodeStatus = client.get("/v1/node", TIMEOUT).await?;

@@ -39,7 +39,7 @@ pub struct RestoreArgs {
 pub fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     let file = args.file.display();
     std::fs::File::open(&args.file).map_err(|error| CliError::because(format!("cannot read {file}"), &error))?;
-    let damaged = |why| CliError::failed(format!("{file} is no whole backup: {why}"));
+    let damaged = |why| CliError::failed(format!("{file} is not a complete backup: {why}"));
     let contents = read_file(&args.file, |_, _| Ok(())).map_err(damaged)?;
     let (document, body) = read(&contents.checkpoint).map_err(damaged)?;
     let (Some(_), GroupId::Region(region)) = (body, &document.header().group) else {
@@ -81,7 +81,9 @@ async fn add_history(
         lost::on_restored(dir, backed_up)?;
         if let Some(period) = lost::period(dir) {
             let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
-            print_note(&format!("readings from {from} to {to} may have been on the lost disk alone; answers say so"));
+            print_note(&format!(
+                "readings from {from} to {to} may have been on the lost disk alone; queries report this gap"
+            ));
         }
         Ok(())
     };

@@ -47,7 +47,7 @@ enum RulesVerb {
     Diff(FileArgs),
     /// List who has changed the rules, and when
     History,
-    /// Take back the last change; repeat to go further back
+    /// Undo the last change; repeat to go further back
     Undo,
 }
 

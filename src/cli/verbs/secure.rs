@@ -131,8 +131,8 @@ async fn gateways(
     for region in regions.into_iter().filter(|region| answered.is_none_or(|node| node.region != *region)) {
         let response: Result<AccessState, CliError> = client.of_region(status, region).get("/v1/access", TIMEOUT).await;
         let response = response.map_err(|error| {
-            CliError::failed(format!("no gateway of {region} says who belongs to it: {}", error.message))
-                .hint("upgrade the gateways there, or start one, and say it again")
+            CliError::failed(format!("no gateway of {region} reports its members: {}", error.message))
+                .hint("upgrade the gateways there, or start one, and run this again")
         })?;
         rows.extend(response.gateways.into_iter().filter(|row| row.region == region));
     }
@@ -144,7 +144,7 @@ async fn gateways(
 fn too_old(keyless: &BTreeSet<String>) -> CliError {
     let names: Vec<&str> = keyless.iter().map(String::as_str).collect();
     CliError::failed(format!("these gateways run a version without keys, and would be shut out: {}", names.join(", ")))
-        .hint("restart them with this version, one after the other, and say it again")
+        .hint("restart them with this version, one after the other, and run this again")
 }
 
 /// Who has used the API of any gateway without a token: the address, and how long ago.
@@ -213,6 +213,9 @@ async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessStat
     }
     if !missing.is_empty() {
         let names: Vec<&str> = missing.into_keys().collect();
-        print_note(&format!("not heard from yet, they follow when they are reached or upgraded: {}", names.join(", ")));
+        print_note(&format!(
+            "not confirmed yet; these gateways follow when they are reached or upgraded: {}",
+            names.join(", ")
+        ));
     }
 }

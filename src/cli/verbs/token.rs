@@ -80,7 +80,7 @@ pub struct GatewayArgs {
 
 #[derive(Args)]
 pub struct ClientArgs {
-    /// What to call it, for instance after the program that uses it
+    /// Name of the token, for instance that of the program that uses it
     #[arg(long)]
     name: Option<String>,
     /// Lifetime [default: until it is removed]
@@ -111,7 +111,7 @@ pub async fn run(cx: &Context, args: TokenArgs) -> Result<(), CliError> {
             let names: BTreeSet<String> =
                 made_by(&client, gateway.as_str()).await?.into_iter().map(|row| row.name).collect();
             if names.is_empty() {
-                print_note(&format!("{gateway} has made no token that still counts"));
+                print_note(&format!("{gateway} has made no token that is still valid"));
             }
             for name in names {
                 remove(&client, &name).await?;
@@ -153,7 +153,7 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
 async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
     let path = format!("/v1/tokens/{}", encode(name));
     client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, TIMEOUT).await?;
-    print_note(&format!("{name} counts no more"));
+    print_note(&format!("{name} is no longer valid"));
     Ok(())
 }
 
@@ -196,6 +196,6 @@ async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), 
             .hint("upgrade it, or leave out --for"));
     }
     println!("{}", made.token);
-    print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` ends it"));
+    print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` revokes it"));
     Ok(())
 }

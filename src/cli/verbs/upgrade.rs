@@ -19,7 +19,7 @@ pub struct UpgradeArgs {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Let all gateways write the newest layout of stores. The version before cannot open these
+    /// Let all gateways write the newest layout of stores. The previous version cannot open these
     Finish,
 }
 

@@ -21,7 +21,7 @@ pub struct WaitArgs {
     /// With `checkpoint`: at least this index
     #[arg(long, default_value_t = 1)]
     index: u64,
-    /// How long, in seconds
+    /// Timeout in seconds
     #[arg(long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
     timeout: f64,
 }

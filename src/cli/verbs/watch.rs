@@ -176,7 +176,7 @@ impl Events {
                 }
             }
             let next = tokio::time::timeout(SILENT_MAX, self.bytes.next()).await;
-            match next.map_err(|_| CliError::unreachable("the gateway has fallen silent"))? {
+            match next.map_err(|_| CliError::unreachable("the gateway has stopped responding"))? {
                 Some(Ok(bytes)) => self.buffer.extend_from_slice(&bytes),
                 // The underlying errors mention chunks and bodies, but all mean a lost connection.
                 Some(Err(_)) => {

@@ -177,7 +177,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
             }
             Line::Newcomers(_) => "readings came before members".to_owned(),
             Line::Paused(_, paused) => format!(
-                "{} updates meanwhile at {:.0}/s; {} changes when it went on",
+                "{} updates meanwhile at {:.0}/s; {} changes after it resumed",
                 paused.written, paused.rate, paused.changes
             ),
         }),
@@ -292,9 +292,8 @@ async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError
 
 fn percentiles(schedule: Schedule, shares: &[Share]) -> Result<Percentiles, CliError> {
     let notes: Vec<_> = shares.iter().flat_map(|share| share.notes.iter().cloned()).collect();
-    let times = Times::of(schedule, &notes, |_| 0).map_err(|(update, index)| {
-        CliError::unreachable(format!("node {index} did not come to hold update {update}"))
-    })?;
+    let times = Times::of(schedule, &notes, |_| 0)
+        .map_err(|(update, index)| CliError::unreachable(format!("node {index} did not receive update {update}")))?;
     Ok(Percentiles::of(&times.accepted_to_all))
 }
 
@@ -314,7 +313,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
             break streamed;
         }
     };
-    progress.set_message("it catches up");
+    progress.set_message("the node catches up");
     let begun = machine_micros();
     pool.signal(paused, Signal::CONT)?;
     let after = kept(&mut pool, paused, keys, streamed.newest).await?;

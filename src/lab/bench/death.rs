@@ -27,9 +27,8 @@ use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 #[command(
-    after_help = "Each node is a process. One after another dies, at random, and comes back when all others have said \
-    that it is dead. Thresholds: p50, p99 and max of all others' times, and last_p50, last_p99, last_max of the last of \
-    them, kept by every row; with killed_ or stopped_ before, by rows of that kind."
+    after_help = "Each node is a process. One after another dies, at random, and comes back when all others have declared it dead. Thresholds: p50, p99 and max of all others' times, and last_p50, last_p99, last_max of the last of \
+    them, applied to every row; with the prefix killed_ or stopped_, only to rows of that kind."
 )]
 pub struct DeathArgs {
     /// Number of gateways; several values, separated by commas, are measured one after another
@@ -118,7 +117,7 @@ pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     if let Some(wrong) = args.nodes.0.iter().find(|nodes| !NODES.contains(nodes)) {
         let (least, most) = NODES.into_inner();
-        return Err(CliError::usage(format!("--nodes {wrong}: say {least} to {most}, each is a process")));
+        return Err(CliError::usage(format!("--nodes {wrong}: use {least} to {most}; each node is a process")));
     }
     let progress = bar(u64::from(args.deaths) * (args.nodes.0.len() * args.how.len()) as u64, "starting");
     let mut deaths = Vec::new();
@@ -136,8 +135,8 @@ pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
     output::print(cx.format, &report, &report.deaths, COLUMNS)?;
     if cx.format.is_for_people() {
         eprintln!("\n{}", report.host.line());
-        eprintln!("from the signal until the other nodes say that it is dead: each of them, and the last;");
-        eprintln!("gone is when the system had taken a killed process apart, its port last");
+        eprintln!("from the signal until the other nodes declare it dead: each of them, and the last;");
+        eprintln!("gone is when the system had cleaned up a killed process and closed its port");
     }
     judge(&report.deaths, &args.threshold)
 }
@@ -238,7 +237,7 @@ impl Cluster {
                 let message = all.len();
                 let victim = name(victim);
                 Err(CliError::unreachable(format!(
-                    "{message} of {others} nodes said in a minute that {victim} is {word}"
+                    "{message} of {others} nodes reported within a minute that {victim} is {word}"
                 )))
             }
         }

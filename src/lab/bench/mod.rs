@@ -53,7 +53,7 @@ enum Benchmark {
     /// Updates per second that one gateway accepts and all gateways receive, and the delay of a key that changes all
     /// the time
     Throughput(throughput::ThroughputArgs),
-    /// Worker process of a benchmark, which reads its orders from stdin
+    /// Worker process of a benchmark, which reads its commands from stdin
     #[command(hide = true)]
     Worker,
 }
@@ -128,12 +128,12 @@ impl Percentiles {
 
 /// An auto-resizing histogram of times in µs, with three significant digits.
 pub fn histogram() -> Histogram<u64> {
-    Histogram::new(3).expect("three digits are allowed")
+    Histogram::new(3).expect("three significant digits are a valid precision")
 }
 
 /// Records a time.
 pub fn record(times: &mut Histogram<u64>, us: u64) {
-    times.record(us).expect("the histogram grows");
+    times.record(us).expect("the histogram resizes automatically");
 }
 
 #[cfg(test)]

@@ -90,7 +90,10 @@ const COLUMNS: &[Column<Run>] = &[
 
 pub fn run(cx: &Context, args: &ReconcileArgs) -> Result<(), CliError> {
     if let Some(differ) = args.differ.iter().find(|differ| **differ > args.entries) {
-        return Err(CliError::new(Kind::Usage, format!("of {} entries not {differ} can differ", args.entries)));
+        return Err(CliError::new(
+            Kind::Usage,
+            format!("there are only {} entries, so {differ} cannot differ", args.entries),
+        ));
     }
     let mut differ: Vec<Option<u32>> = args.differ.iter().copied().map(Some).collect();
     differ.extend((!args.no_newcomer).then_some(None));
@@ -142,7 +145,7 @@ impl Pair {
         let voter = |n: u128| Voter { node: name(n as u32), store: StoreId(n) };
         let region = RegionId::new("main").expect("a good name");
         let voters = BTreeMap::from([(region.clone(), (0..3).map(voter).collect::<Vec<_>>())]);
-        let genesis = Document::genesis("bench", voters).expect("three voters are a good number");
+        let genesis = Document::genesis("bench", voters).expect("three voters are a valid configuration");
         let mut all: Vec<(Key, Entry)> = (0..entries).map(entry).collect();
         all.sort_by(|a, b| a.0.cmp(&b.0));
         let (body, _) = Body::of(all.iter().map(|(key, entry)| (key.borrowed(), entry)));
@@ -266,7 +269,7 @@ impl Pair {
         let begun = machine_micros();
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
-        let message = Box::new(Message::decode(&bytes).expect("our own frames are read"));
+        let message = Box::new(Message::decode(&bytes).expect("an encoded frame decodes"));
         let (entries, counted) = match &*message {
             Message::Gossip(GossipMessage::StateUpdate(update)) => (Some(update.entries.clone()), true),
             Message::Gossip(GossipMessage::StateDigest(_) | GossipMessage::StateRequest(_)) => (None, true),

@@ -24,7 +24,7 @@ use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
 #[command(
     after_help = "A flood writes every key once, so that nothing coalesces, and ends when the last node holds the last of \
     them. The hot key is written one update at a time for a while; what counts is the time from the last write until all \
-    nodes hold its value. All nodes share this machine's processors with the writer: more of them say more."
+    nodes hold its value. All nodes share this machine's processors with the writer: results are more meaningful with more processors."
 )]
 pub struct ThroughputArgs {
     /// Number of gateways, each in its own process
@@ -141,7 +141,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
             Line::Floods(report) => figure::shown(FIGURES, "accepted", report),
             Line::Hot(_) => NONE.to_owned(),
         }),
-        output::number("cpu an update", |line| {
+        output::number("cpu per update", |line| {
             or_dash(line.of_floods(|flood| flood.cpu_us_per_update).map(|us| format!("{us:.1} µs")))
         }),
         wide(output::number("messages", |line| {
@@ -277,7 +277,7 @@ impl Bench {
             _ => None,
         });
         let heat = heated.await?.into_iter().flatten().next();
-        let heat = heat.ok_or_else(|| CliError::failed("nobody has the node that was to be written to"))?;
+        let heat = heat.ok_or_else(|| CliError::failed("no worker runs the writer node"))?;
         self.heated += heat.written;
         self.pool.order_all(&Order::Cool { value: self.heated }).await?;
         let cooled = self.pool.answers(FLOOD_TIMEOUT, |message| match message {

@@ -41,25 +41,25 @@ pub struct Recorder(Arc<Mutex<History>>);
 
 impl Recorder {
     fn op(&self, op: Op) {
-        self.0.lock().expect("no holder panics").ops.push(op);
+        self.0.lock().expect("the lock is not poisoned").ops.push(op);
     }
 
     /// Records a fault that is about to hit these gateways.
     pub fn fault(&self, fault: &str, nodes: &[&LocalNode], crash: bool) {
         let nodes = nodes.iter().map(|node| node.id.clone()).collect();
         let fault = FaultEvent { at_us: machine_micros(), fault: fault.to_owned(), nodes, crash };
-        self.0.lock().expect("no holder panics").faults.push(fault);
+        self.0.lock().expect("the lock is not poisoned").faults.push(fault);
     }
 
     /// Number of operations that were answered so far, and of those that were not.
     pub fn counts(&self) -> (u64, u64) {
-        let counts = self.0.lock().expect("no holder panics").counts();
+        let counts = self.0.lock().expect("the lock is not poisoned").counts();
         counts.values().fold((0, 0), |(yes, no), (answered, open)| (yes + answered, no + open))
     }
 
     /// Everything that was recorded.
     pub fn history(&self) -> History {
-        self.0.lock().expect("no holder panics").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 }
 

@@ -42,7 +42,7 @@ impl Database {
     }
 
     pub fn values(&self) -> Vec<(String, String, u64)> {
-        self.values.lock().expect("no holder panics").iter().cloned().collect()
+        self.values.lock().expect("the lock is not poisoned").iter().cloned().collect()
     }
 
     fn write(&self, lines: &str) -> StatusCode {
@@ -53,7 +53,7 @@ impl Database {
             let part = |name| line.split([',', ' ']).find_map(|part| part.strip_prefix(name));
             Some((part("node=")?.to_owned(), part("channel=")?.to_owned(), part("value=")?.parse::<f64>().ok()? as u64))
         };
-        self.values.lock().expect("no holder panics").extend(lines.lines().filter_map(reading));
+        self.values.lock().expect("the lock is not poisoned").extend(lines.lines().filter_map(reading));
         StatusCode::NO_CONTENT
     }
 }

@@ -27,7 +27,7 @@ pub enum Fault {
     Kill,
     /// Kill all gateways at once, and start them again
     Storm,
-    /// Stop a process (SIGSTOP), and let it go on some time later (SIGCONT)
+    /// Stop a process (SIGSTOP), and resume it some time later (SIGCONT)
     Pause,
     /// Restart a gateway gracefully
     Restart,
@@ -116,7 +116,7 @@ impl Injector {
         match fault {
             Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock | Fault::StopAll => None,
             Fault::Outage => self.database.is_none().then(|| "there is no --database".to_owned()),
-            Fault::Wipe => (self.nodes.len() < 3).then(|| "fewer than three gateways do not survive it".to_owned()),
+            Fault::Wipe => (self.nodes.len() < 3).then(|| "this fault needs at least three gateways".to_owned()),
             Fault::Disk => self.small_disks().is_empty().then(|| {
                 let most = DISK_BYTES_MAX / 1024 / 1024;
                 format!("no gateway has its data directory on a file system of its own with at most {most} MiB")
@@ -181,7 +181,7 @@ impl Injector {
             }
             Fault::Clock => {
                 let offsets = [-3_600_000, -20_000, -2000, 2000, 20_000, 3_600_000];
-                let offset = *self.rng.pick(&offsets).expect("there are some");
+                let offset = *self.rng.pick(&offsets).expect("the list is not empty");
                 self.kill(&[&victim]).await?;
                 self.odd.insert(victim.id.clone());
                 self.start(&victim, &[format!("node.clock_offset={offset}ms")]).await?;

@@ -51,10 +51,10 @@ pub struct ChaosArgs {
     /// does
     #[arg(long)]
     seed: Option<u64>,
-    /// Write everything that the clients saw to this file [default: chaos-SEED.jsonl, only if a promise was broken]
+    /// Write everything that the clients saw to this file [default: chaos-SEED.jsonl, only if a check fails]
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Be the database at this address, and check that it gets every acknowledged reading. The cluster needs an output
+    /// Act as the database at this address, and check that it gets every acknowledged reading. The cluster needs an output
     /// of kind influx that leads there, with sensors = "**"
     #[arg(long, value_name = "HOST:PORT")]
     database: Option<String>,

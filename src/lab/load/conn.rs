@@ -93,7 +93,7 @@ impl Conn {
             task::spawn(connection);
             self.sender = Some(sender);
         }
-        Ok(self.sender.as_mut().expect("it was made just now"))
+        Ok(self.sender.as_mut().expect("the connection was just opened"))
     }
 
     fn request(&self, method: Method, path: &str, body: Body) -> Request<Body> {

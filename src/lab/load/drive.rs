@@ -119,7 +119,7 @@ pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<
             acked.push(outcome.op);
         }
         live.done.fetch_add(outcome.op.batch.max(1) as u64, Ordering::Relaxed);
-        live.recent.lock().expect("no holder panics").push(outcome);
+        live.recent.lock().expect("the lock is not poisoned").push(outcome);
     }
     pacing.await.expect("the pacing thread does not panic");
     acked.sort_by_key(|op| op.first);
@@ -226,7 +226,7 @@ impl Watcher {
 /// Takes an event of a watched gateway: a reading, or the number of changes that were too fast.
 fn note(watched: &Mutex<WatchedSoFar>, event: &str, base: u64) {
     let at = machine_micros();
-    let mut watched = watched.lock().expect("no holder panics");
+    let mut watched = watched.lock().expect("the lock is not poisoned");
     if let Some(number) = number_in(event).and_then(|value| (value as u64).checked_sub(base)) {
         watched.seen.push((number, at));
     } else if event.starts_with("event: missed") {
@@ -256,7 +256,7 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
             let mut checked_at = 0;
             while !missing.is_empty() {
                 {
-                    let watched = watcher.seen.lock().expect("no holder panics");
+                    let watched = watcher.seen.lock().expect("the lock is not poisoned");
                     watched.seen[checked_at..].iter().for_each(|(number, _)| {
                         missing.remove(number);
                     });
@@ -272,7 +272,7 @@ async fn collect(watchers: Vec<Watcher>, last: &HashSet<u64>, begun_us: u64) -> 
     let mut all = Vec::new();
     for watcher in watchers {
         watcher.task.abort();
-        let mut watched = std::mem::take(&mut *watcher.seen.lock().expect("no holder panics"));
+        let mut watched = std::mem::take(&mut *watcher.seen.lock().expect("the lock is not poisoned"));
         gaps += watched.gaps;
         watched.seen.iter_mut().for_each(|(_, at)| *at = at.saturating_sub(begun_us));
         all.push(watched.seen);

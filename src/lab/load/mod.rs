@@ -76,7 +76,7 @@ pub struct LoadArgs {
     /// Names of the gateways to send to [default: all that are alive]
     #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
     targets: Vec<String>,
-    /// Most requests to one gateway at the same time
+    /// Maximum concurrent requests to one gateway
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=400))]
     connections: u64,
     /// Time after which a request without an answer counts as failed
@@ -402,7 +402,7 @@ async fn animate(bar: ProgressBar, live: Arc<Live>) {
     let mut last_us = machine_micros();
     loop {
         poll_timer.tick().await;
-        let recent = std::mem::take(&mut *live.recent.lock().expect("no holder panics"));
+        let recent = std::mem::take(&mut *live.recent.lock().expect("the lock is not poisoned"));
         let now_us = machine_micros();
         let seconds = (now_us - std::mem::replace(&mut last_us, now_us)).max(1) as f64 / 1e6;
         let mut times = histogram();

@@ -42,12 +42,12 @@ impl Latency {
 
 /// A histogram of times in µs.
 pub fn histogram() -> Histogram<u64> {
-    Histogram::new(3).expect("three digits are allowed")
+    Histogram::new(3).expect("three significant digits are a valid precision")
 }
 
 /// Records a time.
 pub fn record(times: &mut Histogram<u64>, us: u64) {
-    times.record(us).expect("the histogram grows");
+    times.record(us).expect("the histogram resizes automatically");
 }
 
 /// Result of one operation. Times are in µs after the start.

@@ -62,7 +62,7 @@ struct RunArgs {
     /// Run the seed only once, without comparing two runs
     #[arg(long)]
     once: bool,
-    /// If a rule breaks, look for a shorter run with fewer faults that breaks it too
+    /// If an invariant is violated, look for a shorter run with fewer faults that violates it too
     #[arg(long)]
     minimize: bool,
 }

@@ -24,16 +24,16 @@ pub struct ModelArgs {
     /// Highest index of a checkpoint
     #[arg(long, default_value_t = 1)]
     checkpoints: u64,
-    /// Most crashes on one path
+    /// Maximum crashes on one path
     #[arg(long, default_value_t = 0)]
     crashes: u8,
-    /// Most steps on one path whose writes become durable later, so that a crash can lose them
+    /// Maximum steps on one path whose writes become durable later, so that a crash can lose them
     #[arg(long, default_value_t = 0)]
     late_writes: u8,
-    /// Most voters added on one path
+    /// Maximum voters added on one path
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=1))]
     additions: u8,
-    /// Most voters removed on one path
+    /// Maximum voters removed on one path
     #[arg(long, default_value_t = 0)]
     removals: u8,
     /// With several regions: how often a region may get another leader on one path
@@ -42,7 +42,7 @@ pub struct ModelArgs {
     /// With one region: the top may give it a new voter under a new epoch
     #[arg(long)]
     recovery: bool,
-    /// Most steps on one path
+    /// Maximum steps on one path
     #[arg(long, default_value_t = 1000)]
     depth: u32,
     /// Number of states after which the search stops; 100 million need about 4 GiB of memory

@@ -58,7 +58,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// All scenarios that come with the program.
 pub fn all() -> Vec<Scenario> {
-    BUILT_IN.iter().map(|(name, text)| parse(name, text).expect("a test parses all of them")).collect()
+    BUILT_IN.iter().map(|(name, text)| parse(name, text).expect("built-in scenarios are valid")).collect()
 }
 
 /// The scenario with this name, or the one in this file.

@@ -29,7 +29,7 @@ pub struct SweepArgs {
     /// Number of runs at the same time [default: one for each core]
     #[arg(long)]
     jobs: Option<usize>,
-    /// Start no more seeds after this many broken rules
+    /// Start no more seeds after this many violations
     #[arg(long, default_value_t = 10)]
     give_up_after: usize,
 }
@@ -103,26 +103,26 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepRepor
                         bar.set_message(message(&broken, Some(format!("seed {seed}: {}", how_far(at)))));
                     });
                     if seed.is_multiple_of(COMPARED) && simulate(&plan, Trace::default()) != report {
-                        *differs.lock().expect("no holder panics") = Some(seed);
+                        *differs.lock().expect("the lock is not poisoned") = Some(seed);
                     }
                     if report.violation.is_some() {
                         broken.fetch_add(1, Ordering::Relaxed);
                     }
                     bar.set_message(message(&broken, None));
-                    reports.lock().expect("no holder panics").push(report);
+                    reports.lock().expect("the lock is not poisoned").push(report);
                     bar.inc(1);
                 }
             });
         }
     });
     bar.finish_and_clear();
-    if let Some(seed) = differs.into_inner().expect("no holder panics") {
+    if let Some(seed) = differs.into_inner().expect("the lock is not poisoned") {
         return Err(CliError::failed(format!(
             "two runs of seed {seed} of {name} differ: the simulation is not deterministic"
         )));
     }
     let took_us = sensorctl_runtime::clock::machine_micros() - begun;
-    let mut reports = reports.into_inner().expect("no holder panics");
+    let mut reports = reports.into_inner().expect("the lock is not poisoned");
     reports.sort_by_key(|report| report.seed);
     Ok(SweepReport::of(scenario, &reports, took_us, |seed| replay(name, seed, &Cut::default())))
 }

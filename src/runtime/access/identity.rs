@@ -116,7 +116,7 @@ impl Identity {
     pub fn in_memory() -> Self {
         let made = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new());
         let made = made.expect("the operating system gives random bytes");
-        Self::from_pkcs8(made.as_ref().to_vec().into()).expect("a key that was just made is one")
+        Self::from_pkcs8(made.as_ref().to_vec().into()).expect("a generated key is valid")
     }
 
     fn from_pem(text: &[u8]) -> Result<Self, String> {
@@ -129,12 +129,12 @@ impl Identity {
 
     fn from_pkcs8(pkcs8: PrivatePkcs8KeyDer<'static>) -> Result<Self, String> {
         let key = PrivateKeyDer::Pkcs8(pkcs8.clone_key());
-        let signing = any_ecdsa_type(&key).map_err(|_| "its key is not of the kind P-256".to_owned())?;
+        let signing = any_ecdsa_type(&key).map_err(|_| "its key is not a P-256 key".to_owned())?;
         let p256 = signing.choose_scheme(&[rustls::SignatureScheme::ECDSA_NISTP256_SHA256]);
         if signing.algorithm() != SignatureAlgorithm::ECDSA || p256.is_none() {
-            return Err("its key is not of the kind P-256".to_owned());
+            return Err("its key is not a P-256 key".to_owned());
         }
-        let public = signing.public_key().expect("such keys know their public half").to_vec();
+        let public = signing.public_key().expect("an ECDSA key has a public key").to_vec();
         let key = Hash::of(&public);
         Ok(Self { pkcs8, signing, public, key })
     }

@@ -45,12 +45,12 @@ impl Keyring {
 
     /// The roster as it is now.
     pub fn roster(&self) -> Arc<Roster> {
-        self.roster.read().expect("no holder panics").clone()
+        self.roster.read().expect("the lock is not poisoned").clone()
     }
 
     /// Replaces the roster for all later checks.
     pub fn set(&self, roster: Arc<Roster>) {
-        *self.roster.write().expect("no holder panics") = roster;
+        *self.roster.write().expect("the lock is not poisoned") = roster;
     }
 
     /// Merges changes into the roster for all later checks.
@@ -62,6 +62,6 @@ impl Keyring {
 
     /// True if only those on the roster belong to the cluster.
     pub fn is_closed(&self) -> bool {
-        self.roster.read().expect("no holder panics").is_closed()
+        self.roster.read().expect("the lock is not poisoned").is_closed()
     }
 }

@@ -28,7 +28,7 @@ const CHECK_BYTES: usize = 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text is no token.
-    #[error("this is no token: a token begins with {PREFIX}")]
+    #[error("this is not a token: a token begins with {PREFIX}")]
     Other,
     /// Characters are missing or wrong.
     #[error("this token is incomplete: copy the whole line")]
@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for Secret {
         let text = std::borrow::Cow::<str>::deserialize(d)?;
         let bytes = BASE32_NOPAD_NOCASE.decode(text.as_bytes()).ok();
         let secret = bytes.and_then(|bytes| bytes.try_into().ok());
-        secret.map(Self).ok_or_else(|| serde::de::Error::custom("this is no token's secret"))
+        secret.map(Self).ok_or_else(|| serde::de::Error::custom("invalid token secret"))
     }
 }
 
@@ -189,7 +189,7 @@ fn half(key: &Hash) -> [u8; 16] {
 }
 
 fn check(bytes: &[u8]) -> [u8; CHECK_BYTES] {
-    *Hash::of(bytes).as_bytes().first_chunk().expect("a hash is longer")
+    *Hash::of(bytes).as_bytes().first_chunk().expect("a hash is longer than this prefix")
 }
 
 fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {

@@ -26,7 +26,9 @@ impl Folder {
     pub fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => fs::read(dir.join(name)),
-            Self::Memory(files) => files.lock().expect("no holder panics").get(name).cloned().ok_or_else(missing),
+            Self::Memory(files) => {
+                files.lock().expect("the lock is not poisoned").get(name).cloned().ok_or_else(missing)
+            }
         }
     }
 
@@ -42,7 +44,7 @@ impl Folder {
                 Ok(bytes)
             }
             Self::Memory(files) => {
-                let files = files.lock().expect("no holder panics");
+                let files = files.lock().expect("the lock is not poisoned");
                 let at = at as usize;
                 files.get(name).and_then(|file| file.get(at..at + length)).map(<[u8]>::to_vec).ok_or_else(missing)
             }
@@ -71,7 +73,7 @@ impl Folder {
                 if is_new { self.sync() } else { Ok(()) }
             }
             Self::Memory(files) => {
-                let mut files = files.lock().expect("no holder panics");
+                let mut files = files.lock().expect("the lock is not poisoned");
                 let at = at as usize;
                 let file = files.entry(name.to_owned()).or_default();
                 file.resize(file.len().max(at + bytes.len()), 0);
@@ -101,7 +103,7 @@ impl Folder {
         match self {
             Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),
             Self::Memory(files) => {
-                files.lock().expect("no holder panics").remove(name);
+                files.lock().expect("the lock is not poisoned").remove(name);
                 Ok(())
             }
         }

@@ -37,7 +37,7 @@ pub(super) struct Line {
 
 impl Line {
     pub fn write(&self) -> Vec<u8> {
-        let json = serde_json::to_string(self).expect("our own types are JSON");
+        let json = serde_json::to_string(self).expect("the type serializes to JSON");
         format!("{:0SUM_DIGITS$x} {json}\n", xxh3_64(json.as_bytes())).into_bytes()
     }
 

@@ -106,7 +106,7 @@ impl History {
     /// # Errors
     /// The cause and a hint. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
-        let mut tails = self.0.tails.lock().expect("no holder panics");
+        let mut tails = self.0.tails.lock().expect("the lock is not poisoned");
         self.write_down(&mut tails, items).map_err(|error| self.hint(&error))
     }
 
@@ -175,7 +175,7 @@ impl History {
     }
 
     fn index(&self) -> MutexGuard<'_, Index> {
-        self.0.index.lock().expect("no holder panics")
+        self.0.index.lock().expect("the lock is not poisoned")
     }
 
     /// A hint for an I/O error.

@@ -153,13 +153,13 @@ impl Contents {
 
 fn free_name(is_free: impl Fn(&str) -> bool) -> String {
     let mut names = (1..).map(|n| format!("{}.damaged-{n}", headers::FILE));
-    names.find(|name| is_free(name)).expect("some number is free")
+    names.find(|name| is_free(name)).expect("an unused suffix exists")
 }
 
 /// Renames a folder: nothing that is damaged is ever deleted.
 fn set_aside(dir: &Path) -> io::Result<PathBuf> {
     let free = (1..).map(|n| dir.with_extension(format!("damaged-{n}"))).find(|path| !path.exists());
-    let aside = free.expect("some number is free");
+    let aside = free.expect("an unused suffix exists");
     std::fs::rename(dir, &aside)?;
     Ok(aside)
 }

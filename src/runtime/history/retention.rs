@@ -42,7 +42,9 @@ impl History {
     fn next_to_delete(&self) -> io::Result<Option<u32>> {
         let expendable = self.index().most_expendable();
         let closed = self.index().closed_files(Class::Retained);
-        if self.0.profiles.read().expect("no holder panics").is_none() || closed.is_empty() && !self.has_retention() {
+        if self.0.profiles.read().expect("the lock is not poisoned").is_none()
+            || closed.is_empty() && !self.has_retention()
+        {
             return Ok(expendable.or(closed.first().copied()));
         }
         let files = self.index().raw_by_file();
@@ -64,7 +66,7 @@ impl History {
     }
 
     fn has_retention(&self) -> bool {
-        let profiles = self.0.profiles.read().expect("no holder panics");
+        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
         profiles.as_ref().is_some_and(|(rules, _)| rules.get().longest_keep_ms().is_some())
     }
 
@@ -79,7 +81,7 @@ impl History {
         if block.header.kind != Kind::Raw || !self.has_retention() {
             return None;
         }
-        let (rules, region) = self.0.profiles.read().expect("no holder panics").clone()?;
+        let (rules, region) = self.0.profiles.read().expect("the lock is not poisoned").clone()?;
         let rules = rules.get();
         let mut longest = None;
         // Only the names are read.

@@ -57,13 +57,13 @@ impl History {
     /// Makes rollups follow the live rules as they apply to this region.
     #[doc(hidden)]
     pub fn follow(&self, rules: LiveRules, region: RegionId) {
-        *self.0.profiles.write().expect("no holder panics") = Some((rules, region));
+        *self.0.profiles.write().expect("the lock is not poisoned") = Some((rules, region));
     }
 
     /// The rollup profile of a channel with this unit.
     #[doc(hidden)]
     pub fn profile(&self, (node, channel): &Source, unit: Option<&str>) -> Profile {
-        let profiles = self.0.profiles.read().expect("no holder panics");
+        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
         let of = |(rules, region): &(LiveRules, RegionId)| {
             let interval_s = rules.interval_s(node, channel);
             let rules = rules.get();
@@ -82,7 +82,7 @@ impl History {
     /// Computes the rollups that are due in this gateway's own chain.
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
-        let mut pending = self.0.due.lock().expect("no holder panics");
+        let mut pending = self.0.due.lock().expect("the lock is not poisoned");
         if pending.is_empty() {
             let marks = self.index().current_marks(me);
             pending.extend(series::all_due(&marks, now).into_iter().rev());

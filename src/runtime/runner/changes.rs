@@ -134,7 +134,7 @@ impl Queue {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder panics")
+    mutex.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]

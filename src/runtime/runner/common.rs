@@ -53,7 +53,7 @@ impl Common {
             entries.iter_mut().map(|entry| &mut entry.value).filter(|value| value.as_str().len() <= VALUE_BYTES_MAX)
         {
             let slot = &slots[xxh3_64(value.as_str().as_bytes()) as usize % VALUES_CACHED];
-            match &mut *slot.lock().expect("no holder panics") {
+            match &mut *slot.lock().expect("the lock is not poisoned") {
                 Some(existing) if existing == value => *value = existing.clone(),
                 slot => *slot = Some(value.clone()),
             }
@@ -76,7 +76,7 @@ impl Common {
     }
 
     fn results(&self) -> MutexGuard<'_, VecDeque<(Work, Done)>> {
-        self.0.results.lock().expect("no holder panics")
+        self.0.results.lock().expect("the lock is not poisoned")
     }
 }
 

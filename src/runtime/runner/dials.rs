@@ -35,6 +35,6 @@ impl Dials {
     }
 
     fn failed(&self) -> MutexGuard<'_, BTreeMap<Addr, String>> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock().expect("the lock is not poisoned")
     }
 }

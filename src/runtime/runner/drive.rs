@@ -86,7 +86,7 @@ fn is_short(input: &Input) -> bool {
 
 /// The node's task: feeds it until it stops.
 pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, StopError> {
-    let lock = || driver.lock().expect("no holder panics");
+    let lock = || driver.lock().expect("the lock is not poisoned");
     let clock = lock().clock;
     lock().handle(Event::Wake);
     let end = loop {

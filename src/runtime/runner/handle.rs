@@ -30,7 +30,7 @@ pub enum AskError {
     #[error("the node has stopped")]
     Stopped,
     /// No reply in time. The request may still take effect.
-    #[error("no answer within {} ms; it may still be done", .0.as_millis())]
+    #[error("no answer within {} ms; the request may still complete", .0.as_millis())]
     TimedOut(Duration),
 }
 

@@ -139,7 +139,7 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
     }
     let outcome = if all.is_empty() { Ok(()) } else { history.keep(&all) };
     if let Err(why) = &outcome {
-        warn!(err = why, "the history is not kept; this is tried again");
+        warn!(err = why, "cannot write the history; retrying");
     }
     let stored = stored.into_iter().map(|seq| Event::Kept { seq, outcome: outcome.clone() });
     let read = requests.into_iter().map(|(chain, number)| {

@@ -142,7 +142,7 @@ impl Sink for Shared {
     }
 
     async fn event(&self, event: Event) {
-        let driver = self.driver.get().expect("it is set before there are links");
+        let driver = self.driver.get().expect("the driver is set before any link opens");
         // The node may have stopped.
         let _ = give(driver, &self.inputs, Input::Event(event)).await;
     }

@@ -258,7 +258,7 @@ impl Performer {
         let shared = self.shared.clone();
         task::spawn(async move {
             // Many nodes may share this process: no more of them compute at a time than there are processors.
-            let turn = TURNS.acquire().await.expect("it is never closed");
+            let turn = TURNS.acquire().await.expect("the semaphore is never closed");
             if inputs.is_closed() {
                 return;
             }

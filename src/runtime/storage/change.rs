@@ -143,7 +143,7 @@ pub(super) fn ledger_key(group: &str, index: u64) -> Vec<u8> {
 }
 
 fn ledger_position(key: &[u8]) -> (&str, u64) {
-    let (index, group) = key.split_first_chunk().expect("a place in a ledger begins with its index");
+    let (index, group) = key.split_first_chunk().expect("a ledger position begins with its index");
     (text(group), u64::from_le_bytes(*index))
 }
 
@@ -177,7 +177,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Change<'_>>> {
     Some(changes)
 }
 
-#[expect(clippy::option_option, reason = "there are bytes that are no part, and parts that are not there")]
+#[expect(clippy::option_option, reason = "the outer None is invalid input, the inner None an absent part")]
 fn take_part<'a>(bytes: &mut &'a [u8]) -> Option<Option<Cow<'a, [u8]>>> {
     let (length, rest) = bytes.split_first_chunk()?;
     let length = u32::from_le_bytes(*length);

@@ -43,7 +43,7 @@ impl Storage {
 
     /// Whether the version that made this store can open it.
     pub fn can_go_back(&self) -> bool {
-        self.dir.is_some() && self.writing.lock().expect("no holder panics").layout < tables::FORMAT_VERSION
+        self.dir.is_some() && self.writing.lock().expect("the lock is not poisoned").layout < tables::FORMAT_VERSION
     }
 
     /// Replays the journal, or creates one in a new store.
@@ -56,7 +56,7 @@ impl Storage {
             let layout = layout.map(|v| unseal::<u32>("layout", v.value())).transpose()?;
             (layout.unwrap_or(PLAIN), chain.map(|v| unseal::<u64>("journal", v.value())).transpose()?)
         };
-        let writing = &mut *self.writing.lock().expect("no holder panics");
+        let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
         writing.depth = depth;
         writing.layout = layout;
         match chain {

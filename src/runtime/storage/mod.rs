@@ -102,20 +102,20 @@ impl Storage {
     /// The records, if the store is in memory.
     fn memory(&self) -> Option<MutexGuard<'_, Memory>> {
         let Medium::Memory(memory) = &*self.medium else { return None };
-        Some(memory.lock().expect("no holder panics"))
+        Some(memory.lock().expect("the lock is not poisoned"))
     }
 
     /// The database of a store that is not in memory.
     fn db(&self) -> &Database {
         let Medium::Disk(db) = &*self.medium else {
-            unreachable!("only stores on disk are opened, thinned or recovered")
+            unreachable!("only stores on disk are opened, pruned or recovered")
         };
         db
     }
 
     /// Enables pruning of documents older than this.
     pub fn thin_after(&self, retention: Duration) {
-        self.writing.lock().expect("no holder panics").documents_kept = Some(retention);
+        self.writing.lock().expect("the lock is not poisoned").documents_kept = Some(retention);
     }
 
     /// The data directory; `None` in memory.

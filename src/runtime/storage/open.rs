@@ -209,7 +209,7 @@ impl Storage {
         needed.dedup();
         for hash in needed {
             let missing =
-                || OpenFailure::Corrupt(format!("document {} that the hard state names is gone", hash.short()));
+                || OpenFailure::Corrupt(format!("document {} referenced by the hard state is missing", hash.short()));
             let document = self.document(&hash).map_err(|error| OpenFailure::Corrupt(error.to_string()))?;
             recovered.documents.push(document.ok_or_else(missing)?);
         }
@@ -296,7 +296,7 @@ pub(super) fn open_failure(dir: &Path, error: impl Into<redb::Error>) -> OpenFai
 }
 
 fn group_id(text: &str) -> Result<GroupId, OpenFailure> {
-    text.parse().map_err(|_| OpenFailure::Corrupt(format!("group {text:?} has no such name")))
+    text.parse().map_err(|_| OpenFailure::Corrupt(format!("invalid group name {text:?}")))
 }
 
 fn lock(dir: &Path) -> Result<File, OpenError> {
@@ -313,7 +313,7 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
 /// Renames a store: nothing is ever deleted. `why` becomes part of its name.
 pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBuf> {
     let free = (1..).map(|n| dir.join(format!("{STORE_FILE}.{why}-{n}"))).find(|candidate| !candidate.exists());
-    let aside = free.expect("some number is free");
+    let aside = free.expect("an unused suffix exists");
     fs::rename(path, &aside)?;
     match fs::rename(Journal::path_of(path), Journal::path_of(&aside)) {
         // Layout 1 has none.
@@ -333,9 +333,7 @@ pub(super) fn io_hint(error: &io::Error) -> String {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => {
             format!("{error}; make it writable for this user, or choose another data_dir")
         }
-        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-            "a file stands where the directory should be".to_owned()
-        }
+        io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => "the path is a file, not a directory".to_owned(),
         _ => error.to_string(),
     }
 }

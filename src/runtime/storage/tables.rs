@@ -58,7 +58,7 @@ pub struct Corrupt {
 
 /// JSON of `value` behind its checksum.
 pub fn seal<T: Serialize>(value: &T) -> Vec<u8> {
-    let json = serde_json::to_vec(value).expect("our own types are JSON");
+    let json = serde_json::to_vec(value).expect("the type serializes to JSON");
     let mut sealed = xxh3_64(&json).to_le_bytes().to_vec();
     sealed.extend_from_slice(&json);
     sealed
@@ -74,7 +74,7 @@ pub fn unseal<T: DeserializeOwned>(what: &str, sealed: &[u8]) -> Result<T, Corru
         return Err(corrupt("shorter than its checksum".into()));
     };
     if xxh3_64(json) != u64::from_le_bytes(*sum) {
-        return Err(corrupt("its checksum does not fit".into()));
+        return Err(corrupt("its checksum does not match".into()));
     }
     serde_json::from_slice(json).map_err(|error| corrupt(error.to_string()))
 }

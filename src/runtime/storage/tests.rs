@@ -200,7 +200,7 @@ fn a_path_that_cannot_be_a_directory_is_an_error_in_words() {
     let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
     let error = Storage::open(&file.join("data")).err().expect("it cannot work").to_string();
-    assert!(error.contains("a file stands where the directory should be"), "{error}");
+    assert!(error.contains("the path is a file, not a directory"), "{error}");
 }
 
 #[test]

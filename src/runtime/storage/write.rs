@@ -20,7 +20,7 @@ use sensorctl_core::id::PersistSeq;
 
 /// Why a write failed. The node must stop: what it holds in memory may not be on disk.
 #[derive(Debug, thiserror::Error)]
-#[error("writing to {dir} failed: {hint}; the node stops, and goes on where it was when it is started again")]
+#[error("writing to {dir} failed: {hint}; the node stops, and resumes when it is restarted")]
 pub struct WriteError {
     pub dir: String,
     pub hint: String,
@@ -90,7 +90,7 @@ impl Storage {
     }
 
     fn write_down(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
-        let writing = &mut *self.writing.lock().expect("no holder panics");
+        let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
         if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
             self.finish_upgrade(writing)?;
         }
@@ -122,7 +122,7 @@ impl Storage {
                 // The store's own file is written in any case.
                 let thinning = documents_kept.map_or(Ok(Vec::new()), |retention| self.thinning(retention));
                 changes.extend(thinning.unwrap_or_else(|error| {
-                    warn!(err = %error, "old checkpoints are not thinned");
+                    warn!(err = %error, "cannot prune old checkpoints");
                     Vec::new()
                 }));
                 self.apply_and_restart(journal, changes)

@@ -42,7 +42,7 @@ pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
     number.get_or_create(&vec![region]).set(own.number);
     let mut registry = Registry::with_prefix("sensorctl");
     registry.register("alarms", "Alarms of this gateway's region", counts);
-    registry.register("alarm_ringing", "1 for each alarm that rings in this gateway's region", ringing);
+    registry.register("alarm_ringing", "1 for each alarm that fires in this gateway's region", ringing);
     registry.register("receiver_failing", "1 for each receiver that this gateway cannot send alarms to", failing);
     registry.register("rules_number", "Number of the agreed rules that this gateway uses", number);
     let mut text = String::new();

@@ -67,19 +67,19 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
         let labels = vec![("channel", channel.to_string()), ("fault", verdict.fault.as_str().to_owned())];
         faults.get_or_create(&labels).set(1);
     }
-    registry.register("estimate", "Fused value; of states how many are on, of alarms the highest", value);
+    registry.register("estimate", "Fused value; for states the number that are on, for alarms the highest", value);
     registry.register("estimate_sigma", "Standard uncertainty of the fused value", sigma);
     registry.register(
         "estimate_lower",
         "Lower end of the interval that holds the truth while no more sensors are wrong than are tolerated",
         lower,
     );
-    registry.register("estimate_upper", "Its upper end", upper);
+    registry.register("estimate_upper", "Upper end of the fault-tolerant interval", upper);
     registry.register("estimate_inflation", "By how much sensors disagree more than they claim", inflation);
-    registry.register("estimate_ok", "1 while the estimate can be believed", consistent);
+    registry.register("estimate_ok", "1 while the estimate is trustworthy", consistent);
     registry.register("estimate_tolerates", "Sensors that may be wrong", tolerated);
-    registry.register("estimate_sensors", "Sensors by what became of their readings", sensors);
-    registry.register("sensor_fault", "1 while an own sensor has this fault", faults);
+    registry.register("estimate_sensors", "Sensors by the state of their readings in fusion", sensors);
+    registry.register("sensor_fault", "1 while a local sensor has this fault", faults);
     let mut text = String::new();
     encode(&mut text, &registry).expect("writing to a string does not fail");
     text.trim_end_matches("# EOF\n").to_owned()

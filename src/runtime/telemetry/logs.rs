@@ -96,7 +96,7 @@ impl Write for Line<'_> {
         // The library would complain of an error on this same stderr, and panic if that fails too.
         let _ = match std::str::from_utf8(line) {
             Ok(text) if !self.is_detail => {
-                let mut repeats = self.log.0.lock().expect("no holder panics");
+                let mut repeats = self.log.0.lock().expect("the lock is not poisoned");
                 let text = repeats.take(Clock::default().now().mono, text);
                 io::stderr().write_all(text.as_bytes())
             }

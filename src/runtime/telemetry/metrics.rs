@@ -85,8 +85,8 @@ impl Metrics {
         let r = &mut self.registry;
         r.register("frames", "Frames by message type and direction", self.frames.clone());
         r.register("frame_bytes", "Bytes of frames by message type and direction", self.bytes.clone());
-        r.register("rejected_frames", "Frames that made no sense", self.rejected.clone());
-        r.register("refused_entries", "Entries never merged", self.refused_entries.clone());
+        r.register("rejected_frames", "Frames rejected as invalid", self.rejected.clone());
+        r.register("refused_entries", "Entries refused instead of merged", self.refused_entries.clone());
         r.register("elections", "Campaigns begun", self.elections.clone());
         r.register("leaderships", "Elections won", self.leaderships.clone());
         r.register("commits", "Checkpoints committed", self.commits.clone());
@@ -94,15 +94,16 @@ impl Metrics {
         r.register("deaths", "Neighbours declared dead", self.deaths.clone());
         r.register("repaired_entries", "Entries moved by anti-entropy", self.repaired.clone());
         r.register("http_requests", "Requests served", self.http.clone());
-        r.register(
-            "told_estimates",
-            "Estimates sent to databases, by what became of them",
-            self.sent_estimates.clone(),
-        );
-        r.register("told_readings", "Readings sent to databases, by what became of them", self.sent_readings.clone());
+        r.register("told_estimates", "Estimates sent to databases, by outcome", self.sent_estimates.clone());
+        r.register("told_readings", "Readings sent to databases, by outcome", self.sent_readings.clone());
         let lag = self.lags.histogram.clone();
         let fsync = self.fsync.clone();
-        r.register_with_unit("propagation_lag", "From an entry's stamp to its arrival here", Unit::Seconds, lag);
+        r.register_with_unit(
+            "propagation_lag",
+            "Time from an entry's timestamp to its arrival here",
+            Unit::Seconds,
+            lag,
+        );
         r.register_with_unit("fsync", "Time to make a batch of writes durable", Unit::Seconds, fsync);
         r.register("entries", "Entries held", self.entries.clone());
         r.register("readings", "Readings held", self.readings.clone());

@@ -33,10 +33,10 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
         Notice::Rejected { link, why } => warn!(%link, %why, "rejected a message"),
         Notice::EntryRefused { from, key, why } => refused_entry(from, key, why),
         Notice::ClockOff { offset_ms } => {
-            warn!(offset_ms, "wall clock differs too much from the neighbours' median and is not used; set it right");
+            warn!(offset_ms, "wall clock differs too much from the neighbours' median and is not used; correct it");
         }
         Notice::ClockBack => info!("wall clock agrees with the neighbours again"),
-        Notice::ClockReset => warn!("clock started anew after a mark that lay in a refused future"),
+        Notice::ClockReset => warn!("clock restarted because its watermark was too far in the future"),
         Notice::FutureDropped { entries } => {
             warn!(entries, "the wall clock had been ahead: entries from what is now the future were dropped")
         }
@@ -83,7 +83,7 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
             let index = ours.index.get();
             let hash = ours.hash.short();
             let other = theirs.hash.short();
-            error!(%group, index, %hash, %other, "the group has lost a committed checkpoint: takes no part in it any more");
+            error!(%group, index, %hash, %other, "the group has lost a committed checkpoint: this node no longer participates");
         }
         Notice::VotersChanging { group, added, removed } => {
             let name = |voter: &Option<sensorctl_core::id::Voter>| voter.as_ref().map(|v| v.node.to_string());

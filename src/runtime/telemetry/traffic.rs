@@ -76,7 +76,7 @@ impl Default for Lags {
 impl Lags {
     /// Notes an arrival.
     pub fn add(&self, millis: u64) {
-        let mut last = self.last.lock().expect("no holder panics");
+        let mut last = self.last.lock().expect("the lock is not poisoned");
         let at = last.noted as usize % LAGS_RETAINED;
         last.millis[at] = millis.try_into().unwrap_or(u32::MAX);
         last.noted += 1;
@@ -87,12 +87,12 @@ impl Lags {
 
     /// Gives the histogram what it lacks.
     pub fn catch_up(&self) {
-        self.last.lock().expect("no holder panics").flush(&self.histogram);
+        self.last.lock().expect("the lock is not poisoned").flush(&self.histogram);
     }
 
     /// Median of the last arrivals, in milliseconds.
     pub fn median(&self) -> Option<u32> {
-        let last = self.last.lock().expect("no holder panics");
+        let last = self.last.lock().expect("the lock is not poisoned");
         let mut millis = last.millis[..last.noted.min(LAGS_RETAINED as u64) as usize].to_vec();
         drop(last);
         millis.sort_unstable();

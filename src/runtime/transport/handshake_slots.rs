@@ -81,7 +81,7 @@ impl HandshakeSlots {
     }
 
     fn taken(&self) -> MutexGuard<'_, Occupied> {
-        self.taken.lock().expect("no holder panics")
+        self.taken.lock().expect("the lock is not poisoned")
     }
 }
 
@@ -105,7 +105,7 @@ pub struct Wrong(Mutex<BTreeMap<Origin, (Instant, u32)>>);
 impl Wrong {
     /// Takes note of a wrong token.
     pub fn count(&self, origin: Origin, now: Instant) {
-        let mut seen = self.0.lock().expect("no holder panics");
+        let mut seen = self.0.lock().expect("the lock is not poisoned");
         seen.retain(|_, (since, _)| now < *since + WRONG_WINDOW);
         if seen.len() < WRONG_ADDRS_MAX || seen.contains_key(&origin) {
             seen.entry(origin).or_insert((now, 0)).1 += 1;
@@ -114,7 +114,7 @@ impl Wrong {
 
     /// True if there were too many of late.
     pub fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
-        let seen = self.0.lock().expect("no holder panics");
+        let seen = self.0.lock().expect("the lock is not poisoned");
         seen.get(&origin).is_some_and(|(since, count)| *count >= WRONG_MAX && now < *since + WRONG_WINDOW)
     }
 }

@@ -32,7 +32,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum JoinError {
     /// The address no longer belongs to the token's issuer.
     #[error(
-        "{0} is not the gateway this token names; it was told nothing. `sensorctl token gateway` on a gateway of the cluster \
+        "{0} is not the gateway this token names; no secret was sent to it. `sensorctl token gateway` on a gateway of the cluster \
              prints a new line to paste here"
     )]
     Other(Addr),

@@ -31,8 +31,7 @@ use sensorctl_core::system::Addr;
 const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";
 
 /// Dial error when the remote end closes without sending anything.
-const HUNG_UP: &str =
-    "the gateway there hung up without a word. Those of a closed cluster do so: to join one you need a token";
+const HUNG_UP: &str = "the gateway there closed the connection without a reply, as gateways of a closed cluster do: to join one you need a token";
 
 /// The sending end of a link.
 #[derive(Clone)]
@@ -87,7 +86,7 @@ impl LinkHandle {
 
 impl Outgoing {
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().expect("no holder panics")
+        self.waiting.lock().expect("the lock is not poisoned")
     }
 }
 

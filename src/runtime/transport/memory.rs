@@ -54,14 +54,14 @@ impl MemoryNet {
     /// The same for a gateway with this key.
     pub fn listen_as(&self, addr: Addr, key: Option<Hash>) -> MemoryListener {
         let (port, accepted) = mpsc::unbounded_channel();
-        self.ports.lock().expect("no holder panics").insert(addr, Port { key, accepted: port });
+        self.ports.lock().expect("the lock is not poisoned").insert(addr, Port { key, accepted: port });
         MemoryListener { net: self.clone(), accepted }
     }
 
     /// Connects as the gateway with the key `own`; `None` if nobody listens there.
     pub fn connect(&self, addr: &Addr, own: Option<Hash>) -> Option<Met> {
         let (near, far) = duplex(PIPE_BYTES);
-        let ports = self.ports.lock().expect("no holder panics");
+        let ports = self.ports.lock().expect("the lock is not poisoned");
         let port = ports.get(addr)?;
         port.accepted.send((far, own)).ok()?;
         Some((near, port.key))

@@ -104,7 +104,7 @@ impl<S: Sink> PeerPort<S> {
         let slot = keys.take_slot(origin);
         let come = tokio::select! {
             come = timeout(HELLO_TIMEOUT, keys.greet(stream, origin)) => come,
-            () = slot.lost() => return self.refuse(from, "others have come since, and its handshake is not done"),
+            () = slot.lost() => return self.refuse(from, "its unfinished handshake was evicted by newer connections"),
             () = self.sink.stopped() => return,
         };
         drop(slot);
@@ -132,13 +132,13 @@ impl<S: Sink> PeerPort<S> {
     }
 
     fn refuse(&self, from: SocketAddr, why: &str) {
-        self.sink.reject(NO_LINK, format!("{} was turned away: {why}", from.ip().to_canonical()), false);
+        self.sink.reject(NO_LINK, format!("{} was refused: {why}", from.ip().to_canonical()), false);
     }
 }
 
 impl Keys {
     fn take_slot(&self, origin: Origin) -> HandshakeSlot {
-        let is_known = self.known.lock().expect("no holder panics").contains_key(&origin);
+        let is_known = self.known.lock().expect("the lock is not poisoned").contains_key(&origin);
         if is_known { self.neighbours.take(origin) } else { self.strangers.take(origin) }
     }
 
@@ -192,14 +192,14 @@ struct LinkGuard(Arc<Mutex<BTreeMap<Origin, usize>>>, Origin);
 
 impl LinkGuard {
     fn new(known: &Arc<Mutex<BTreeMap<Origin, usize>>>, origin: Origin) -> Self {
-        *known.lock().expect("no holder panics").entry(origin).or_default() += 1;
+        *known.lock().expect("the lock is not poisoned").entry(origin).or_default() += 1;
         Self(known.clone(), origin)
     }
 }
 
 impl Drop for LinkGuard {
     fn drop(&mut self) {
-        let mut known = self.0.lock().expect("no holder panics");
+        let mut known = self.0.lock().expect("the lock is not poisoned");
         if let Some(links) = known.get_mut(&self.1) {
             *links -= 1;
             if *links == 0 {

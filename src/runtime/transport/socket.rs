@@ -46,7 +46,7 @@ pub fn halves(stream: TcpStream, session: Option<Connection>) -> (Inlet, Outlet)
 }
 
 fn lock(session: &Session) -> MutexGuard<'_, Connection> {
-    session.lock().expect("no holder panics")
+    session.lock().expect("the lock is not poisoned")
 }
 
 impl Outlet {

@@ -249,7 +249,7 @@ async fn whoever_speaks_plainly_to_a_closed_cluster_is_told_nothing() {
     // A socket that is closed with something unread ends with an error.
     let _ = stream.read_to_end(&mut answer).await;
     assert_eq!(answer, b"");
-    assert_eq!(a.rejected().await, "127.0.0.1 was turned away: it speaks no TLS, and this cluster is closed");
+    assert_eq!(a.rejected().await, "127.0.0.1 was refused: it speaks no TLS, and this cluster is closed");
     let older = Gateway::start(None).await;
     older.dial(&a);
     older.up().await.0.send(&framed(&message(5)), false);
@@ -272,7 +272,7 @@ async fn a_dial_that_meets_the_wrong_one_says_so() {
     a.ears.keyring().unwrap().set(Arc::new([member(a_key, "gw-0")].into_iter().collect()));
     removed.dial(&a);
     assert!(removed.why().await.contains("does not know the key of this one"));
-    assert_eq!(a.rejected().await, "127.0.0.1 was turned away: its key is not on the roster");
+    assert_eq!(a.rejected().await, "127.0.0.1 was refused: its key is not on the roster");
     a.dial(&removed);
     assert!(a.why().await.contains("its key is not on the roster"));
 }
@@ -293,7 +293,7 @@ async fn a_crowd_of_half_handshakes_keeps_no_member_out() {
         stream.write_all(&[tls::HANDSHAKE, 3, 1, 0, 200, 1]).await.unwrap();
         crowd.push(stream);
     }
-    assert!(a.rejected().await.contains("others have come since"));
+    assert!(a.rejected().await.contains("evicted by newer connections"));
     c.dial(&a);
     assert!(a.up().await.1 == Some(c.ears.keyring().unwrap().key()));
     link.send(&framed(&message(5)), false);
@@ -320,7 +320,7 @@ async fn a_newcomer_says_its_secret_only_to_the_gateway_that_its_token_names() {
     let identity = Identity::in_memory();
 
     let error = join(&token(&[&stranger.addr]), None, None, &identity).await.unwrap_err().to_string();
-    let told = format!("{} is not the gateway this token names; it was told nothing", stranger.addr);
+    let told = format!("{} is not the gateway this token names; no secret was sent to it", stranger.addr);
     assert!(error.starts_with(&told), "{error}");
     let error = join(&token(&[&gone]), None, None, &identity).await.unwrap_err().to_string();
     assert!(error.contains(&gone) && error.contains("refused"), "{error}");

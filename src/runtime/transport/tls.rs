@@ -36,7 +36,7 @@ pub const MEMBERS: &[u8] = b"sensorctl";
 pub const NEWCOMERS: &[u8] = b"sensorctl-join";
 
 /// A peer without TLS answers a handshake by closing or with HELLO.
-pub const NO_TLS: &str = "what answers there speaks no TLS, so it is no gateway of this cluster, or one with an older version: check the address";
+pub const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an older version: check the address";
 
 /// Decides whether a key is accepted.
 type Judge = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
@@ -93,7 +93,7 @@ pub async fn call(
     verifier: Judge,
 ) -> io::Result<client::TlsStream<TcpStream>> {
     // Unused: raw keys have no names.
-    let name = ServerName::try_from("sensorctl").expect("it is a name");
+    let name = ServerName::try_from("sensorctl").expect("the name is valid");
     TlsConnector::from(client(identity, protocol, verifier)).connect(name, stream).await
 }
 
@@ -203,7 +203,7 @@ impl fmt::Debug for Verifier {
 
 /// TLS 1.2 is not offered, and never gets here.
 fn too_old() -> Result<HandshakeSignatureValid, Error> {
-    Err(Error::General("TLS 1.2 is not spoken here".to_owned()))
+    Err(Error::General("TLS 1.2 is not supported".to_owned()))
 }
 
 impl ServerCertVerifier for Verifier {

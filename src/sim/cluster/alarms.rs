@@ -167,7 +167,7 @@ impl Cluster {
             .or_else(|| self.misjudged())
             .or_else(|| self.missed())
             .or_else(|| self.behind());
-        let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever rung".to_owned());
+        let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever fired".to_owned());
         wrong.or_else(nothing).map(|why| ("alarms", why))
     }
 
@@ -210,7 +210,7 @@ impl Cluster {
             }
             let about = |sensor: &Option<String>| sensor.as_deref() == Some(&*key.to_string());
             let rings = agreed.alarms.iter().any(|alarm| alarm.state == State::Ringing && about(&alarm.about.sensor));
-            (rings != (value > ABOVE)).then(|| format!("{key} is {value}, and rings: {rings}"))
+            (rings != (value > ABOVE)).then(|| format!("{key} is {value}, and firing: {rings}"))
         })
     }
 }

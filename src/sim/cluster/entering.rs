@@ -115,7 +115,7 @@ impl Cluster {
             }
             Reply::Admitted(welcome) if is_own => self.on_welcome(entry, &welcome),
             Reply::Admitted(_) if own == thief() => {
-                let twice = Err(format!("a token for {} let in another key as well", self.members[member].id));
+                let twice = Err(format!("a token for {} admitted a second key", self.members[member].id));
                 self.check("tokens", twice);
             }
             // The machine has been reinstalled since the request.
@@ -264,7 +264,7 @@ impl Cluster {
             return self.check("access", used);
         }
         if node.roster().gateway(&thief()).is_some() {
-            let violation = Err(format!("{} lets in a stranger of whom an outpost has told", self.members[m].id));
+            let violation = Err(format!("{} admits an unknown gateway that an outpost announced", self.members[m].id));
             return self.check("access", violation);
         }
         let is_outpost = node.roster().is_outpost(&self.members[m].key);

@@ -43,7 +43,7 @@ impl Cluster {
             return Some(why);
         }
         if let Some((m, _)) = nodes.iter().find(|(_, node)| node.waiting() > 0) {
-            return Some(format!("{} has not sent all it has", self.members[*m].id));
+            return Some(format!("{} still has unsent updates", self.members[*m].id));
         }
         if let Some(why) = self.takes_for_dead(&nodes).or_else(|| self.unforgotten(&nodes)) {
             return Some(why);
@@ -129,7 +129,7 @@ impl Cluster {
                 return Some(format!("{} lacks {key}, which is to cross the uplink of {id}", other.params().node));
             }
             if hub.liveness_of(id) != Some(Liveness::Alive) {
-                return Some(format!("the hub takes {id} for {:?}", hub.liveness_of(id)));
+                return Some(format!("the hub considers {id} {:?}", hub.liveness_of(id)));
             }
         }
         let (region, links) = uplinks.into_iter().find(|(_, links)| *links != 1)?;
@@ -209,7 +209,7 @@ impl Cluster {
             for other in others.filter(|other| other.node.is_some() && other.params.region == *region) {
                 let liveness = node.liveness_of(&other.id);
                 if liveness != Some(Liveness::Alive) {
-                    return Some(format!("{} takes {} for {liveness:?}", self.members[*m].id, other.id));
+                    return Some(format!("{} considers {} {liveness:?}", self.members[*m].id, other.id));
                 }
             }
         }

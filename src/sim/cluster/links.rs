@@ -87,7 +87,7 @@ impl Cluster {
 
     pub(super) fn send(&mut self, m: usize, link: LinkId, message: Message, notify: bool) {
         if self.strangers.contains(&(m, link)) {
-            let violation = Err(format!("{} says {} to a stranger", self.members[m].id, message.type_name()));
+            let violation = Err(format!("{} sends {} to a non-member", self.members[m].id, message.type_name()));
             return self.check("access", violation);
         }
         self.check_recipient(m, link, &message);

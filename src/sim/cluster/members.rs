@@ -349,13 +349,13 @@ pub(super) fn key_of(store: StoreId) -> Hash {
 }
 
 fn node_id(name: &str) -> NodeId {
-    NodeId::new(name).expect("simulated names keep to the alphabet")
+    NodeId::new(name).expect("simulated names are valid")
 }
 
 fn region_id(name: &str) -> RegionId {
-    RegionId::new(name).expect("simulated names keep to the alphabet")
+    RegionId::new(name).expect("simulated names are valid")
 }
 
 fn channel_id(n: usize) -> Channel {
-    Channel::new(&format!("c{n}")).expect("simulated names keep to the alphabet")
+    Channel::new(&format!("c{n}")).expect("simulated names are valid")
 }

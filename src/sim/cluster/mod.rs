@@ -400,7 +400,7 @@ impl Cluster {
         }
         member.spins = if member.spins.0 == now { (now, member.spins.1 + 1) } else { (now, 0) };
         if member.spins.1 > SPINS_MAX {
-            let spins = Err(format!("{} asks again and again to be woken at the same instant", member.id));
+            let spins = Err(format!("{} repeatedly asks to be woken at the same instant", member.id));
             self.check("spin", spins);
         }
         self.step(m, Event::Wake);

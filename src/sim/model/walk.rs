@@ -418,7 +418,7 @@ impl<'a> Walk<'a> {
             let history = self.histories[state.history as usize].1[renaming];
             members.chain(sent).fold(history, u128::wrapping_add)
         };
-        let least = (0..self.registry.renamings()).map(print).min().expect("one renaming changes nothing");
+        let least = (0..self.registry.renamings()).map(print).min().expect("the identity renaming exists");
         least.wrapping_add(spent.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835))
     }
 

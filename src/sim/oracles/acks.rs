@@ -81,7 +81,10 @@ impl Acks {
                 Ack::Checkpoint => in_checkpoint(&key, *stamp),
             };
             if !safe {
-                return Err(format!("{key} at {stamp} is acknowledged as {:?}, and is less safe", write.ack));
+                return Err(format!(
+                    "{key} at {stamp} is acknowledged as {:?}, but has not reached that level",
+                    write.ack
+                ));
             }
             match write.ack {
                 Ack::Disk | Ack::Mirrored => drop(self.safe.insert(key, *stamp)),

@@ -65,7 +65,7 @@ impl AlarmTruth {
         let mut measured = self.measured.get(sensor).into_iter().flatten();
         let reported = measured.find(|it| Some(it.value) == alarm.sight.value);
         if alarm.sight.cause == Some(Cause::Above) && reported.is_none_or(|it| !it.is_beyond_limit) {
-            return Err(format!("{sensor} has not measured what fires: {alarm:?}"));
+            return Err(format!("{sensor} has no reading that justifies the alarm: {alarm:?}"));
         }
         let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
         if !is_all_clear {
@@ -110,7 +110,7 @@ impl AlarmTruth {
                     |known: &Notified| known.since <= to + SKEW_MAX && known.until.is_none_or(|until| from <= until);
                 if is_due && !alarms.is_some_and(|alarms| alarms.values().any(covers)) {
                     return Some(format!(
-                        "{sensor} was beyond its limit from {from} to {to}, and {receiver} has not heard of it"
+                        "{sensor} was beyond its limit from {from} to {to}, and {receiver} was not notified"
                     ));
                 }
             }

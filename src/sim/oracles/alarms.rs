@@ -62,7 +62,7 @@ impl Alarms {
             for (to, delivery) in &alarm.told {
                 let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
                 if (index > done.0 && delivery.news < done.1) || (index < done.0 && delivery.news > done.1) {
-                    return Err(format!("document {index} has forgotten that {to} was told of alarm {number:?}"));
+                    return Err(format!("document {index} has forgotten that {to} was notified of alarm {number:?}"));
                 }
                 if index > done.0 {
                     *done = (index, delivery.news);
@@ -87,7 +87,9 @@ impl Alarms {
         let first = self.sent.insert((number.clone(), notification.to.clone(), notification.alarm.news), by);
         self.told.insert((number, notification.to.clone()));
         match first.filter(|first| !is_excused(*first)) {
-            Some(first) => Err(format!("{first:?} and {by:?} told {} of alarm {}", notification.to, notification.id)),
+            Some(first) => {
+                Err(format!("{first:?} and {by:?} both notified {} of alarm {}", notification.to, notification.id))
+            }
             None => Ok(()),
         }
     }
@@ -112,7 +114,7 @@ impl Alarms {
     /// A receiver that was never notified of an alarm, although a committed document requires it.
     pub fn untold(&self) -> Option<String> {
         let (number, to) = self.done.keys().find(|due| !self.told.contains(*due) && !self.is_resumed(due))?;
-        Some(format!("{to} was never told of alarm {number:?}"))
+        Some(format!("{to} was never notified of alarm {number:?}"))
     }
 
     /// Number of alarms that fired.

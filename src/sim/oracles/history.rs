@@ -257,7 +257,7 @@ impl History {
             for sample in samples {
                 let given = self.given.get(&((node.clone(), channel.clone()), sample.time));
                 if given.is_none_or(|given| !given.values.contains(&sample.value)) {
-                    return Err(format!("no sensor has said {sample:?} of {node}/{channel}"));
+                    return Err(format!("no sensor has reported {sample:?} of {node}/{channel}"));
                 }
             }
         }
@@ -336,7 +336,7 @@ pub fn times(samples: &[u8]) -> impl Iterator<Item = (Source, Wall)> {
 }
 
 fn unpacked(samples: &[u8]) -> Series {
-    series::unpack(samples, |_, _| true).expect("gateways keep what can be read")
+    series::unpack(samples, |_, _| true).expect("stored payloads can be decoded")
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ impl Leaders {
     pub fn speaks(&self, group: &GroupId, term: Term, leader: &Voter) -> OracleResult {
         match self.of.get(&(group.clone(), term)) {
             Some(known) if known == leader => Ok(()),
-            known => Err(format!("{leader:?} speaks as leader of {group} in term {term}; the leader is {known:?}")),
+            known => Err(format!("{leader:?} acts as leader of {group} in term {term}; the leader is {known:?}")),
         }
     }
 

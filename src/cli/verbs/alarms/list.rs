@@ -35,7 +35,7 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     }
     if people && list.rules == 0 {
         print_note(
-            "there are no alarms: nobody is told when something goes wrong. Add one on the page: `sensorctl web`",
+            "there are no alarms: nobody is notified when something goes wrong. Add one on the page: `sensorctl web`",
         );
     } else if people && list.alarms.is_empty() && list.silent.is_empty() {
         print_note("nothing rings");
@@ -52,10 +52,10 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
         }
     }
     if list.omitted > 0 {
-        print_note(&format!("{} more things are wrong", list.omitted));
+        print_note(&format!("{} more problems", list.omitted));
     }
     if !list.silent.is_empty() {
-        print_note(&format!("missing, because nobody answers there: alarms of {}", list.silent.join(", ")));
+        print_note(&format!("missing, because no gateway answers there: alarms of {}", list.silent.join(", ")));
     }
     if list.alarms.iter().any(|alarm| alarm.state == State::Ringing && alarm.seen.is_none() && !alarm.silenced) {
         Err(CliError::silent(Kind::Unhealthy))
@@ -100,7 +100,7 @@ pub(super) fn is_number(text: &str) -> bool {
 async fn acknowledge(client: &Client, id: &str) -> Result<(), CliError> {
     let path = format!("/v1/alarms/{}/seen", encode(id).replace('/', "%2F"));
     let _: serde_json::Value = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
-    print_note(&format!("nobody is told of alarm {id} again until it is over or has another cause"));
+    print_note(&format!("no more notifications for alarm {id} until it resolves or its cause changes"));
     Ok(())
 }
 
@@ -153,7 +153,7 @@ const COLUMNS: &[Column<AlarmRow>] = &[
         let one = |told: &ToldRow| match (&told.failed, &told.by) {
             (Some(why), _) => format!("{}: {why}", told.to),
             (None, Some(by)) => format!("{} by {by}", told.to),
-            (None, None) => format!("{}: no gateway that runs can, or not at this time of day", told.to),
+            (None, None) => format!("{}: no running gateway can send to it, or it is outside its hours", told.to),
         };
         row.told.iter().map(one).collect::<Vec<_>>().join(", ")
     })),

@@ -95,7 +95,7 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     };
     let now = Timestamp::now();
     let end = wall(now);
-    let since = now.checked_sub(args.last.0).map_err(|_| CliError::usage("--last is longer than time itself"))?;
+    let since = now.checked_sub(args.last.0).map_err(|_| CliError::usage("--last is too long"))?;
     let mut past = Past {
         client: &client,
         rules: &rules,
@@ -127,7 +127,7 @@ pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
         return Ok(());
     }
     print_note(&format!(
-        "missing, because nobody who keeps them answers: readings of {}",
+        "missing, because no history replica answers: readings of {}",
         Vec::from_iter(past.silent).join(", ")
     ));
     Err(CliError::silent(Kind::Unreachable))

@@ -54,7 +54,7 @@ fn start(text: &str) -> Result<Timestamp, String> {
     let time = Some(text)
         .filter(|text| text.parse::<Span>().is_err() && text.parse::<jiff::Span>().is_err())
         .and_then(|text| time::moment(text).ok());
-    time.ok_or_else(|| format!("{text:?} is no time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
+    time.ok_or_else(|| format!("{text:?} is not a time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
 }
 
 pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
@@ -111,7 +111,7 @@ pub async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {
     let missing =
         || CliError::usage(format!("there is no silence of {:?}", args.id)).hint("`sensorctl alarms` lists them");
     let lines: Vec<String> =
-        ids.iter().map(|id| format!("silence {id} has ended; what still rings is sent now")).collect();
+        ids.iter().map(|id| format!("silence {id} has ended; alarms that still fire are sent now")).collect();
     report(cx, &last.ok_or_else(missing)?, &lines.join("\n"))
 }
 

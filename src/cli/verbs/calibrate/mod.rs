@@ -52,7 +52,7 @@ pub struct CalibrateArgs {
     /// Use what was measured since then: 2d, yesterday, 14:30, or a date
     #[arg(long, value_name = "TIME", value_parser = time::moment, default_value = "2d")]
     since: Timestamp,
-    /// End there [default: now]
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     until: Option<Timestamp>,
     /// Compare the means of each 1m, 10m or 1h [default: 10m for two days]
@@ -70,10 +70,10 @@ pub struct CalibrateArgs {
     /// The time from which the records hold, or at which the sensor was replaced [default: now]
     #[arg(long, value_name = "TIME", value_parser = past_moment)]
     from: Option<Timestamp>,
-    /// Accept the sensor's new position: end its mark and learn a new baseline. Its record stays
+    /// Accept the sensor's new position: clear its fault mark and learn a new baseline. Its record stays
     #[arg(long, conflicts_with_all = FIT_FLAGS, conflicts_with_all = ["replaced", "from"])]
     moved: bool,
-    /// Declare the sensor replaced: end its mark and its record, and learn a new baseline
+    /// Declare the sensor replaced: end its fault mark and its record, and learn a new baseline
     #[arg(long, conflicts_with_all = FIT_FLAGS)]
     replaced: bool,
 }
@@ -337,7 +337,7 @@ fn fit_group(
     let is_contradictory = reference.is_none() && group.status == "inconsistent";
     if is_contradictory {
         print_note(&format!(
-            "the sensors of {} contradict each other: their mean may be wrong. --against tells",
+            "the sensors of {} contradict each other: their mean may be wrong. Check it with --against",
             group.group
         ));
     }

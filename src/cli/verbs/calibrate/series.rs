@@ -68,7 +68,7 @@ impl Period {
             }
         }
         if !pages.silent.is_empty() {
-            let missing = format!("nobody who keeps the readings of {} answers", pages.silent.join(", "));
+            let missing = format!("no gateway that stores the readings of {} answers", pages.silent.join(", "));
             return Err(CliError::unreachable(missing).hint("calibrate again once `sensorctl status` shows them"));
         }
         Ok(are_good == Some(true))

@@ -17,7 +17,7 @@ pub struct ExportArgs {
     /// Write to this file instead of stdout
     #[arg(long, value_parser = values::path(), value_name = "FILE")]
     out: Option<PathBuf>,
-    /// The readings it names instead, one JSON object a line: their SHA-256 is the document's `body`
+    /// Export its readings instead, one JSON object per line: their SHA-256 is the document's `body`
     #[arg(long)]
     body: bool,
     #[command(flatten)]

@@ -87,7 +87,7 @@ fn asking_region(client: &Client, status: &Status, region: &str) -> Result<Clien
     if !status.regions.iter().any(|known| known.id == region) {
         let known: Vec<&str> = status.regions.iter().map(|known| known.id.as_str()).collect();
         return Err(CliError::usage(format!("there is no region {region}"))
-            .hint(format!("there are: {}; or say --group top", known.join(", "))));
+            .hint(format!("there are: {}; or pass --group top", known.join(", "))));
     }
     Ok(client.of_region(status, region))
 }
@@ -110,7 +110,7 @@ async fn document(client: &Client, name: &str, group: &Group) -> Result<Document
     let name = latest.as_deref().unwrap_or(name);
     let bytes = client.get_bytes(&format!("/v1/checkpoints/{name}{}", group.query('?')), TIMEOUT).await?;
     let text = String::from_utf8(bytes).map_err(|error| CliError::because("the document is not text", &error))?;
-    Document::parse(&text).map_err(|error| CliError::because("the document makes no sense", &error))
+    Document::parse(&text).map_err(|error| CliError::because("cannot parse the checkpoint document", &error))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ impl Regions {
                 self.without.insert(region.clone(), why);
                 Ok(None)
             }
-            Err((region, RecomputeError::Broken(why))) => Err(format!("what it says of {region} cannot be so: {why}")),
+            Err((region, RecomputeError::Broken(why))) => Err(format!("its summary of {region} is invalid: {why}")),
         })
     }
 
@@ -99,12 +99,16 @@ impl Regions {
         let document =
             Document::parse(&String::from_utf8_lossy(&document)).map_err(|error| wrong(error.to_string()))?;
         if let Some(hash) = hash.filter(|hash| document.hash() != *hash) {
-            return Err(wrong(format!("it is {} there, and {} is named", document.hash().short(), hash.short())));
+            return Err(wrong(format!(
+                "the region has {}, but {} is referenced",
+                document.hash().short(),
+                hash.short()
+            )));
         }
         let header = document.header();
         let (Some(fused), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
         if Hash::of(&body) != referenced {
-            return Err(wrong("its readings are not those that it names".into()));
+            return Err(wrong("its readings do not match its body hash".into()));
         }
         let entries = entries(&body).map_err(wrong)?;
         let stored = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
@@ -154,7 +158,7 @@ impl Regions {
 fn entries(body: &[u8]) -> Result<Vec<(Key, Entry)>, String> {
     let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let entries = lines.map(|line| serde_json::from_slice::<KeyedEntry>(line).map(KeyedEntry::into_parts));
-    entries.collect::<Result<_, _>>().map_err(|error| format!("a reading is none: {error}"))
+    entries.collect::<Result<_, _>>().map_err(|error| format!("invalid reading: {error}"))
 }
 
 /// Recomputes a document's estimates from its readings and parameters. Returns their number.

@@ -211,7 +211,7 @@ async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> R
     }
     drop(progress);
     for (region, why) in regions.without() {
-        eprintln!("estimates that readings of {region} went into are not all computed again: {why}");
+        eprintln!("not all estimates that use readings of {region} were recomputed: {why}");
     }
     Ok(Ok(()))
 }

@@ -11,7 +11,7 @@ use crate::verbs::cluster::ClusterName;
 
 #[derive(Args)]
 pub struct DestroyArgs {
-    /// Ask nothing
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -43,7 +43,7 @@ fn confirmed(name: &str) -> Result<bool, CliError> {
     let stdin = std::io::stdin();
     if !stdin.is_terminal() {
         return Err(
-            CliError::usage("this deletes all data of the cluster").hint("say --yes to do it without being asked")
+            CliError::usage("this deletes all data of the cluster").hint("pass --yes to do it without being asked")
         );
     }
     eprint!("delete cluster {name} with all its data? Type its name: ");

@@ -70,7 +70,9 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
         let mut out = std::io::stdout().lock();
         logs.lines.iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
     } else {
-        output::print_rows(cx.format, &logs, (FIELDS, &logs.lines), |_| unreachable!("people are shown lines"))?;
+        output::print_rows(cx.format, &logs, (FIELDS, &logs.lines), |_| {
+            unreachable!("table output is handled separately")
+        })?;
     }
     if !args.follow {
         return Ok(());

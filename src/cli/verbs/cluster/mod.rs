@@ -29,9 +29,9 @@ pub struct ClusterArgs {
 enum ClusterVerb {
     /// Start a cluster on this machine, and show it until Ctrl-C
     Start(start::StartArgs),
-    /// Stop all its nodes in order; its data stays
+    /// Stop all gateways of a cluster gracefully, and keep its data
     Stop(stop::StopArgs),
-    /// Show its processes and its health
+    /// Show a cluster's processes and health
     Status(status::StatusArgs),
     /// Show all clusters on this machine
     List(list::ListArgs),
@@ -43,13 +43,13 @@ enum ClusterVerb {
     Restart(restart::RestartArgs),
     /// Add a gateway and start it; the leader makes it a voter when one is needed
     AddNode(nodes::AddArgs),
-    /// Take a gateway out for good, with its vote and its readings
+    /// Remove a gateway permanently, with its vote and its readings
     RemoveNode(remove::RemoveArgs),
     /// Give a flat cluster a top level, so that regions can be added
     Grow(regions::GrowArgs),
     /// Add a region of new gateways
     AddRegion(regions::AddRegionArgs),
-    /// Take a region out and stop its gateways; its name is not used again
+    /// Remove a region and stop its gateways; its name cannot be reused
     RemoveRegion(regions::RemoveRegionArgs),
     /// Stop a cluster and delete its data
     Destroy(destroy::DestroyArgs),

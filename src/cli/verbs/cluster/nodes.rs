@@ -54,7 +54,7 @@ pub fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
     let name = &cluster.name;
     if cluster.in_process {
         return Err(CliError::usage(format!(
-            "all nodes of cluster {name} run in one process: none can come or go alone"
+            "all nodes of cluster {name} run in one process: single nodes cannot be added or removed"
         )));
     }
     if process::running(cluster).is_empty() {

@@ -217,7 +217,7 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         eprintln!("  the cluster is closed; remove again what was removed after the checkpoint");
     } else if contents.is_some_and(|contents| contents.roster.is_none()) {
         eprintln!(
-            "  OPEN: the file has no roster, so any machine that reaches the cluster can join it, and no token counts"
+            "  OPEN: the file has no roster, so any machine that reaches the cluster can join it, and no token is valid"
         );
         eprintln!("  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it runs");
     }

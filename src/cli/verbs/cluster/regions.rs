@@ -124,8 +124,8 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
     let document = Document::parse(&String::from_utf8_lossy(&bytes));
     let document = document.map_err(|error| CliError::because("the newest global checkpoint", &error))?;
     if document.header().regions.keys().any(|old: &RegionId| old.as_str() == region) {
-        Err(CliError::failed(format!("region {region} was removed, and a name is used once"))
-            .hint("choose another name, for instance with a number behind it"))
+        Err(CliError::failed(format!("region {region} was removed, and its name cannot be reused"))
+            .hint("choose another name, for instance with a number appended"))
     } else {
         Ok(())
     }
@@ -160,7 +160,7 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
     };
     tokio::time::timeout(JOIN_TIMEOUT, alive).await.map_err(|_| {
         let why = format!("the cluster does not know all gateways of region {} yet", args.region);
-        CliError::unreachable(why).hint("the same command again goes on from here")
+        CliError::unreachable(why).hint("run the same command again to resume")
     })?;
     Ok(in_region)
 }

@@ -179,8 +179,8 @@ pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> 
     let retained: Vec<String> =
         made.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
     if !retained.is_empty() {
-        eprintln!("these tokens that {id} made still count: {}", printable(&retained.join(", ")));
-        eprintln!("if {id} may be in the wrong hands, end them: sensorctl token rm --made-by {id}");
+        eprintln!("these tokens that {id} made are still valid: {}", printable(&retained.join(", ")));
+        eprintln!("if {id} may be in the wrong hands, revoke them: sensorctl token rm --made-by {id}");
     }
     Ok(())
 }
@@ -203,7 +203,7 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
             }
         }
     };
-    let late = |_| CliError::unreachable(format!("the others still take {id} for alive; it has no vote any more"));
+    let late = |_| CliError::unreachable(format!("the others still consider {id} alive; it has no vote any more"));
     tokio::time::timeout(GONE_TIMEOUT, forget)
         .await
         .map_err(late)?
@@ -251,7 +251,7 @@ pub fn drop_nodes(
 
 fn set_aside(node: &LocalNode) -> Result<PathBuf, CliError> {
     let free = (1..).map(|n| node.dir.with_file_name(format!("{}.removed-{n}", node.id))).find(|dir| !dir.exists());
-    let aside = free.expect("some number is free");
+    let aside = free.expect("an unused suffix exists");
     match std::fs::rename(&node.dir, &aside) {
         Ok(()) => Ok(aside),
         Err(error) => Err(CliError::because(format!("cannot rename {}", node.dir.display()), &error)),

@@ -25,7 +25,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
             "cluster {name}: none of its {} gateways runs",
             cluster.nodes.len()
         ))
-        .hint(format!("`sensorctl cluster start --name {name}` goes on where it was")));
+        .hint(format!("`sensorctl cluster start --name {name}` resumes it")));
     }
     let addrs = running.iter().map(|(node, _)| node.api.clone()).collect();
     let client = Client::new(Target { addrs, cluster: Some(name.clone()) });

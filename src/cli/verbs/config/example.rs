@@ -66,7 +66,7 @@ const EXAMPLES: &[Example] = &[
     },
     Example {
         name: "grafana-dashboard",
-        about: "a dashboard for Grafana that shows what Prometheus has asked of gateways",
+        about: "a Grafana dashboard for the gateways' Prometheus metrics",
         files: &[("grafana-dashboard.json", include_str!("../../configs/grafana-dashboard.json"))],
     },
 ];

@@ -39,7 +39,7 @@ enum ConfigVerb {
         /// File of a gateway [default: the default settings]
         #[arg(value_name = "FILE")]
         file: Option<PathBuf>,
-        /// A setting that wins over environment and file
+        /// A setting that overrides environment and file
         #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
         set: Vec<String>,
         /// Show the settings with which a gateway is running; --node chooses it
@@ -103,7 +103,7 @@ fn show(cx: &Context, text: &str) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         return Ok(std::io::stdout().write_all(text.as_bytes())?);
     }
-    let config = toml::from_str(text).map_err(|error| CliError::because("our own settings", &error))?;
+    let config = toml::from_str(text).map_err(|error| CliError::because("the generated settings are valid", &error))?;
     let output = EffectiveConfig { schema: "sensorctl/config-show/v1", config };
     output::print(cx.format, &output, std::slice::from_ref(&output), &[])
 }
@@ -114,7 +114,9 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
     let outcome = if wrong.is_empty() { Ok(()) } else { Err(CliError::new(Kind::Config, wrong.join("\n"))) };
     if !cx.format.is_for_people() {
         let report = Report { schema: "sensorctl/config-check/v1", ok: outcome.is_ok(), files };
-        output::print_rows(cx.format, &report, (FIELDS, &report.files), |_| unreachable!("programs get no table"))?;
+        output::print_rows(cx.format, &report, (FIELDS, &report.files), |_| {
+            unreachable!("machine-readable formats need no table")
+        })?;
         return outcome;
     }
     for Checked { file, kind, doubts, .. } in &files {

@@ -22,7 +22,7 @@ pub struct BandArgs {
     /// Show estimates since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long, value_name = "TIME", value_parser = Since::parse, conflicts_with_all = ["at", "explain", "watch"])]
     pub since: Option<Since>,
-    /// End there [default: now]
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
     /// One estimate for each 5m, 1h or 1d, from the mean values of that time [default: some 300 in all]
@@ -57,7 +57,7 @@ pub async fn run(format: Format, client: &Client, query: &str, since: Since, arg
     if found.silent.is_empty() {
         return Ok(());
     }
-    print_note(&format!("missing, because nobody who keeps them answers: readings of {}", found.silent.join(", ")));
+    print_note(&format!("missing, because no history replica answers: readings of {}", found.silent.join(", ")));
     Err(CliError::silent(Kind::Unreachable))
 }
 

@@ -79,7 +79,9 @@ pub async fn run(cx: &Context, args: FuseArgs) -> Result<(), CliError> {
     }
     if !estimates.silent.is_empty() {
         let regions = estimates.silent.join(", ");
-        return Err(CliError::unreachable(format!("missing, because nobody answers there: estimates of {regions}")));
+        return Err(CliError::unreachable(format!(
+            "missing, because no gateway answers there: estimates of {regions}"
+        )));
     }
     if cx.format.is_for_people() && estimates.estimates.is_empty() {
         let hint = subject.suggestions(&client).await;
@@ -142,7 +144,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
 fn hint(estimates: &[EstimateRow]) {
     if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
         eprintln!(
-            "each of these is one sensor: only gateways that have the same channel are fused unasked. To fuse others, write \
+            "each of these is one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
              a [[fusion.group]] with their channels"
         );
     } else if estimates.iter().any(is_uncalibrated) {
@@ -308,7 +310,7 @@ fn nothing(row: &EstimateRow) -> &'static str {
     match (row.kind.as_str(), row.n) {
         (_, 0) => "no fresh reading",
         _ if row.derived.is_some() => "an input is missing or ambiguous, has no value, or has a unit that does not fit",
-        ("counter", _) => "each counts its own, so there is no mean",
+        ("counter", _) => "each sensor is a separate counter, so there is no mean",
         (_, n) if n > row.rejected.len() as u64 => "one sensor of unknown accuracy",
         _ => "every sensor is rejected",
     }
@@ -325,8 +327,8 @@ fn reason(reason: &str, off: Option<f64>, row: &EstimateRow) -> String {
         ("outlier", None) => "too far from the others".to_owned(),
         ("range", _) => "more or less than it can measure".to_owned(),
         ("failed", _) => "gives no value".to_owned(),
-        ("copy", _) => "the same device, heard later elsewhere".to_owned(),
-        ("no unit", _) => "says no unit".to_owned(),
+        ("copy", _) => "the same device has a newer reading elsewhere".to_owned(),
+        ("no unit", _) => "has no unit".to_owned(),
         (other, _) => match other.strip_prefix("unit ") {
             Some(wrong) => format!("measures in {wrong}"),
             None => other.to_owned(),
@@ -452,7 +454,7 @@ mod tests {
     fn every_verdict_is_in_words() {
         let said = |why: &str| notes(&EstimateRow { rejected: vec![rejected(why, None)], unnamed: 3, ..temp() });
         assert_eq!(said("drift"), "4 rejected: gw-7:lobby/temp (drift) and 3 more");
-        assert!(said("unit hPa").contains("(measures in hPa)") && said("no unit").contains("(says no unit)"));
+        assert!(said("unit hPa").contains("(measures in hPa)") && said("no unit").contains("(has no unit)"));
         assert!(said("failed").contains("(gives no value)"));
         let none = |kind: &str, n: u64| {
             notes(&EstimateRow { status: "insufficient".into(), kind: kind.into(), n, ..EstimateRow::default() })

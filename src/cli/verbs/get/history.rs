@@ -26,10 +26,10 @@ pub struct PastArgs {
     /// Show what was measured since then: 1h, 7d, 1mo, yesterday, noon, 14:30, 2026-11, or a date
     #[arg(long = "since", id = "since", value_name = "TIME", value_parser = Since::parse)]
     pub begin: Option<Since>,
-    /// End there [default: now]
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment, requires = "since")]
     pub until: Option<Timestamp>,
-    /// Sum up: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; of a counter its increase
+    /// Aggregate: one row with mean, minimum and maximum for each 5m, 1h, 1d, 1w or 1mo; of a counter its increase
     #[arg(long, value_name = "DURATION", requires = "since")]
     pub every: Option<String>,
 }
@@ -144,7 +144,7 @@ pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -
         }
         return Ok(());
     }
-    print_note(&format!("missing, because nobody who keeps them answers: readings of {}", pages.missing()));
+    print_note(&format!("missing, because no history replica answers: readings of {}", pages.missing()));
     Err(CliError::silent(Kind::Unreachable))
 }
 

@@ -33,7 +33,7 @@ pub struct StrikeArgs {
     /// From this time on: 1h, yesterday, 14:30, or a date
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Timestamp,
-    /// Until before this time
+    /// End of the period, exclusive
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     until: Timestamp,
     #[command(flatten)]
@@ -42,11 +42,11 @@ pub struct StrikeArgs {
 
 #[derive(Args)]
 pub struct RenameArgs {
-    /// The channel as it is: NODE:CHANNEL, or CHANNEL if one gateway alone has it
+    /// The current channel: NODE:CHANNEL, or CHANNEL if one gateway alone has it
     old: String,
-    /// What it is to be: CHANNEL, or NODE:CHANNEL to move it to another gateway
+    /// The new name: CHANNEL, or NODE:CHANNEL to move it to another gateway
     new: String,
-    /// Leave what is earlier as it is [default: all]
+    /// Rename only readings from this time on [default: all]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Option<Timestamp>,
     #[command(flatten)]
@@ -55,7 +55,7 @@ pub struct RenameArgs {
 
 #[derive(Args, Default)]
 pub struct CorrectionArgs {
-    /// Why, for the record that `history verify` lists
+    /// The reason, for the record that `history verify` lists
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     /// Only count the readings
@@ -111,7 +111,7 @@ impl Selection<'_> {
             // A lost disk will never answer.
             if page.silent.iter().any(|name| !name.starts_with(LOST_DISK_OF)) {
                 return Err(CliError::unreachable(format!(
-                    "nobody who keeps them gives readings of {}",
+                    "no history replica returns the readings of {}",
                     pages.missing()
                 ))
                 .hint(
@@ -193,7 +193,7 @@ impl Corrector<'_> {
                     bytes += row.channel.len() + 8;
                     strike.push((row.channel.clone(), Vec::new()));
                 }
-                strike.last_mut().expect("it has a channel").1.extend(millis(row).map(i64::unsigned_abs));
+                strike.last_mut().expect("the selection has a channel").1.extend(millis(row).map(i64::unsigned_abs));
                 bytes += 14;
                 if left == 0 || bytes >= PART_BYTES {
                     bytes = 0;

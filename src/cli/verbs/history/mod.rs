@@ -21,9 +21,9 @@ pub struct HistoryArgs {
 enum HistoryVerb {
     /// Prove from checkpoints that no reading has been altered
     Verify(verify::VerifyArgs),
-    /// Strike out the readings of a time; the original stays provable
+    /// Strike out the readings of a period; the original stays provable
     Strike(correct::StrikeArgs),
-    /// Give the past of a channel another name, or move it to another gateway
+    /// Rename a channel in the history, or move it to another gateway
     Rename(correct::RenameArgs),
 }
 

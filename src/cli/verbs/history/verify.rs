@@ -45,7 +45,7 @@ pub struct VerifyArgs {
     /// Check what was measured since then: 1h, 7d, yesterday, noon, 14:30, or a date [default: all that is kept]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     since: Option<Timestamp>,
-    /// End there [default: now]
+    /// End of the period [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::moment)]
     until: Option<Timestamp>,
 }
@@ -222,7 +222,7 @@ async fn verify_region(
             continue;
         };
         let why =
-            format!("the disk of {} has lost its copy, which is fetched anew if there is another", found.answered_by);
+            format!("the disk of {} has lost its copy, which is fetched again if there is another", found.answered_by);
         verified.broken.push(BrokenBlock::missing(chain, number, why));
     }
     let stored: BTreeSet<Voter> = chains.keys().cloned().collect();
@@ -274,7 +274,7 @@ async fn verify_region(
 fn lost(wanted: &Selection, chain: &Voter, referenced: &BlockIds) -> Option<BrokenBlock> {
     let (number, ids) = referenced.last_key_value()?;
     let by = ids.last().map(|(_, by)| by).filter(|by| by.taken_at >= rfc3339(wanted.since))?;
-    let why = format!("nobody holds this chain any more, and checkpoint {} names it", by.index);
+    let why = format!("no gateway stores this chain any more, but checkpoint {} references it", by.index);
     Some(BrokenBlock::missing(chain, *number, why))
 }
 
@@ -324,7 +324,7 @@ async fn check(
             broken.push(BrokenBlock::altered(
                 chain,
                 &header,
-                "its readings are not those that its header names".to_owned(),
+                "its readings do not match the hash in its header".to_owned(),
             ));
             continue;
         }
@@ -362,7 +362,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     }
     if !verified.silent.is_empty() {
         print_note(&format!(
-            "not checked, because nobody who keeps them answers: readings of {}",
+            "not checked, because no history replica answers: readings of {}",
             verified.silent.join(", ")
         ));
     }

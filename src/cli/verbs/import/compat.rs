@@ -102,6 +102,6 @@ pub(super) fn write_line(Row { time_ms, channel, reading, .. }: &Row, time: &str
         note: reading.note.as_deref(),
         recorded: wall(*time_ms) < CLOCKS_SET,
     };
-    serde_json::to_writer(&mut *into, &line).expect("a reading is JSON");
+    serde_json::to_writer(&mut *into, &line).expect("a reading serializes to JSON");
     into.push(b'\n');
 }

@@ -124,7 +124,7 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
             let others = &others[..others.len().min(LISTED_MAX)];
             let also =
                 if others.is_empty() { String::new() } else { format!(" (they also differ in {})", others.join(", ")) };
-            format!("If the column {first} tells their sensors apart, say --sensor-column {first:?}{also}")
+            format!("If the column {first} tells their sensors apart, pass --sensor-column {first:?}{also}")
         }
     };
     let time = rfc3339(wall(time_ms));

@@ -62,7 +62,7 @@ pub struct ImportArgs {
     /// Replace stored readings that have other values without asking
     #[arg(long)]
     replace: bool,
-    /// Column of times, if its name does not tell; twice if date and time of day stand apart
+    /// Time column, if it is not detected; give it twice for separate date and time columns
     #[arg(long, value_name = "COLUMN")]
     time: Vec<String>,
     /// Column that tells sensors apart, if its name does not say so; its cells become part of the channel
@@ -74,7 +74,7 @@ pub struct ImportArgs {
     /// Write the other readings if some cannot be read; the exit code is 1 then
     #[arg(long)]
     skip_unreadable: bool,
-    /// Zone of times that name none, as Europe/Berlin or +01:00 [default: that of this machine]
+    /// Time zone for times without one, such as Europe/Berlin or +01:00 [default: that of this machine]
     #[arg(long, value_name = "ZONE", value_parser = zone_named)]
     timezone: Option<TimeZone>,
     /// What comes first in dates such as 03/04/2024: dmy for the day, mdy for the month, ymd for the year

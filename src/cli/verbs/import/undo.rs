@@ -84,7 +84,7 @@ pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dr
     let pattern = format!("{}:**", writer.node);
     let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
         print_note(
-            "this import is not on record here: all readings that are as the file says count, whoever wrote them",
+            "this import is not on record here: all readings that match the file are affected, whoever wrote them",
         );
         Overlap::default()
     });

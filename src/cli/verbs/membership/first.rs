@@ -35,9 +35,10 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
     let welcome = ask(config, dir, &token).await?;
     if let Some((path, own_setting, assigned)) = config.contradicts(&welcome) {
-        let why = format!("{path} is {own_setting:?}, but the cluster has let this gateway in with {assigned:?}");
-        return Err(CliError::new(Kind::Config, why)
-            .hint(format!("write {assigned:?}, or leave {path} out, and start again: the token still counts for it")));
+        let why = format!("{path} is {own_setting:?}, but the cluster has admitted this gateway with {assigned:?}");
+        return Err(CliError::new(Kind::Config, why).hint(format!(
+            "write {assigned:?}, or leave {path} out, and start again: the token is still valid for it"
+        )));
     }
     // Writing the roster completes the join: all other files exist by then.
     lost::on_joined(dir, &welcome, token.metered)
@@ -91,7 +92,7 @@ fn refused(why: &NotAdmitted) -> CliError {
             (format!("{node} used it at {}", time::minute_at(at.as_millis())), another.to_owned())
         }
         NotAdmitted::TooOld { until } => {
-            (format!("it counted until {}", time::minute_at(until.as_millis())), another.to_owned())
+            (format!("it expired at {}", time::minute_at(until.as_millis())), another.to_owned())
         }
         NotAdmitted::NameTaken(node) => (
             format!("the cluster has a {node} already"),
@@ -102,9 +103,9 @@ fn refused(why: &NotAdmitted) -> CliError {
         }
         NotAdmitted::Removed => (
             "this gateway was removed from the cluster".to_owned(),
-            format!("to let it in again, delete its data directory and {another}"),
+            format!("to readmit it, delete its data directory and {another}"),
         ),
         NotAdmitted::Unknown => ("the cluster does not know it".to_owned(), another.to_owned()),
     };
-    CliError::new(Kind::Config, format!("access.token lets nobody in: {why}")).hint(hint)
+    CliError::new(Kind::Config, format!("access.token was refused: {why}")).hint(hint)
 }

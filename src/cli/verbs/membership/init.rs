@@ -50,7 +50,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
         Some(host) => host,
         None => {
             let why = "no network of this machine has an address under which others could reach it";
-            return Err(CliError::failed(why).hint("say it with --address IP; 127.0.0.1 is for this machine alone"));
+            return Err(CliError::failed(why).hint("set one with --address IP; 127.0.0.1 is for this machine alone"));
         }
     };
     let data = nursery(cx, &args.cluster)?;

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Args)]
 pub struct JoinArgs {
-    /// What `sensorctl token gateway` has printed on a gateway of the cluster
+    /// The token that `sensorctl token gateway` printed on a gateway of the cluster
     #[arg(value_name = "TOKEN", required_unless_present = "token_file")]
     token: Option<String>,
     /// Read the token from this file instead, or from standard input with -, so that the shell's history does not keep it
@@ -137,8 +137,8 @@ pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> 
     };
     let outcome = tokio::time::timeout(limit, poll).await;
     outcome.map_err(|_| {
-        let why = format!("the gateway runs, but is not there yet after {} s: {wrong}", limit.as_secs());
-        CliError::unreachable(why).hint("`sensorctl status` shows how it goes on, `sensorctl cluster logs` why")
+        let why = format!("the gateway runs, but is not ready after {} s: {wrong}", limit.as_secs());
+        CliError::unreachable(why).hint("`sensorctl status` shows its progress, and `sensorctl cluster logs` the cause")
     })
 }
 
@@ -151,7 +151,7 @@ pub fn refused(error: &JoinError) -> CliError {
             CliError::failed(format!("{node} used this token at {}", time::minute_at(at.as_millis()))).hint(another)
         }
         NotAdmitted::TooOld { until } => {
-            CliError::failed(format!("this token counted until {}", time::minute_at(until.as_millis()))).hint(another)
+            CliError::failed(format!("this token expired at {}", time::minute_at(until.as_millis()))).hint(another)
         }
         NotAdmitted::NameTaken(node) => CliError::failed(format!("the cluster has a {node} already")).hint(format!(
             "choose another --name; or, if this machine replaces it: sensorctl token gateway --name {node}"

@@ -41,7 +41,7 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     process::stop(&[&node]).await;
     process::run_node(&node, &[]).await?;
     until_used(&client, &node).await?;
-    print_note(&format!("{id} has a new key, and its old one counts no more"));
+    print_note(&format!("{id} has a new key, and its old one is no longer valid"));
     Ok(())
 }
 
@@ -60,6 +60,7 @@ async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     };
     tokio::time::timeout(USED_WITHIN, poll).await.map_err(|_| {
         let why = format!("{} runs with its new key, but no other gateway has accepted it yet", node.id);
-        CliError::unreachable(why).hint("until then both keys count; `sensorctl status` shows who is there")
+        CliError::unreachable(why)
+            .hint("until then both keys are valid; `sensorctl status` shows which gateways are alive")
     })
 }

@@ -28,7 +28,7 @@ pub struct PutArgs {
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(required_unless_present = "lines")]
     channel: Option<String>,
-    /// The value, if you like with its unit, as 21.5°C; leave it out with --quality bad if the sensor gave none
+    /// The value, optionally with its unit, as 21.5°C; leave it out with --quality bad if the sensor gave none
     #[arg(allow_negative_numbers = true, value_parser = measured, required_unless_present_any = ["quality", "lines"])]
     value: Option<Measured>,
     /// Unit of value and sigma
@@ -66,7 +66,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         return lines::run(cx, &asked(&args), Duration::from_secs_f64(args.timeout)).await;
     }
     if args.value.is_none() && args.quality.as_deref() != Some("bad") {
-        return Err(CliError::usage("the value is missing; if the sensor gave none, say --quality bad"));
+        return Err(CliError::usage("the value is missing; if the sensor gave none, pass --quality bad"));
     }
     let client = cx.client()?;
     let timeout = Duration::from_secs_f64(args.timeout);
@@ -75,7 +75,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         channel: Some(channel), value, unit, sigma, quality, note, device, ref ack, timeout: seconds, ..
     } = args
     else {
-        return Err(CliError::usage("say which channel"));
+        return Err(CliError::usage("the channel is missing"));
     };
     let (value, own_unit) = value.map_or((None, None), |read| (Some(read.value), read.unit));
     if let (Some(own), Some(requested)) = (&own_unit, &unit)
@@ -91,7 +91,7 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let mut duplicates = Duplicates::load(&client, &reading.channel).await;
     let answer_timeout = timeout + Duration::from_secs(2);
     let reply = client.try_command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
-    let again = "write it again if you like, that does no harm; `sensorctl status` shows what is wrong";
+    let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
         // Gateways of e12b3b7 do not say what is missing, and only their text tells them apart.
         RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer") => {

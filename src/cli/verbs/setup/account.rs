@@ -67,7 +67,7 @@ impl Drop for EffectiveUser {
     fn drop(&mut self) {
         // SAFETY: as above. The process was root's, and may always go back to that.
         let back = unsafe { libc::seteuid(0) == 0 && libc::setegid(0) == 0 };
-        assert!(back, "the process was root's");
+        assert!(back, "the process started as root");
     }
 }
 
@@ -94,7 +94,7 @@ fn make(machine: &Machine) -> Result<(), CliError> {
     if machine.is_elsewhere {
         command.arg("--prefix").arg(machine.root());
     }
-    let hint = format!("run it as root (sudo); or make a user {USER} yourself, and say it again");
+    let hint = format!("run it as root (sudo); or make a user {USER} yourself, and run this again");
     let made = command.arg(USER).stdin(Stdio::null()).output();
     let made = made.map_err(|error| CliError::because("useradd cannot be run", &error).hint(&hint))?;
     if made.status.success() {

@@ -75,7 +75,7 @@ impl DataDir {
             return Ok(());
         }
         let node = machine.gateway_name();
-        let region = RegionId::new("main").expect("it is a name");
+        let region = RegionId::new("main").expect("the name is valid");
         self.write(|| {
             let identity = Identity::open(&self.path).map_err(|error| CliError::failed(chain(&error)))?;
             let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
@@ -163,7 +163,7 @@ impl DataDir {
             Err(TryLockError::Error(error)) => Err(failed(&self.path, &error)),
             Err(TryLockError::WouldBlock) => {
                 Err(CliError::failed(format!("a gateway runs on {}", self.path.display()))
-                    .hint("stop it, and say `sensorctl setup` again: the cluster has let it in"))
+                    .hint("stop it, and run `sensorctl setup` again: the cluster has admitted it"))
             }
         }
     }
@@ -206,8 +206,10 @@ fn move_over(dir: &Path) -> io::Result<()> {
     let nursery = dir.join(JOINING);
     // The key moves first: without it there, all else in the directory is of the new cluster.
     if nursery.join(KEY).exists() {
-        let aside =
-            (1..).map(|n| dir.join(format!("before-{n}"))).find(|path| !path.exists()).expect("some number is free");
+        let aside = (1..)
+            .map(|n| dir.join(format!("before-{n}")))
+            .find(|path| !path.exists())
+            .expect("an unused suffix exists");
         for entry in fs::read_dir(dir)? {
             let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
             let stays = [HISTORY, JOINING, LOCK].iter().any(|stays| name == *stays);

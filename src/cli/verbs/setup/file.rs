@@ -83,8 +83,8 @@ impl ConfigFile {
     /// Why a gateway that was set up otherwise does not join by `setup`.
     pub fn is_of_another_kind(&self) -> CliError {
         let path = self.path.display();
-        CliError::failed(format!("{path} says itself to which cluster this gateway belongs"))
-            .hint("take [cluster] and access.token out of it, and say it again")
+        CliError::failed(format!("{path} already sets the cluster of this gateway"))
+            .hint("take [cluster] and access.token out of it, and run this again")
     }
 
     /// Listens for other gateways and advertises `host`. Returns whether the file changed.
@@ -106,7 +106,7 @@ impl ConfigFile {
         let failed = |error: &io::Error| self.failed("changed", error);
         let text = fs::read_to_string(&self.path).map_err(|error| failed(&error))?;
         let new = with_addresses(&text, &listen, &reached).ok_or_else(|| {
-            CliError::failed(format!("{} is written in a way that is not changed here", self.path.display()))
+            CliError::failed(format!("{} cannot be changed automatically", self.path.display()))
                 .hint(format!("write listen = \"{listen}\" and advertise = \"{reached}\" below [node]"))
         })?;
         let before = fs::metadata(&self.path).map_err(|error| failed(&error))?;
@@ -150,7 +150,7 @@ pub fn is_loopback(listen: &str) -> bool {
 pub fn host(text: &str) -> Result<String, String> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     match text.parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => Err("others cannot reach it there: say the address that they use".into()),
+        Ok(ip) if ip.is_unspecified() => Err("others cannot reach it there: give the address that they use".into()),
         Ok(ip) => Ok(ip.to_string()),
         Err(_) if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) => {
             Ok(text.to_owned())
@@ -162,7 +162,7 @@ pub fn host(text: &str) -> Result<String, String> {
 fn first(peers: u16, api: u16) -> String {
     format!(
         "# This gateway. `sensorctl config example node` prints every setting with its default and what it does.
-# Its name, and the cluster that it belongs to, stand in joined.toml in its data directory.
+# Its name, and the cluster that it belongs to, are in joined.toml in its data directory.
 
 [node]
 # Where it listens for other gateways. `sensorctl setup --address ADDRESS` lets them reach it.

@@ -65,7 +65,7 @@ fn named(host: &str, digits: &str) -> NodeId {
         "" => "gateway",
         host => host,
     };
-    NodeId::new(&format!("{host}-{}", &digits[..DIGITS])).expect("it is made of letters that names may have")
+    NodeId::new(&format!("{host}-{}", &digits[..DIGITS])).expect("the name has only valid characters")
 }
 
 /// Where it is on every machine.

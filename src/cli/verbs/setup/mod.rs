@@ -30,10 +30,10 @@ use service::Service;
 
 #[derive(Args)]
 pub struct SetupArgs {
-    /// Address under which other gateways reach this machine, without a port [default: they do not]
+    /// Address under which other gateways reach this machine, without a port [default: local only]
     #[arg(long, value_name = "ADDRESS", value_parser = file::host)]
     address: Option<String>,
-    /// Make it one of an existing cluster, with what `sensorctl token gateway` has printed there, or - to read that from standard input
+    /// Join an existing cluster, with the token that `sensorctl token gateway` has printed there, or - to read that from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// With --join: join the same cluster again, to move to another region or after a restore of the hub
@@ -117,7 +117,7 @@ fn gateway_token(text: &str) -> Result<Token, CliError> {
 
 /// Checks that this program can use the existing configuration and data. If not, a running gateway is left running.
 fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
-    let left = "nothing was started or stopped; correct it, and say `sensorctl setup` again";
+    let left = "nothing was started or stopped; correct it, and run `sensorctl setup` again";
     let config = file.load().map_err(|error| error.hint(left))?;
     let store = Storage::check_layout(data.path());
     store.map_err(|error| CliError::from(error).hint("nothing was started or stopped: what ran before still runs"))?;

@@ -82,9 +82,9 @@ impl Service {
             },
             Err(_) => {
                 let why = self.shows("StatusText").await?;
-                let why = if why.is_empty() { "it has not said why".to_owned() } else { why };
+                let why = if why.is_empty() { "no reason was reported".to_owned() } else { why };
                 let why = format!("the gateway is not ready after {} s: {why}", READY_WITHIN.as_secs());
-                Err(CliError::unreachable(why).hint(format!("it goes on trying; its log: {log_command}")))
+                Err(CliError::unreachable(why).hint(format!("it keeps retrying; its log: {log_command}")))
             }
         }
     }
@@ -101,7 +101,8 @@ async fn await_turn(api: &str) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
     match client.command::<serde_json::Value>(Method::POST, "/v1/turn", None::<&()>, TURN_TIMEOUT).await {
         Err(error) if matches!(error.kind, Kind::Unhealthy) => {
-            Err(error.hint("the program from before runs on; when the cluster is healthy, say `sudo sensorctl setup`"))
+            Err(error
+                .hint("the previous version keeps running; when the cluster is healthy, run `sudo sensorctl setup`"))
         }
         _ => Ok(()),
     }

@@ -79,7 +79,7 @@ pub(super) struct Trial<'a> {
 impl Trial<'_> {
     /// Runs the source in this process.
     pub async fn run(&self, units: &UnitRules) -> Source {
-        let node = NodeId::new("try").expect("it is a name");
+        let node = NodeId::new("try").expect("the name is valid");
         let (out, mut sensed) = mpsc::channel(INBOX);
         let running = sensors::start(std::slice::from_ref(self.config), &node, Clock::default(), &out);
         let mut last = BTreeMap::new();
@@ -180,9 +180,9 @@ impl Trial<'_> {
 
     fn outcome(&self, readings: Vec<Row>, status: SourceStatus) -> Source {
         let silent = if !status.skipped.is_empty() {
-            "all that was heard was skipped"
+            "everything received was skipped"
         } else if self.config.listens() {
-            "nothing was heard; wait longer with --timeout, or look whether its devices speak at all"
+            "nothing was received; wait longer with --timeout, or check whether its devices send anything"
         } else {
             "there was no answer; wait longer with --timeout"
         };
@@ -268,6 +268,6 @@ mod tests {
     #[tokio::test]
     async fn whoever_says_nothing_is_named() {
         let silent = tried("kind = 'weather'\nlisten = '127.0.0.1:0'", Some(Duration::ZERO)).await;
-        assert!(!silent.ok && silent.error.unwrap().contains("nothing was heard"));
+        assert!(!silent.ok && silent.error.unwrap().contains("nothing was received"));
     }
 }

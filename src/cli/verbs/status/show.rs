@@ -50,7 +50,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
 pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     if !format.is_for_people() {
         return output::print_rows(format, status, (fields::GATEWAY, &status.nodes), |_| {
-            unreachable!("people are shown more than a table")
+            unreachable!("table output is handled separately")
         });
     }
     let mut out = anstream::stdout().lock();

@@ -48,7 +48,7 @@ pub async fn run(cx: &Context, args: TopArgs) -> Result<(), CliError> {
     let dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
     if dumb || !std::io::stdout().is_terminal() {
         return Err(CliError::usage("top needs a terminal that can move its cursor")
-            .hint("`sensorctl status --watch` prints to anything"));
+            .hint("`sensorctl status --watch` works without one"));
     }
     if !(0.1..=3600.0).contains(&args.interval) {
         return Err(CliError::usage(format!("--interval {} is not between 0.1 and 3600", args.interval)));

@@ -68,7 +68,7 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
             .hint("leave --port out to get one that is free")
     })?;
     println!("http://{}/", listener.local_addr()?);
-    print_note("the page is there until you press Ctrl-C, for your own programs on this machine");
+    print_note("the page is served until you press Ctrl-C, for your own programs on this machine");
     let web = Web { client, gate: Arc::new(OriginCheck::new(Vec::new(), Vec::new())), found: Arc::default() };
     let service = Router::new().fallback(answer).with_state(web);
     Ok(axum::serve(listener, service.into_make_service_with_connect_info::<SocketAddr>()).await?)

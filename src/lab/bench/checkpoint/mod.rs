@@ -159,7 +159,7 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
                 let bar = progress.clone();
                 let computing = task::spawn_blocking(move || simulated(&plan, wanted, &bar));
                 let watched =
-                    computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))?;
+                    computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))?;
                 figures.push(Timed::of(&args, Some(far_ms), &watched));
             }
             figures

@@ -56,7 +56,7 @@ const OF_STARTED_CLUSTERS: [&str; 16] = [
 
 #[derive(Args)]
 #[command(
-    after_help = "Lists of values between commas are swept in every combination. Latency counts from when a write \
+    after_help = "Comma-separated lists of values are swept in every combination. Latency counts from when a write \
     was due, not from when it was sent; a run that cannot keep its schedule lowers its rate, and says so. What is \
     measured and what is not: src/docs/measuring.md."
 )]
@@ -84,7 +84,7 @@ pub struct ConvergenceArgs {
     /// process keep none
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, value_name = "BOOL")]
     history: bool,
-    /// Close the cluster once all gateways are there: they prove keys and speak TLS
+    /// Close the cluster once all gateways have joined, so that links use mutual TLS
     #[arg(long)]
     closed: bool,
     /// Number of regions
@@ -231,7 +231,7 @@ async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Ru
             Transport::Model => virtual_time::model(setting, effort, &bar),
             _ => virtual_time::crowd(setting, effort, &bar),
         });
-        computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))
+        computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))
     } else {
         real::measure(setting, effort, progress).await
     };

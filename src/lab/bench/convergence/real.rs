@@ -89,7 +89,9 @@ fn shares_a_tree(setting: &Setting) -> bool {
 pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
     let hosting = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
-        (Transport::Sim | Transport::Model | Transport::Live, _) => unreachable!("these start no real nodes"),
+        (Transport::Sim | Transport::Model | Transport::Live, _) => {
+            unreachable!("these transports start no real nodes")
+        }
         (Transport::Tcp, 0) => Hosting::Here,
         (Transport::Tcp, processes) => Hosting::Processes(processes),
     };
@@ -211,7 +213,7 @@ impl Bench {
         let behind: usize = shares.iter().map(|share| share.behind.len()).sum();
         let notes: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
         repetition.times.add(&Times::of(schedule, &notes, regions).map_err(|(update, index)| {
-            let why = format!("node {index} did not come to hold update {update}; {behind} nodes were behind");
+            let why = format!("node {index} did not receive update {update}; {behind} nodes were behind");
             CliError::unreachable(why)
         })?);
         if self.raw {

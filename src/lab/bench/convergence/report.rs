@@ -67,7 +67,7 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
                 &mut html,
                 &title("Bytes received per node and update"),
                 &traffic(&series.runs),
-                "All frames, by type: heartbeats, repair and agreement are in it, and weigh more when updates are rare.",
+                "All frames, by type: heartbeats, repair and consensus are included, and weigh more when updates are rare.",
             ),
         }
         if let Some(run) = series.runs.iter().rev().find(|run| run.heat.bins > 1) {
@@ -79,7 +79,7 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
                 &mut html,
                 &format!("Mean time from each {what} to each, {}", run.as_run()),
                 &chart,
-                "A column that stands out is a node that hears late, a row that stands out one that is heard late.",
+                "A column that stands out is a slow receiver, and a row that stands out is a slow writer.",
             );
         }
     }

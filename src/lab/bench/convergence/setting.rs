@@ -126,7 +126,7 @@ impl Setting {
             ("processes", self.processes as f64, 0.0, 64.0),
         ];
         if self.transport == Transport::Model && self.regions > 1 {
-            return Err("--transport model knows one region".to_owned());
+            return Err("--transport model supports only one region".to_owned());
         }
         for (name, value, lo, hi) in ranges {
             if !(lo..=hi).contains(&value) {

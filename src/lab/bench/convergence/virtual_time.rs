@@ -91,7 +91,7 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         let held = scale_sim.take_held().into_iter().enumerate();
         let notes: Vec<Notes> = held.map(|(index, held)| Notes { place: index, held }).collect();
         let times = Times::of(schedule, &notes, |index| plan.region_of(index)).map_err(|(update, index)| {
-            CliError::unreachable(format!("node {index} did not come to hold update {update}"))
+            CliError::unreachable(format!("node {index} did not receive update {update}"))
         })?;
         let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
         repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
@@ -126,7 +126,7 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
 /// # Errors
 /// If an update does not reach every gateway, since the links do not connect all of them.
 pub fn model(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
-    progress.set_message(format!("{setting}: drawing the overlay"));
+    progress.set_message(format!("{setting}: generating the overlay"));
     let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: effort.seed };
     let mut flood = Flood::new(plan);
     let mut rng = Rng::new(effort.seed);

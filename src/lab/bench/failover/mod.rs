@@ -29,7 +29,7 @@ use trial::{Failover, Victim};
 #[command(
     after_help = "With regions, what is killed is in turn the leader of one region, the top-level leader alone, and \
     the whole region that leads the top. With --transport sim each kill is in a cluster of its own, under virtual time \
-    and over links that are told; --far-ms between commas measures several. Thresholds: p50, p99, max and elected_p50, \
+    and over simulated links; --far-ms takes a comma-separated list. Thresholds: p50, p99, max and elected_p50, \
     elected_p99, elected_max, of everything measured."
 )]
 pub struct FailoverArgs {
@@ -194,7 +194,7 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
                 }
                 Ok(measured)
             });
-            computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation broke", &error)))?
+            computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))?
         }
     };
     progress.finish_and_clear();
@@ -207,7 +207,7 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
     if cx.format.is_for_people() {
         eprintln!("\n{}", report.host.line());
         eprintln!(
-            "from the kill until somebody says that it leads, and until it says that a newer checkpoint is committed"
+            "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed"
         );
     }
     judge(&report, &args.threshold)
@@ -220,10 +220,10 @@ fn victims(args: &FailoverArgs) -> Result<Vec<Victim>, CliError> {
         ([], 2) => Ok(vec![Victim::Leader, Victim::TopLeader]),
         ([], _) => Ok(all.to_vec()),
         (some, regions) if regions < 3 && some.contains(&Victim::Region) => {
-            Err(CliError::usage("a region can be lost only where two others remain: say --regions 3"))
+            Err(CliError::usage("a region can be lost only where two others remain: pass --regions 3"))
         }
         (some, 1) if some.contains(&Victim::TopLeader) => {
-            Err(CliError::usage("there is a top-level leader only with several regions: say --regions"))
+            Err(CliError::usage("there is a top-level leader only with several regions: pass --regions"))
         }
         (some, _) => Ok(some.to_vec()),
     }

@@ -63,7 +63,7 @@ impl Cluster {
             received?;
         }
         let hunt = Trial::choose(victim, turn, &self.agreement, &self.members);
-        let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
+        let mut hunt = hunt.ok_or_else(|| CliError::failed("the target group has no leader"))?;
         let indices: Vec<usize> = hunt.dead().iter().filter_map(|name| plan::place(name)).collect();
         let orphaned = self.agreement.led_by(hunt.dead());
         hunt.begin(machine_micros());
@@ -71,7 +71,7 @@ impl Cluster {
             self.pool.kill(*place).await?;
         }
         let over = tokio::time::timeout(TIMEOUT, self.pursue(&mut hunt)).await;
-        let over = over.unwrap_or_else(|_| Err(CliError::unreachable("nobody took over in a minute")))?;
+        let over = over.unwrap_or_else(|_| Err(CliError::unreachable("no new leader took over within a minute")))?;
         let agreement = &mut self.agreement;
         let mut observe = |message: WorkerMessage| {
             if let WorkerMessage::Marked { mark, .. } = message {

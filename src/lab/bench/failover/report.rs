@@ -45,7 +45,7 @@ pub fn page(report: &Report) -> String {
     table(&mut html, report);
     let _ = writeln!(
         html,
-        "<footer><p>{}</p><p>From the kill until somebody says that it leads, and until it says that a checkpoint newer \
+        "<footer><p>{}</p><p>From the kill until a new leader is elected, and until it reports that a checkpoint newer \
          than all before the kill is committed. Under virtual time every failover is in a cluster of its own, and \
          processors take no time.</p></footer></main></body></html>",
         escape(&report.host.line())

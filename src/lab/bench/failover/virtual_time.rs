@@ -87,11 +87,11 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
     scale_sim.run_until(scale_sim.now() + quiet);
     notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
     let hunt = Trial::choose(victim, turn, &agreement, &members(plan));
-    let mut hunt = hunt.ok_or_else(|| CliError::failed("nobody leads what is to be killed"))?;
+    let mut hunt = hunt.ok_or_else(|| CliError::failed("the target group has no leader"))?;
     let killed_at = scale_sim.now();
     hunt.begin(killed_at);
     for name in hunt.dead() {
-        scale_sim.kill(plan::place(name).expect("nodes are named by their places"));
+        scale_sim.kill(plan::place(name).expect("node names contain their index"));
     }
     while scale_sim.now() < killed_at + OVER_US {
         scale_sim.run_until(scale_sim.now() + POLL_US);
@@ -99,7 +99,7 @@ fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliErr
             return Ok(over);
         }
     }
-    Err(CliError::unreachable(format!("seed {}: nobody took over in two virtual minutes", plan.seed)))
+    Err(CliError::unreachable(format!("seed {}: no new leader took over within two virtual minutes", plan.seed)))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ pub struct FusionArgs {
     /// Also measure with this recording: CSV with the header timestamp,node,sensor,value, plain or gzip
     #[arg(value_name = "DATA", requires = "truth")]
     data: Option<PathBuf>,
-    /// Places of the recorded sensors: CSV with the header node,x_m,y_m. Each sensor is left out in turn. Its nearest
+    /// Positions of the recorded sensors: CSV with the header node,x_m,y_m. Each sensor is left out in turn. Its nearest
     /// neighbours are fused, while some of them are made to report wrong values. The result is compared with the median
     /// of their real values, and with the sensor that was left out
     #[arg(long, value_name = "FILE")]
@@ -332,7 +332,7 @@ fn fuse(members: &[Member], terms: &Terms, at: Wall) -> Estimate {
 }
 
 fn member(name: &str, value: f64, sigma: f64, spread: f64, time: Wall) -> Member {
-    let node = NodeId::new(name).expect("names here keep to the alphabet");
+    let node = NodeId::new(name).expect("generated names are valid");
     let sensor = Sensor { node, channel: Channel::new("bench").expect("a good name") };
     Member { spread, ..Member::new(sensor, value, Some(sigma), time) }
 }

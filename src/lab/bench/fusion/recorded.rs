@@ -98,7 +98,7 @@ impl Recorded {
         format!(
             "recording: {} of {} nodes, {} readings, {} windows; {} neighbours fused, places differ by {:.2}\n\
              far from their neighbours for half an hour or more: {}\n\
-             called faulty though nothing was put in: {}\n\
+             reported faulty without an injected fault: {}\n\
              left out: {}",
             self.sensor,
             self.nodes,
@@ -144,7 +144,8 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
         drift_after_ms: DRIFT_AFTER_MS,
         silent_after_ms: u64::MAX / 4,
     };
-    let first = nodes.iter().filter_map(|node| node.readings.first()).map(|(at, _)| *at).min().expect("there are some");
+    let first =
+        nodes.iter().filter_map(|node| node.readings.first()).map(|(at, _)| *at).min().expect("the list is not empty");
     let condemned: Vec<Condemned> = nodes
         .iter()
         .zip(&peers)
@@ -235,7 +236,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         nodes.push(Node { name, id, channel, place: *location, readings, windows, near: Vec::new() });
     }
     if nodes.len() <= plan.neighbours {
-        let mut why = format!("{} of its nodes have a place; more than {} are needed", nodes.len(), plan.neighbours);
+        let mut why = format!("{} of its nodes have a position; more than {} are needed", nodes.len(), plan.neighbours);
         if !nowhere.is_empty() {
             let listed = some(&locations.into_keys().collect());
             why += &format!("; there is none for {}, and {} names {listed}", some(&nowhere), plan.places.display());
@@ -251,7 +252,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let left_out = [
         why.map(|why| format!("rows that cannot be read: {refused}, the first: {why}")),
         (without_value > 0).then(|| format!("rows without a value: {without_value}")),
-        (!nowhere.is_empty()).then(|| format!("nodes without a place: {}", some(&nowhere))),
+        (!nowhere.is_empty()).then(|| format!("nodes without a position: {}", some(&nowhere))),
         (!other_sensors.is_empty()).then(|| format!("other sensors: {}", some(&other_sensors))),
     ];
     Ok((nodes, left_out.into_iter().flatten().collect()))
@@ -505,7 +506,7 @@ mod tests {
             [
                 "rows that cannot be read: 1, the first: line 5: value \"warm\": it is not a number",
                 "rows without a value: 1",
-                "nodes without a place: c",
+                "nodes without a position: c",
                 "other sensors: TEMP",
             ]
         );

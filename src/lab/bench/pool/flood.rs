@@ -25,7 +25,8 @@ const STREAM_POLLS: u64 = 50;
 impl Nodes {
     /// Writes the updates of a stream, at its fixed rate.
     pub async fn stream(&self, stream: Stream) -> Result<Streamed, CliError> {
-        let node = self.node_at(stream.writer).ok_or_else(|| CliError::failed("the writer is somebody else's node"))?;
+        let node =
+            self.node_at(stream.writer).ok_or_else(|| CliError::failed("the writer belongs to another worker"))?;
         let tasks = tokio::runtime::Handle::current();
         let streamed = pace::on_own_thread(move || {
             let turns = (stream.rate * stream.seconds).div_ceil(stream.keys).max(1);
@@ -75,8 +76,8 @@ impl Nodes {
             }
         };
         let at_us = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
-        let at_us = at_us.map_err(|_| CliError::unreachable("a node did not come to hold what was written"))?;
-        let arrivals = arrivals.lock().expect("no holder panics");
+        let at_us = at_us.map_err(|_| CliError::unreachable("a node did not receive the written updates"))?;
+        let arrivals = arrivals.lock().expect("the lock is not poisoned");
         Ok(Kept {
             at_us: at_us.map_err(|error| stopped(&error))?,
             changes: arrivals.flooded.keys,
@@ -136,7 +137,7 @@ impl Nodes {
             loop {
                 let indices = self.nodes.iter().map(|(index, _)| *index);
                 let arrivals = indices.zip(&self.held).map(|(index, arrivals)| {
-                    let arrivals = arrivals.lock().expect("no holder panics");
+                    let arrivals = arrivals.lock().expect("the lock is not poisoned");
                     Some((index, done(&arrivals.flooded)?))
                 });
                 if let Some(all) = arrivals.collect() {
@@ -146,7 +147,7 @@ impl Nodes {
             }
         };
         let arrivals = tokio::time::timeout(FLOOD_TIMEOUT, all).await;
-        arrivals.map_err(|_| CliError::unreachable("a node did not come to hold what was written"))
+        arrivals.map_err(|_| CliError::unreachable("a node did not receive the written updates"))
     }
 }
 

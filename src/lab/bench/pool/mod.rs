@@ -224,7 +224,7 @@ impl WorkerPool {
         let mut process = command.kill_on_drop(true).spawn()?;
         let stdin = process.stdin.take();
         let out = process.stdout.take();
-        let (stdin, out) = stdin.zip(out).expect("both were asked for");
+        let (stdin, out) = stdin.zip(out).expect("stdin and stdout are piped");
         let sender = self.sender.clone();
         task::spawn(async move {
             let mut lines = BufReader::new(out).lines();
@@ -309,7 +309,7 @@ impl WorkerPool {
     pub async fn order(&mut self, i: usize, order: &Order) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
             Orders::Process { stdin, .. } => {
-                let mut line = serde_json::to_vec(order).expect("an order is JSON");
+                let mut line = serde_json::to_vec(order).expect("a command serializes to JSON");
                 line.push(b'\n');
                 Ok(stdin.write_all(&line).await?)
             }
@@ -355,8 +355,8 @@ impl WorkerPool {
         match tokio::time::timeout(timeout, self.receiver.recv()).await {
             Ok(Some((_, WorkerMessage::Failed { why }))) => Err(CliError::failed(why)),
             Ok(Some(message)) => Ok(message),
-            Ok(None) => unreachable!("the crew holds a sender itself"),
-            Err(_) => Err(CliError::unreachable(format!("no worker has said anything for {} s", timeout.as_secs()))),
+            Ok(None) => unreachable!("the pool keeps a sender alive"),
+            Err(_) => Err(CliError::unreachable(format!("no worker has responded for {} s", timeout.as_secs()))),
         }
     }
 

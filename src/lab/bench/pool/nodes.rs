@@ -113,7 +113,7 @@ impl Flooded {
 pub fn note(seen: Activity<'_>, arrivals: &SharedHeld) {
     let Activity::Changed(key, entry) = seen else { return };
     let at_us = machine_micros();
-    let arrivals = || arrivals.lock().expect("no holder panics");
+    let arrivals = || arrivals.lock().expect("the lock is not poisoned");
     match key.channel.as_str() {
         CHANNEL => {
             let update = entry.value.reading().and_then(|reading| reading.value);
@@ -130,7 +130,7 @@ pub fn note(seen: Activity<'_>, arrivals: &SharedHeld) {
 /// The reading for an update. Its value is the number of the update, and a note fills it up to the size `payload`.
 pub fn update_of(update: u64, payload: usize, time: Wall) -> Reading {
     let reading = Reading::new(update as f64, time);
-    let natural = serde_json::to_vec(&reading).expect("a reading is JSON").len();
+    let natural = serde_json::to_vec(&reading).expect("a reading serializes to JSON").len();
     // `,"note":""` takes ten bytes of its own.
     let padding = payload.saturating_sub(natural + 10).min(NOTE_BYTES_MAX);
     let note = (padding > 0).then(|| "x".repeat(padding));

@@ -57,7 +57,7 @@ async fn obey_stdin() -> Result<(), CliError> {
     task::spawn(async move {
         let mut out = tokio::io::stdout();
         while let Some(outgoing) = outgoing.recv().await {
-            let mut line = serde_json::to_vec(&outgoing).expect("what is told is JSON");
+            let mut line = serde_json::to_vec(&outgoing).expect("a worker message serializes to JSON");
             line.push(b'\n');
             if out.write_all(&line).await.is_err() || out.flush().await.is_err() {
                 return;
@@ -68,7 +68,8 @@ async fn obey_stdin() -> Result<(), CliError> {
     task::spawn(obey(Worker::new(None), orders, sender));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        let read = serde_json::from_str(&line).map_err(|error| CliError::because("an order is not one", &error))?;
+        let read =
+            serde_json::from_str(&line).map_err(|error| CliError::because("cannot parse a worker command", &error))?;
         if order.send(read).is_err() {
             break;
         }
@@ -215,7 +216,7 @@ impl Worker {
             }
             params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
             let mut opened = match &plan.dir {
-                Some(dir) => Storage::open(dir).map_err(|error| CliError::because("a store cannot be had", &error))?,
+                Some(dir) => Storage::open(dir).map_err(|error| CliError::because("cannot open a store", &error))?,
                 None => Storage::in_memory(),
             };
             if let Some(keyring) = &keyring {
@@ -294,7 +295,7 @@ impl Worker {
     async fn write(&self, schedule: Schedule) -> Result<Share, CliError> {
         // Updates of this schedule may already have arrived from faster workers.
         for arrivals in &self.own.held {
-            arrivals.lock().expect("no holder panics").notes.retain(|(update, _, _)| *update >= schedule.first);
+            arrivals.lock().expect("the lock is not poisoned").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
         let before = self.own.traffic();
         let cpu_before = cpu_us();
@@ -303,7 +304,7 @@ impl Worker {
         let indices = self.own.nodes.iter().map(|(index, _)| *index);
         let notes = indices.zip(&self.own.held).map(|(index, arrivals)| Notes {
             place: index,
-            held: std::mem::take(&mut arrivals.lock().expect("no holder panics").notes),
+            held: std::mem::take(&mut arrivals.lock().expect("the lock is not poisoned").notes),
         });
         Ok(Share {
             missed,
@@ -340,7 +341,7 @@ impl Worker {
         let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
         let end = schedule.begin_us + schedule.takes_us();
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
-        let has_all = |arrivals: &SharedHeld| arrivals.lock().expect("no holder panics").has(&last);
+        let has_all = |arrivals: &SharedHeld| arrivals.lock().expect("the lock is not poisoned").has(&last);
         let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
         // Poll one gateway at a time: polling all would take CPU from those that lag.
         let all = async {

@@ -37,7 +37,7 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
     if is_demo {
         writeln!(
             out,
-            "all sensors are simulated: one thermometer drifts away, and the cold room's alarm rings and clears"
+            "all sensors are simulated: one thermometer drifts away, and the cold room's alarm fires and clears"
         )?;
     }
     if let Some(first) = cluster.nodes.first() {
@@ -56,7 +56,7 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
     };
     let fuse = ("fuse", "one estimate from each group of sensors");
     let next = if is_demo {
-        vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the alarms that ring"), last]
+        vec![fuse, ("plot greenhouse --since 24h", "a day of readings"), ("alarms", "the firing alarms"), last]
     } else {
         vec![
             ("status", "all gateways, and whether anything is wrong"),

@@ -46,7 +46,7 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
             let stage = match (&status.leader, committed) {
                 (None, _) => format!("{alive} of {all} gateways up, electing a leader"),
                 (Some(leader), false) => format!("{leader} leads, writing the first checkpoint"),
-                (Some(_), true) => "waiting until nothing is wrong".to_owned(),
+                (Some(_), true) => "waiting until the cluster is healthy".to_owned(),
             };
             let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
             progress.show(&format!("{} {stage}", bar(done, all + 2)));

@@ -37,7 +37,7 @@ pub fn notes(run: &Run, live: &Live) -> Vec<String> {
     )];
     if !live.metered.is_empty() {
         notes.push(format!(
-            "Metered regions get no readings of others, and were left out: {}. To measure the way from one, run this there \
+            "Metered regions get no readings of others, and were left out: {}. To measure the latency from one, run this there \
              with --timeout 60s.",
             live.metered.join(", ")
         ));
@@ -70,7 +70,7 @@ pub fn missing(run: &Run, live: &Live) -> Vec<String> {
             TargetState::Offline => "offline".to_owned(),
             TargetState::Left => "stopped".to_owned(),
             TargetState::OlderVersion => "on a version without probes".to_owned(),
-            TargetState::Unknown => "in the cluster, but not heard of".to_owned(),
+            TargetState::Unknown => "in the cluster, but never seen".to_owned(),
         };
         let names = gateways.iter().map(|it| format!("{} ({} of {} probes)", it.node, it.unanswered, run.writes));
         format!("{why}: {}", listed(names))
