@@ -1,6 +1,6 @@
-//! What a checkpoint of 100,000 readings costs: the body that names them, the estimates, and what differs from the last.
+//! The cost of a checkpoint of 100,000 readings: its body, its estimates, and the diff against the previous one.
 //!
-//! `cargo bench --bench checkpoint`. Of all this the node's own task only copies what it holds; the rest is done beside it.
+//! `cargo bench --bench checkpoint`. The node's task only copies its entries; the rest runs in the background.
 
 use std::hint::black_box;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! One step of agreement: a voter hears its leader, and answers.
+//! One consensus step: a voter receives a message from its leader and responds.
 //!
 //! `cargo bench --bench consensus`. The step is that of the whole node, from message to effects.
 
@@ -24,7 +24,7 @@ fn name(n: u128) -> NodeId {
     NodeId::new(&format!("gw-{n}")).unwrap()
 }
 
-/// A voter of three with a link to another, and all it has asked the world for answered.
+/// One of three voters, linked to another, with all of its pending effects completed.
 fn voter(now: Now) -> Node {
     let region = RegionId::new("main").unwrap();
     let voters = (0..3).map(|n| Voter { node: name(n), store: StoreId(n) }).collect();
@@ -61,7 +61,7 @@ fn voter(now: Now) -> Node {
     node
 }
 
-/// Handles an event and answers the writes that come of it.
+/// Handles an event and completes the resulting writes.
 fn handle(node: &mut Node, event: Event, now: Now, fx: &mut Vec<Effect>) {
     node.handle(event, now, fx);
     while let Some(effect) = fx.pop() {

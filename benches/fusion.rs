@@ -1,5 +1,5 @@
 //! What fusing costs. Goals: 10,000 readings into one estimate under 1 ms, a merge of two partials under 2 µs, and one
-//! changed reading without another look at the rest of the world.
+//! changed reading without recomputing other groups.
 
 use std::hint::black_box;
 

@@ -27,7 +27,7 @@ const FRAME_BYTES: usize = 200;
 const FRAMES: usize = 5_000;
 /// Frames before those that are measured.
 const WARM_UP: usize = 500;
-/// Between two frames: long enough for the tasks to fall asleep.
+/// Pause between two frames, long enough for the tasks to become idle.
 const PAUSE: Duration = Duration::from_millis(1);
 const HANDSHAKES: usize = 1_000;
 const LINKS: usize = 200;
@@ -38,7 +38,7 @@ enum Heard {
     Down,
 }
 
-/// An end that says when something arrives.
+/// One end of a link, which reports what it receives.
 struct End {
     keyring: Option<Arc<Keyring>>,
     heard: mpsc::UnboundedSender<Heard>,
@@ -155,7 +155,7 @@ impl Pair {
         (processor_time() - start).as_secs_f64() * 1e6 / HANDSHAKES as f64
     }
 
-    /// Bytes that one end of a standing link takes.
+    /// Memory used by one end of an idle link, in bytes.
     async fn memory(&self, bytes: &[u8]) -> usize {
         drop(self.link(bytes).await);
         let (before, mut links) = (ALLOCATED.current_usage(), Vec::with_capacity(LINKS));

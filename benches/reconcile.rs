@@ -1,8 +1,8 @@
-//! Finding what differs: coded symbols beside a Merkle tree and a version vector, in bytes, round trips and time.
+//! Set reconciliation: coded symbols against a Merkle tree and a version vector, in bytes, round trips and time.
 //!
-//! `cargo bench --bench reconcile`. The two others are honest and no more than that: as small as they can be written,
+//! `cargo bench --bench reconcile`. The two baselines are minimal implementations, encoded as compactly as possible,
 //! in binary and without any framing. The symbols are counted as they travel, base64 included. What a node spends on
-//! all of an exchange, entries as well, is told by `sensorctl bench reconcile`.
+//! a complete exchange, including entries, is measured by `sensorctl bench reconcile`.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;

@@ -1,6 +1,6 @@
 //! The replicated state: merge, fingerprint, upkeep of the symbols, and memory for each entry.
 //!
-//! `cargo bench --bench state`. The table of memory is of the allocator's own count of bytes asked for.
+//! `cargo bench --bench state`. Memory figures are the bytes requested from the allocator.
 
 use std::hint::black_box;
 use std::time::Duration;
@@ -22,7 +22,7 @@ static ALLOCATED: PeakAlloc = PeakAlloc;
 
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);
 
-/// Entry `n` of those of `origins` nodes, in its `version`.
+/// The given `version` of entry `n`, with entries spread over `origins` nodes.
 fn entry(n: u64, origins: u64, version: u64) -> KeyedEntry {
     let time = Wall::from_millis(WALL.as_millis() + version);
     KeyedEntry {

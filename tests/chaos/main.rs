@@ -2,7 +2,7 @@
 //! `CHAOS=30m cargo test --release --test chaos -- --nocapture` says.
 //!
 //! Each node runs in a network namespace of its own on a small disk of its own, where the machine lets us make them;
-//! where not, the faults that need them are left out, and said to be.
+//! otherwise the faults that need them are skipped and reported.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -70,7 +70,7 @@ fn sensorctl(home: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// Where the cluster stands: namespaces joined by a bridge, disks, and a directory; all gone at the end.
+/// The test environment: bridged namespaces, disks and a directory, all removed on drop.
 struct Ground {
     home: tempfile::TempDir,
     net: Option<Net>,
@@ -154,9 +154,9 @@ impl Drop for Ground {
     }
 }
 
-/// A bridge, and a namespace for each node with one end of a cable to it.
+/// A bridge, and a namespace for each node that is connected to it by a veth pair.
 struct Net {
-    /// Drawn from the process id, so that two runs do not meet.
+    /// Derived from the process id, so that concurrent runs do not collide.
     tag: u32,
 }
 
@@ -168,7 +168,7 @@ impl Net {
             && ip(&["addr", "add", &format!("{}/24", net.host(253)), "dev", &bridge])
             && ip(&["link", "set", &bridge, "up"])
             && (0..NODES).all(|i| net.add(i));
-        // What was made so far goes with `net`.
+        // Dropping `net` removes what was created so far.
         made.then_some(net)
     }
 

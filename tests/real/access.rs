@@ -1,4 +1,4 @@
-//! Who may administer a new cluster, and what the end of a token ends. `tools/check sites` does the same with other users and
+//! Admin rights in a new cluster, and token revocation. `tools/check sites` does the same with other users and
 //! machines.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

@@ -1,4 +1,4 @@
-//! The commands that messages advise are ones that the command line takes.
+//! Every command that a message suggests must parse.
 
 use std::collections::BTreeSet;
 use std::path::Path;

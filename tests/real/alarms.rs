@@ -1,4 +1,4 @@
-//! Alarms ring, people are told once, and a dead leader changes nothing about that. Agreed rules need no restart.
+//! Alarms fire and receivers are notified once, even if the leader dies. Agreed rules need no restart.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::alone::{Alone, ask};
 use crate::harness::Cluster;
 
-/// Takes messages on a port of its own for as long as the test runs.
+/// A webhook server that records notifications until the test ends.
 fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/ring", listener.local_addr().unwrap());
@@ -36,7 +36,7 @@ fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
     (url, heard)
 }
 
-/// Three gateways that tell of a cold store above 5 °C.
+/// Three gateways with an alarm for a cold store above 5 °C.
 fn watched(url: &str) -> Cluster {
     watched_with(url, "")
 }

@@ -50,7 +50,7 @@ impl Alone {
         self.process.stdin.as_ref().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
-    /// Asks until `done` gives something.
+    /// Polls until `done` returns a value.
     pub fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
         let begun = Instant::now();
         loop {

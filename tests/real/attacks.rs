@@ -1,4 +1,4 @@
-//! Strangers at both ports, and a clock that lies.
+//! Malformed traffic on both ports, and a wrong clock.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::harness::Cluster;
 
-/// Resident memory of a process in MiB, where the system tells.
+/// Resident memory of a process in MiB, if the system reports it.
 fn resident_mib(pid: u64) -> Option<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
@@ -46,13 +46,13 @@ fn garbage_truncation_size_and_slowness_cost_that_connection_and_nothing_else() 
     ];
     for bytes in &attacks {
         let mut stream = TcpStream::connect(&c.peers[0]).unwrap();
-        // A connection that is closed already refuses the rest: as good.
+        // Writing may fail because the connection is already closed, which is fine.
         let _ = stream.write_all(bytes);
         assert!(closed(&mut stream), "{:?}…", &bytes[..bytes.len().min(20)]);
     }
     let mut slow = Vec::new();
     for _ in 0..200 {
-        // Announced, begun, and never finished.
+        // A frame whose length is announced but whose body never completes.
         let mut stream = TcpStream::connect(&c.peers[0]).unwrap();
         stream.write_all(&60_000u32.to_be_bytes()).unwrap();
         stream.write_all(b"{").unwrap();

@@ -1,4 +1,4 @@
-//! The benchmarks measure what they say; how fast that is, no test asserts.
+//! The benchmarks run and report consistent figures. No test asserts a speed.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -244,7 +244,7 @@ fn a_real_office_is_fused_and_the_sun_condemns_nobody() {
     let third = &recorded["points"][3];
     assert_eq!(third["faulty"], 3);
     assert_eq!(third["fault"], "collusion, against clean neighbours");
-    // The sun takes its part of the budget too.
+    // Sensors in the sun also count against the tolerated faults.
     assert!(third["coverage"].as_f64().unwrap() >= 0.95, "{third}");
     assert!(recorded["points"][0]["coverage"].as_f64().unwrap() >= 0.99, "{}", recorded["points"][0]);
     assert!(third["rms_fused"].as_f64() < third["rms_mean"].as_f64(), "{third}");

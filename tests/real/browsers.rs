@@ -1,4 +1,4 @@
-//! What lets a browser into a closed cluster, and keeps it out again.
+//! Granting and revoking browser access to a closed cluster.
 
 use std::process::{Command, Output};
 
@@ -41,7 +41,7 @@ impl Closed {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    /// Asks as a browser elsewhere does, with this cookie.
+    /// Sends a request like a remote browser, with this cookie.
     async fn ask(&self, method: Method, path: &str, cookie: &str) -> StatusCode {
         let request = browser().request(method, format!("https://{}{path}", self.api)).header(COOKIE, cookie);
         request.header("X-Forwarded-For", "127.0.0.9").json(&json!([])).send().await.unwrap().status()
@@ -63,7 +63,7 @@ impl Drop for Closed {
     }
 }
 
-/// One that does not mind the gateway's own certificate.
+/// An HTTP client that accepts the gateway's self-signed certificate.
 fn browser() -> reqwest::Client {
     tls::client(|_| true, None).build().unwrap()
 }

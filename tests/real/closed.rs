@@ -41,7 +41,7 @@ impl Machine {
         serde_json::from_slice(&self.run(&[args, &["-o", "json"]].concat()).stdout).unwrap_or_default()
     }
 
-    /// Names of those whose readings this machine's gateway holds.
+    /// The gateways whose readings this machine's gateway has received.
     pub fn heard(&self) -> Vec<String> {
         let readings = self.json(&["get"]);
         let rows = readings["readings"].as_array().cloned().unwrap_or_default();
@@ -100,7 +100,7 @@ fn a_machine_comes_in_by_the_line_that_another_printed_and_is_out_when_it_is_rem
     let cut = third.fails(&["join", &line[1][..line[1].len() - 3]]);
     assert!(cut.contains("this token is incomplete: copy the whole line"), "{cut}");
 
-    // Nobody who reads the files or logs of a gateway finds a token that still counts.
+    // No valid token appears in the files or logs of a gateway.
     let token = first.ok(&["token", "read", "--name", "grafana"]);
     let mut texts = String::new();
     texts_in(first.0.path(), &mut texts);

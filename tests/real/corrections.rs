@@ -79,7 +79,7 @@ fn a_gateway_that_once_took_readings_over_does_not_show_them_after_they_are_stru
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     import(&c, "gw-3", &[4.0, 40.0], &[]);
     everywhere(&[4.0, 40.0]);
-    // Its keepers give its readings back.
+    // The history replicas return the gateway's readings to it.
     c.ok(&["cluster", "stop"]);
     fs::remove_dir_all(c.dir("gw-3").join("data/history")).unwrap();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);

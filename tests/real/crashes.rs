@@ -1,4 +1,4 @@
-//! kill -9.
+//! Recovery from `kill -9`.
 
 use crate::harness::{Cluster, extends};
 

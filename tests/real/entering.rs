@@ -1,4 +1,4 @@
-//! Gateways that come in without anybody typing at them: by a token in their configuration.
+//! Gateways that join unattended, with a token in their configuration.
 
 #![allow(clippy::disallowed_methods, reason = "real processes are waited for in real time")]
 
@@ -86,14 +86,14 @@ fn a_gateway_comes_in_by_the_token_in_its_configuration_whenever_it_is_killed() 
     until("both hold both", || first.heard() == ["gw-1", "gw-2"]);
     second.kill();
 
-    // It is in, and needs no token any more.
+    // The gateway has joined and no longer needs the token.
     let token = fs::read_to_string(second.path("gateways.token")).unwrap();
     fs::remove_file(second.path("gateways.token")).unwrap();
     second.start();
     let status = || first.json(&["status", "--node", &second.api]);
     until("it is back", || status()["nodes"].as_array().is_some_and(|nodes| nodes.len() == 2));
 
-    // Nor does the token let in another.
+    // The token does not admit a second gateway.
     let third = Unattended::new(token.trim());
     let refused = third.command(&["node", "--config"]).output().unwrap();
     let said = String::from_utf8_lossy(&refused.stderr).into_owned();

@@ -10,7 +10,7 @@ fn of<'a>(report: &'a Value, quantity: &str, group: &str) -> Option<&'a Value> {
     estimates.iter().find(|e| e["quantity"] == quantity && e["group"] == group)
 }
 
-/// A cluster whose file also says this.
+/// A cluster with these extra lines in its configuration.
 fn with(rules: &str) -> Cluster {
     let c = Cluster::prepare();
     let text = std::fs::read_to_string(c.file()).unwrap();
@@ -86,7 +86,7 @@ fn gateways_with_the_same_channel_are_fused_unasked_and_a_contradiction_is_exit_
     assert!(c.fails(3, &["fuse", "hall/heat"]).contains("INCONSISTENT"));
 }
 
-/// A sensor that says what cannot be is marked, and its gateway says so.
+/// A sensor with impossible values is marked faulty, and its gateway reports that.
 #[test]
 fn a_faulty_sensor_is_marked_and_shown() {
     let c = with("[[defaults.fusion.sensor]]\nsensors = \"**/heat\"\nmin = 0.0\nmax = 60.0\n");
@@ -180,7 +180,7 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     assert!(c.ok(&args(&["hall", "--dry-run"])).contains("[[fusion.sensor]]"));
     assert_eq!(c.json(&["rules"])["number"], 0);
 
-    // Nothing stays of the first records of the same date, and each run is one change.
+    // New records replace those of the same date, and each run is one change.
     c.ok(&args(&["hall", "--from", "2026-01-02"]));
     c.ok(&[&against[..], &["--from", "2026-01-02"]].concat());
     let agreed = c.json(&["--node", "gw-3", "rules"]);

@@ -13,7 +13,7 @@ fn readings_of_a_region_that_was_added_are_watched_by_its_name_and_counted_as_re
         let row: serde_json::Value = serde_json::from_str(row).unwrap();
         assert_eq!(row["region"], "asia", "{row}");
     }
-    // What was there before the new gateways came reaches them by repair.
+    // Readings written before the new gateways joined reach them by repair.
     let status = c.status_of("gw-1").unwrap();
     let nodes = status["nodes"].as_array().unwrap();
     let api = nodes.iter().find(|node| node["region"] == "asia").unwrap()["api"].as_str().unwrap();

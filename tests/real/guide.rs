@@ -143,7 +143,7 @@ fn every_way_to_write_in_the_guide_writes_the_right_value() {
             Some(rest) => {
                 let (body, url) = rest.split_once("' http://").unwrap();
                 let path = &url[url.find('/').unwrap()..];
-                // What curl says of a body.
+                // The content type that curl sends by default.
                 let headers = [("Host", &gateway.api[..]), ("Content-Type", "application/x-www-form-urlencoded")];
                 let (status, said) = gateway.ask("POST", path, &headers, body);
                 assert_eq!(status, 200, "{said}");

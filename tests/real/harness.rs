@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-/// Long enough for a slow machine under load; nothing waits for it when all is well.
+/// Generous for a slow machine under load; a passing test never waits this long.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Cluster {
@@ -27,7 +27,7 @@ pub fn free(count: usize) -> Vec<String> {
     std::iter::repeat_with(|| format!("127.0.0.1:{}", free_row(1))).take(count).collect()
 }
 
-/// The first of so many free ports that follow each other.
+/// The first port of a range of consecutive free ports.
 pub fn free_row(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = (std::process::id() % 97) as u16 * 128;
@@ -44,12 +44,12 @@ impl Cluster {
         cluster
     }
 
-    /// Written down, not yet started.
+    /// Writes the configuration without starting the cluster.
     pub fn prepare() -> Self {
         Self::of(3)
     }
 
-    /// The same with so many gateways.
+    /// Like [`Self::prepare`], with the given number of gateways.
     pub fn of(count: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
         let addrs = free(2 * count);
@@ -69,7 +69,7 @@ impl Cluster {
         Self::at(home, peers, apis)
     }
 
-    /// One whose `test.toml` is in `home` already.
+    /// A cluster whose `test.toml` is already in `home`.
     pub fn at(home: tempfile::TempDir, peers: Vec<String>, apis: Vec<String>) -> Self {
         Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis }
     }
@@ -93,7 +93,7 @@ impl Cluster {
         command
     }
 
-    /// Runs a command to its end. One that does not end is killed, and the test fails with what it said.
+    /// Runs a command to completion. On timeout it is killed, and the test fails with its output.
     pub fn run(&self, args: &[&str]) -> Output {
         let said = tempfile::NamedTempFile::new().unwrap();
         let mut command = self.command(args);
@@ -114,7 +114,7 @@ impl Cluster {
         }
     }
 
-    /// Runs a command that must succeed, and gives what it printed.
+    /// Runs a command that must succeed, and returns its stdout.
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -122,7 +122,7 @@ impl Cluster {
         out.into_owned()
     }
 
-    /// Runs a command that must end with this code, and gives what it said.
+    /// Runs a command that must exit with this code, and returns its stdout and stderr.
     pub fn fails(&self, code: i32, args: &[&str]) -> String {
         let output = self.run(args);
         let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
@@ -138,7 +138,7 @@ impl Cluster {
         })
     }
 
-    /// Looks until `done` gives something.
+    /// Polls until `done` returns a value.
     pub fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
         let begun = Instant::now();
         loop {

@@ -1,4 +1,4 @@
-//! The past, asked of any gateway.
+//! History queries through any gateway.
 
 use std::fs;
 
@@ -70,7 +70,7 @@ fn any_gateway_tells_the_past_of_a_dead_one_with_late_and_imported_readings() {
     assert!(page(1, "every=never")["error"]["message"].as_str().unwrap().contains("5m"));
 }
 
-/// Changes a byte of the first block of a gateway's own chain on its disk, and everything there that would tell.
+/// Changes a byte in the first block of a gateway's own chain on disk, and updates the local checksums to match.
 fn forge(c: &Cluster, node: &str) {
     let dir = c.dir(node).join("data/history");
     let headers = fs::read_to_string(dir.join("headers")).unwrap();

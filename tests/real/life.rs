@@ -132,7 +132,7 @@ fn voters_are_added_and_removed_while_it_runs() {
     assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
 }
 
-/// Two releases in one cluster: the second, which is made up, speaks a version more.
+/// Two releases in one cluster: the second, a fictitious one, supports one more protocol version.
 #[test]
 fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_refused_in_words() {
     let c = Cluster::start();
@@ -151,7 +151,7 @@ fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_re
     restart("gw-3", "[2, 2]");
     c.ok(&["wait", "converged"]);
     assert!(crate::harness::extends(&c.ledger("gw-3"), &before), "the ledger goes on");
-    // One that was never upgraded has nothing in common with it, and both say so.
+    // A gateway that was never upgraded shares no version with that release, and both report it.
     restart("gw-1", "[1, 1]");
     let words = "gw-3 speaks protocol versions 2 to 2, gw-1 speaks 1 to 1: upgrade the older of them";
     c.until("the older says why", || c.log("gw-1").contains(words).then_some(()));

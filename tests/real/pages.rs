@@ -1,4 +1,4 @@
-//! What web pages elsewhere can make the browser of somebody who can reach a gateway do.
+//! Protection against cross-site requests and DNS rebinding.
 
 use crate::alone::Alone;
 
@@ -21,7 +21,7 @@ fn a_web_page_elsewhere_neither_stops_a_gateway_nor_writes_nor_reads() {
             assert!(said.contains("node.api_hosts"), "the way out: {said}");
         }
     }
-    // A page whose own name has been given the gateway's address.
+    // DNS rebinding: the page's host name resolves to the gateway's address.
     let rebound = [("Host", "evil.example:7501"), ("Accept-Language", "en")];
     for path in ["/v1/readings", "/v1/status", "/v1/watch", "/metrics", "/livez"] {
         let (status, said) = gateway.ask("GET", path, &rebound, "");
@@ -52,7 +52,7 @@ fn programs_proxies_and_names_of_the_machine_go_on_working() {
         let link = [headers[0], ("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Mode", "navigate")];
         assert_eq!(gateway.ask("GET", "/metrics", &link, "").0, 200, "{name}");
     }
-    // A proxy that passes the name on by which it was asked, for a program and for a browser that it speaks TLS with.
+    // A proxy that forwards the original host name, for a program and for a browser on HTTPS.
     let proxied = [("Host", "gw.plant.example.com"), ("X-Forwarded-For", "192.0.2.7")];
     assert_eq!(gateway.ask("GET", "/metrics", &proxied, "").0, 200);
     let browser = [

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::harness::{Cluster, free};
 
-/// What regions fuse together, a rule must say.
+/// Fusing across regions needs an explicit rule.
 const EVERYWHERE: &str = "[[defaults.fusion.group]]\nname = \"everywhere\"\nchannels = [\"temp\"]\n";
 
 /// Three regions of three, with fast checkpoints.
@@ -46,7 +46,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
 
     let top = c.json(&["checkpoint", "latest", "--group", "top", "--linearizable"]);
     let before = top["checkpoint"]["index"].as_u64().unwrap();
-    // What the regions' leaders say of their sensors is merged in the global document.
+    // The summaries of the regions' leaders are merged in the global document.
     let estimate = c.until("a global checkpoint fuses the sensors of all regions", || {
         let index = c.json(&["checkpoint", "latest", "--group", "top"])["checkpoint"]["index"].to_string();
         let document = c.ok(&["checkpoint", "export", &index, "--group", "top"]);
@@ -55,7 +55,7 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
         estimates.into_iter().find(|estimate| estimate["quantity"] == "temp" && estimate["n"] == 9)
     });
     assert_eq!(estimate["status"], "ok", "{estimate}");
-    // And anybody can compute it again, of the readings that the regions keep.
+    // The estimates can be recomputed from the readings that the regions keep.
     let verified = c.json(&["checkpoint", "verify", "--group", "top"]);
     assert!(verified["ok"] == true && verified["estimates_checked"].as_u64() > Some(0), "{verified}");
     let dead: Vec<String> = (1..=9).map(|i| format!("gw-{i}")).filter(|id| region_of(id) == home).collect();
@@ -116,7 +116,7 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     let c = three_by_three();
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     let before = c.ledger("gw-1");
-    // What a node of another region holds itself of this one's readings: values, and notes in place of values.
+    // The entries of this region that a node of another region stores: values, and placeholders for them.
     let held = || {
         let (_, body) = crate::alone::ask(&c.apis[3], "GET", "/v1/readings?here=true", &[("Host", &c.apis[3])], "")?;
         let rows = serde_json::from_str::<serde_json::Value>(&body).ok()?["readings"].as_array()?.clone();

@@ -1,4 +1,4 @@
-//! What goes on while a gateway restarts, in order or after `kill -9`.
+//! Clients and sources continue across a gateway's restart, graceful or after `kill -9`.
 
 #![allow(clippy::disallowed_methods, reason = "programs write at their own pace")]
 

@@ -1,4 +1,4 @@
-//! Gateways under a service manager: what it is told, and when it need not start them again.
+//! Gateways under a service manager: status notifications, and exit codes that prevent a restart.
 
 use std::fs;
 use std::os::unix::net::UnixDatagram;
@@ -21,7 +21,7 @@ impl Gateway {
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
     }
 
-    /// Ends it as service managers do.
+    /// Stops the gateway as a service manager would.
     fn stop(&mut self) {
         assert!(Command::new("kill").arg(self.0.id().to_string()).status().unwrap().success());
         assert!(self.0.wait().unwrap().success());
@@ -80,14 +80,14 @@ fn a_service_manager_is_told_what_a_gateway_waits_for_until_it_is_ready() {
     let said = c.fails(4, &["wait", "ready", "--timeout", "0.3", "--node", &addrs[1]]);
     assert!(said.contains("waiting for: gw-2"), "{said}");
 
-    // Nobody listens to what the second one says, and it runs all the same.
+    // The second gateway runs although nothing listens on its notification socket.
     let second = Gateway::start(home, "gw-2");
     let message = heard(&told, "READY=1");
     assert!(message.contains("STATUS=in cluster sensors"), "{message}");
     c.ok(&["wait", "ready", "--node", &addrs[1]]);
     c.ok(&["wait", "ready", "--node", &addrs[3]]);
 
-    // Its own readiness does not hang on the others.
+    // A gateway's readiness does not depend on the others.
     drop(second);
     c.ok(&["wait", "ready", "--node", &addrs[1]]);
     first.stop();

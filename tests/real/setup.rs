@@ -59,7 +59,7 @@ impl Image {
 
     fn stop(&mut self) {
         let Some(mut gateway) = self.gateway.take() else { return };
-        // As service managers do.
+        // Stops the gateway as a service manager would.
         Command::new("kill").arg(gateway.id().to_string()).status().unwrap();
         gateway.wait().unwrap();
     }
@@ -118,7 +118,7 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
     first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
     let printed = first.ok(&["token", "gateway"]);
     let token = printed.trim().rsplit(' ').next().unwrap();
-    // It is let in, and moves once nobody uses its data.
+    // The gateway is admitted, and switches clusters once its data directory is unlocked.
     let (code, said) = image.setup(&["--join", token]);
     assert!(code == Some(1) && said.contains("a gateway runs on"), "{said}");
     image.stop();
@@ -134,7 +134,7 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
         String::from_utf8_lossy(&past.stdout).contains("21.5")
     });
 
-    // The token is used up, and the gateway is in: nothing happens.
+    // The token is used up and the gateway has joined, so nothing changes.
     assert_eq!(image.setup(&["--join", token]), (Some(0), String::new()));
 }
 
@@ -187,7 +187,7 @@ fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
     let (code, said) = image.setup(&[]);
     assert!(code == Some(78) && said.contains("nonsense"), "{said}");
 
-    // Who has written a cluster into the file joins others by that file.
+    // `--join` is refused if the file already configures a cluster.
     fs::write(&file, "[node]\nid = \"gw-1\"\n[cluster]\nname = \"mine\"\n[cluster.voters]\nmain = [\"gw-1\"]\n")
         .unwrap();
     let first = Machine::new();

@@ -13,7 +13,7 @@ fn store(c: &Cluster, node: &str) -> String {
     line.split("store=").nth(1).unwrap().split_whitespace().next().unwrap().to_owned()
 }
 
-/// Runs the cluster with gw-3 replaced by a stranger, until its vote has been taken over in order.
+/// Runs the cluster with a new store on gw-3, until the vote has moved to that store.
 fn comes_back_as_a_stranger(c: &Cluster, old: &str) {
     assert_ne!(store(c, "gw-3"), old, "it has forgotten its votes and is somebody else");
     c.until("the leader replaces the old voter by the new one", || {
@@ -104,7 +104,7 @@ fn a_directory_that_cannot_be_used_is_a_clear_error() {
     assert!(said.contains("the path is a file, not a directory"), "{said}");
 }
 
-/// Takes a small disk away at the end, so that its directory can go.
+/// Unmounts a small disk on drop, so that its directory can be deleted.
 struct Unmounted(std::path::PathBuf);
 
 impl Drop for Unmounted {

@@ -1,4 +1,4 @@
-//! Gateways that begin anew while clients go on.
+//! Gateways restart while clients keep sending requests.
 
 #![allow(clippy::disallowed_methods, reason = "real processes take real time")]
 
@@ -54,7 +54,7 @@ fn gateways_that_are_told_to_restart_at_once_do_it_one_after_another() {
         all.map(|one| one.join().unwrap())
     });
     assert_eq!(said.len(), 3);
-    // When each left, and when it was there again: no two spans overlap.
+    // The downtimes of the gateways must not overlap.
     let time = |line: &str| line.split_whitespace().next().unwrap_or_default().to_owned();
     let mut spans: Vec<(String, String)> = ["gw-1", "gw-2", "gw-3"]
         .map(|node| {

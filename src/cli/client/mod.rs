@@ -435,7 +435,7 @@ mod tests {
     use super::*;
     use sensorctl_runtime::task;
 
-    /// Asks a gateway that answers with `answer` for bytes that it may have thrown away.
+    /// Requests possibly pruned bytes from a mock gateway that responds with `answer`.
     async fn ask(answer: &'static str) -> Result<Option<Vec<u8>>, CliError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string();

@@ -106,7 +106,7 @@ mod tests {
     use crate::print::flat;
     use sensorctl_shell::api::model::{CheckpointRow, EstimateRow, NodeStatus, ReadingRow, RegionStatus, SourceStatus};
 
-    /// The fields of a row that has them all.
+    /// The field names of a fully populated row.
     fn of<T: Serialize + DeserializeOwned>(full: &str) -> BTreeSet<String> {
         let row: T = serde_json::from_str(full).unwrap();
         let mut csv = Vec::new();

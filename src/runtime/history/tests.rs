@@ -1,4 +1,4 @@
-//! What was kept is found again, whatever happened to the files meanwhile.
+//! The history on disk survives restarts and damage to its files.
 
 use std::fs;
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ fn open(dir: &TempDir, size_max: u64) -> (History, RecoveredHistory) {
     History::open(Some(dir.path()), &store("gw-1"), size_max, Depth::System)
 }
 
-/// Every ten seconds of an hour a value of each channel of a gateway.
+/// One hour of samples: a value every ten seconds for each channel of a gateway.
 fn hour(node: &str, hour: u64, channels: usize, value: impl Fn(u64) -> f64) -> Series {
     let sample = |n: u64| Sample {
         time: Wall::from_millis(hour * HOUR + n * 10_000),
@@ -76,7 +76,7 @@ fn file(dir: &TempDir, name: &str) -> PathBuf {
     dir.path().join("history").join(name)
 }
 
-/// Changes one bit, `back` bytes before the end of what is not zero.
+/// Flips one bit, `back` bytes before the trailing zeros.
 fn flip(path: &PathBuf, back: usize) {
     let mut bytes = fs::read(path).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -102,7 +102,7 @@ fn tail_and_blocks_survive_a_restart() {
     assert_eq!(found.heads, blocks.iter().map(|block| (block.chain(), block.head())).collect());
     assert_eq!(history.block(&own, 1).as_ref(), Some(&blocks[0]));
     assert_eq!(history.block(&own, 2), None);
-    // The next record takes along what is left.
+    // The next record also carries the remaining segments.
     keep_tail(&history, 15..=15);
     assert_eq!(numbers(&open(&dir, LARGE).1), [11, 12, 13, 14, 15]);
 }
@@ -146,7 +146,7 @@ fn damaged_bytes_of_a_block_are_never_handed_out() {
     let all = history.read(Wall::default(), Wall::from_millis(u64::MAX), &|_, _| true);
     assert_eq!(all.values().map(Vec::len).sum::<usize>(), 2 * 360);
 
-    // A header that was cut short was never promised; one that is damaged before sound ones is set aside.
+    // A truncated last header was never acknowledged. A damaged one before valid headers is set aside.
     flip(&file(&dir, "headers"), 3);
     let (history, found) = open(&dir, LARGE);
     assert_eq!(found.heads[&own].number, 2);
@@ -175,7 +175,7 @@ fn a_full_history_loses_its_oldest_payloads_and_keeps_all_headers() {
     let own = store("gw-1");
     let size_max = 400_000;
     let (history, _) = open(&dir, size_max);
-    // Noise, which takes room.
+    // Noise compresses badly, so it fills the history.
     let noise = |hour: u64| move |n: u64| ((n + hour) * 7919 % 1009) as f64 / 8.0;
     for number in 1..=200 {
         keep_block(&history, &block(&own, number, number, &hour("gw-1", number, 10, noise(number))));
@@ -244,7 +244,7 @@ fn sums_are_those_of_all_samples_also_of_late_ones() {
     };
     let now = Wall::from_millis(31 * 24 * HOUR);
     let mut made = Vec::new();
-    // The third comes late, and says something else of half of its times.
+    // The third block is late, and has different values for half of its timestamps.
     for (hour_of, value) in [(30, 1.0), (31, 2.0), (30, 5.0), (60, 3.0)] {
         let samples = hour("gw-1", hour_of, 2, |n| value + (n % 2) as f64 / 8.0);
         let mut past = keep(None, Some(block(&own, 0, hour_of, &samples)));
@@ -260,7 +260,7 @@ fn sums_are_those_of_all_samples_also_of_late_ones() {
     let all = history.rows(hours(Kind::Hour, 0, 100), &question(&none));
     let values = all.values().next().unwrap().iter().map(|row| row.values.as_ref().unwrap().min);
     assert_eq!(values.collect::<Vec<_>>(), [5.0, 2.0, 3.0]);
-    // What is in no block yet counts at once.
+    // Unsealed samples are included immediately.
     let fresh = hour("gw-1", 31, 2, |_| 9.0);
     let all = history.rows(hours(Kind::Hour, 31, 32), &question(&fresh));
     assert!(all.values().flatten().all(|row| row.values.as_ref().unwrap().count == 360));

@@ -12,7 +12,7 @@ use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 use sensorctl_core::view::{Liveness, View};
 
-/// Long enough for a slow machine; nothing below waits for it when all is well.
+/// Generous for slow machines; a passing test never waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Running {
@@ -25,7 +25,7 @@ async fn cluster(names: &[&str]) -> Vec<Running> {
     cluster_on(names, |_| (true, None)).await
 }
 
-/// The same, on their ports or not, and on a net within the process or not.
+/// Like [`cluster`], with a choice of TCP and in-memory transports.
 async fn cluster_on(names: &[&str], on: impl Fn(&str) -> (bool, Option<MemoryNet>)) -> Vec<Running> {
     let mut listeners = Vec::new();
     for _ in names {
@@ -92,14 +92,14 @@ async fn why_an_address_cannot_be_reached_is_told() {
 #[tokio::test]
 async fn nodes_of_one_process_are_linked_in_memory_and_with_others_over_tcp() {
     let net = MemoryNet::beside_tcp();
-    // Only in memory the first reaches the second, and only on its port the third.
+    // The first node reaches the second only in memory, and the third only over TCP.
     let on = |name: &str| (name != "gw-2", (name != "gw-3").then(|| net.clone()));
     let nodes = cluster_on(&["gw-1", "gw-2", "gw-3"], on).await;
     let all = |view: &View| view.members.iter().filter(|member| member.liveness == Liveness::Alive).count() == 3;
     for node in &nodes {
         until(&node.handle, |view| committed(view, 1) && all(view)).await;
     }
-    // Whoever has gone from the memory and from the network is refused on both.
+    // Dials to a stopped node are refused on both transports.
     nodes[1].handle.stop().await;
     until(&nodes[0].handle, |view| !all(view)).await;
     for node in nodes {
@@ -153,7 +153,7 @@ async fn a_newcomer_with_a_token_is_let_in_once_and_told_all_that_it_needs() {
     task.await.unwrap().unwrap();
 }
 
-/// Looks at a node until `done` holds.
+/// Polls a node until `done` holds.
 async fn until(node: &NodeHandle, done: impl Fn(&View) -> bool) -> View {
     let look = async {
         loop {
@@ -173,7 +173,7 @@ fn committed(view: &View, index: u64) -> bool {
 
 #[tokio::test]
 async fn a_checkpoint_of_so_many_readings_that_it_is_made_beside_its_node_is_committed_and_searched() {
-    // Several times what is computed at once, to be made and to be searched.
+    // Enough readings that the body is built and searched in the background.
     const READINGS: usize = 5_000;
     let nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
     until(&nodes[0].handle, |view| committed(view, 1)).await;
@@ -188,7 +188,7 @@ async fn a_checkpoint_of_so_many_readings_that_it_is_made_beside_its_node_is_com
     let readings = |view: &View| view.group.checkpoint.as_ref().map(|checkpoint| checkpoint.counts.readings);
     for node in nodes {
         until(&node.handle, |view| readings(view) == Some(3 * READINGS as u64)).await;
-        // Whatever is being made meanwhile is made in vain.
+        // Any checkpoint being built meanwhile is discarded.
         node.handle.stop().await;
         assert_eq!(node.task.await.unwrap().unwrap(), StopReason::Left);
     }

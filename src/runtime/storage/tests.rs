@@ -98,7 +98,7 @@ fn a_corrupt_hard_state_is_set_aside_and_the_node_is_somebody_else() {
     write(&first.storage, founding());
     let id = first.identity.id;
     drop(first);
-    // What the journal says is now in the store's own file.
+    // The journal has now been applied to the store file.
     let first = Storage::open(dir.path()).unwrap();
     let mut sealed = tables::seal(&HardState::new(genesis().hash()));
     *sealed.last_mut().unwrap() ^= 1;
@@ -223,7 +223,7 @@ fn ledgers_documents_and_bodies_are_read_alike_from_disk_and_memory() {
     }
 }
 
-/// What the disk holds of a store that is open: all that a killed process leaves.
+/// Copies the files of an open store, as a killed process would leave them.
 fn as_killed(dir: &std::path::Path) -> tempfile::TempDir {
     let copy = tempfile::tempdir().unwrap();
     for file in ["store.redb", "store.redb.journal"] {
@@ -272,7 +272,7 @@ fn a_store_without_its_journal_is_set_aside() {
     assert!(why.contains("journal") && again.identity.fresh, "{why}");
 }
 
-/// A mark, by its second.
+/// A clock watermark at this second.
 fn at(second: u64) -> Hlc {
     Hlc::new(Wall::from_millis(1_700_000_000_000 + second * 1000), 0)
 }

@@ -53,7 +53,7 @@ mod tests {
 
     use super::*;
 
-    /// A port that answers nobody: its queue of connections is full. Keep what is returned.
+    /// A port that never answers because its backlog is full. The caller must keep the result alive.
     async fn silent() -> (SocketAddr, TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -18,7 +18,7 @@ use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
 use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 
-/// Long enough for a slow machine; nothing below waits for it when all is well.
+/// Generous for slow machines; a passing test never waits this long.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FRAME_MAX: usize = 16 * 1024 * 1024;
 
@@ -32,12 +32,12 @@ enum SinkEvent {
     Dialed(Result<(), String>),
 }
 
-/// A gateway that only listens and remembers.
+/// A sink that records its events.
 struct Ears {
     keyring: Option<Arc<Keyring>>,
     heard: mpsc::UnboundedSender<SinkEvent>,
     next: AtomicU64,
-    /// The token with which it lets in whoever has it.
+    /// The join token that it accepts.
     token: OnceLock<Hash>,
 }
 
@@ -148,7 +148,7 @@ impl Gateway {
         dial(other.addr.clone(), self.ears.clone());
     }
 
-    /// The next thing heard that `wanted` makes something of.
+    /// The next event for which `wanted` returns a value.
     async fn hear<T>(&self, mut wanted: impl FnMut(SinkEvent) -> Option<T>) -> T {
         let mut heard = self.heard.lock().await;
         let wait = async {
@@ -169,7 +169,7 @@ impl Gateway {
         self.hear(|heard| if let SinkEvent::Message(message) = heard { Some(message) } else { None }).await
     }
 
-    /// Why its dial came to nothing.
+    /// The error of the next failed dial.
     async fn why(&self) -> String {
         self.hear(|heard| if let SinkEvent::Dialed(Err(why)) = heard { Some(why) } else { None }).await
     }
@@ -229,7 +229,7 @@ async fn an_open_cluster_takes_plain_frames_and_tls() {
         assert_eq!((key, to.up().await.1), (None, None));
         assert!(to.message().await == message(5));
     }
-    // Somebody who has heard already that the cluster is closed.
+    // A peer that already knows that the cluster is closed.
     let ahead = keyring();
     ahead.set(Arc::new(
         [member(ahead.key(), "gw-3"), member(open.ears.keyring().unwrap().key(), "gw-1")].into_iter().collect(),
@@ -268,7 +268,7 @@ async fn a_dial_that_meets_the_wrong_one_says_so() {
     assert!(a.why().await.contains("its key is not on the roster"));
     a.hear(|heard| matches!(heard, SinkEvent::DialFailed).then_some(())).await;
 
-    // It was removed, and has not heard of it.
+    // A gateway that does not know yet that it was removed.
     a.ears.keyring().unwrap().set(Arc::new([member(a_key, "gw-0")].into_iter().collect()));
     removed.dial(&a);
     assert!(removed.why().await.contains("does not know the key of this one"));

@@ -131,13 +131,13 @@ mod tests {
         (1..=count).map(header).collect()
     }
 
-    /// Blocks that checkpoints of the same number name.
+    /// Each of these blocks is referenced by the checkpoint with the same number.
     fn named(headers: &[Header], numbers: &[u64]) -> BTreeMap<u64, Vec<(Hash, Naming)>> {
         let by = |index| Naming { index, hash: String::new(), taken_at: String::new() };
         numbers.iter().map(|n| (*n, vec![(headers[*n as usize - 1].id(), by(*n))])).collect()
     }
 
-    /// Of each block its number and the checkpoint that proves it, and the broken ones.
+    /// Returns each block's number with the checkpoint that proves it, and the broken blocks.
     fn proved(headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> (Vec<(u64, Option<u64>)>, Vec<u64>) {
         let Proof { blocks, broken } = prove(&chain(), headers, named);
         let blocks = blocks.iter().map(|(header, by)| (header.number, by.as_ref().map(|by| by.index))).collect();

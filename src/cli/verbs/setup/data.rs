@@ -269,7 +269,7 @@ mod tests {
         for name in [KEY, "roster.json", TOLD] {
             write(&nursery(name), "new");
         }
-        // As if it had ended after the key.
+        // Simulate a crash after the key was moved.
         move_over(dir).unwrap();
         for name in ["roster.json", TOLD] {
             fs::create_dir_all(dir.join(JOINING)).unwrap();
