@@ -229,7 +229,10 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
         });
         eprintln!("{:>9.0}/s {}", job.plan.ramp.to, why.as_deref().unwrap_or("holds"));
         search.tried(why.is_none());
-        let Some(rate) = search.next().filter(|_| !report.interrupted) else { break };
+        if report.interrupted {
+            break;
+        }
+        let Some(rate) = search.next() else { break };
         job.plan.ramp = Ramp { from: rate, to: rate };
         job.base += 1 << 32;
         (ran, report) = one(&args, &status, &job, &stop).await?;

@@ -133,7 +133,7 @@ impl Contents {
             // Of a released version, which deletes files only when the history is full.
             let bytes = index.bytes() + missing.iter().map(|(_, (_, spot))| u64::from(spot.length)).sum::<u64>();
             let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
-            let gone: BTreeSet<u32> = gone.filter(|_| bytes > size_max).collect();
+            let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };
             if !gone.is_empty() {
                 // If this fails, the next start reaches the same result.
                 let _ = damage::note_thinned(folder, gone.iter().copied());

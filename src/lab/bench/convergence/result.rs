@@ -220,7 +220,7 @@ pub const FIGURES: &[Figure<Run>] = &[
     number("bytes", 0, |run| Some(run.bytes_per_node_update).filter(|bytes| *bytes > 0.0)),
     time("cpu_us", |run| run.cpu_us_per_node_update),
     memory("rss_kib", |run| us(run.rss_per_node_kib?)),
-    number("missed", 0, |run| us(run.missed_sends).filter(|_| run.live.is_none())),
+    number("missed", 0, |run| if run.live.is_none() { us(run.missed_sends) } else { None }),
 ];
 
 fn us(value: u64) -> Option<f64> {
