@@ -14,16 +14,41 @@ use serde::{Deserialize, Serialize};
 use sensorctl_core::id::{Hash, RegionId};
 use sensorctl_core::keeping::{Block, Keep, TailPosition};
 use sensorctl_core::ledger::body::Body;
-use sensorctl_core::ledger::document::{DOCUMENT_BYTES_MAX, Document};
+use sensorctl_core::ledger::document::{DOCUMENT_BYTES_MAX, Document, DocumentError};
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::series::Header;
 use sensorctl_shell::api::fleet::RosterBackup;
+
+/// Why a backup cannot be read or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("it cannot be read: {0}")]
+    Io(io::Error),
+    #[error("{0}")]
+    Document(DocumentError),
+    #[error("its readings hash to {}, not to {}", found.short(), expected.short())]
+    BodyMismatch { found: Hash, expected: Hash },
+    #[error("line {0} is too long")]
+    LineTooLong(u64),
+    #[error("line {number} is damaged: {why}")]
+    DamagedLine { number: u64, why: String },
+    #[error("its checkpoint references no readings")]
+    NoBody,
+    #[error("it does not begin with a checkpoint")]
+    NoCheckpoint,
+    #[error("lines of its history are missing or changed")]
+    HistoryAltered,
+    #[error("its history is cut short")]
+    Truncated,
+    #[error("{0}")]
+    Restore(String),
+}
 
 /// Parses a checkpoint's document, and its readings if they follow it.
 ///
 /// # Errors
 /// What is damaged.
-pub fn read(text: &str) -> Result<(Document, Option<Body>), String> {
+pub fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
     let (first, readings) = text.split_once('\n').unwrap_or((text, ""));
     if text.ends_with('\n')
         && readings.is_empty()
@@ -34,14 +59,14 @@ pub fn read(text: &str) -> Result<(Document, Option<Body>), String> {
     }
     // An exported document may have been laid out by hand or by another program.
     if readings.trim().is_empty() || first.trim() == "{" {
-        return Document::parse(text).map(|document| (document, None)).map_err(|error| error.to_string());
+        return Document::parse(text).map(|document| (document, None)).map_err(BackupError::Document);
     }
-    let document = Document::parse(first).map_err(|error| error.to_string())?;
+    let document = Document::parse(first).map_err(BackupError::Document)?;
     let found = Hash::of(readings.as_bytes());
     match document.header().body {
         Some(body) if body == found => Ok((document, Some(Body::of_text(readings.as_bytes())))),
-        Some(body) => Err(format!("its readings hash to {}, not to {}", found.short(), body.short())),
-        None => Err("its checkpoint references no readings".to_owned()),
+        Some(body) => Err(BackupError::BodyMismatch { found, expected: body }),
+        None => Err(BackupError::NoBody),
     }
 }
 
@@ -133,9 +158,8 @@ pub(crate) struct Contents {
 pub(crate) fn read_file(
     path: &Path,
     mut keep: impl FnMut(Option<&RegionId>, Keep) -> Result<(), String>,
-) -> Result<Contents, String> {
-    let unreadable = |error: io::Error| format!("it cannot be read: {error}");
-    let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
+) -> Result<Contents, BackupError> {
+    let mut file = BufReader::new(File::open(path).map_err(BackupError::Io)?);
     let mut contents = Contents::default();
     let mut line = String::new();
     // Until a whole document was read, this may be any file.
@@ -145,20 +169,20 @@ pub(crate) fn read_file(
     for number in 1.. {
         line.clear();
         let limit = if is_backup { LINE_BYTES_MAX } else { DOCUMENT_BYTES_MAX as u64 + 2 };
-        match file.by_ref().take(limit).read_line(&mut line).map_err(unreadable)? as u64 {
+        match file.by_ref().take(limit).read_line(&mut line).map_err(BackupError::Io)? as u64 {
             0 => break,
-            read if read == limit => return Err(format!("line {number} is too long")),
+            read if read == limit => return Err(BackupError::LineTooLong(number)),
             _ => {}
         }
         is_backup |= number == 1 && Document::parse(line.trim_end()).is_ok();
         if !line.starts_with(HISTORY) {
             contents.checkpoint.push_str(&line);
             if !is_backup && contents.checkpoint.len() > DOCUMENT_BYTES_MAX {
-                return Err("it does not begin with a checkpoint".to_owned());
+                return Err(BackupError::NoCheckpoint);
             }
             continue;
         }
-        let damaged = |why: &dyn std::fmt::Display| format!("line {number} is damaged: {why}");
+        let damaged = |why: &dyn std::fmt::Display| BackupError::DamagedLine { number, why: why.to_string() };
         is_whole = false;
         match serde_json::from_str(&line).map_err(|error| damaged(&error))? {
             Line::Block { header, payload } => {
@@ -170,17 +194,20 @@ pub(crate) fn read_file(
                 keep(
                     contents.regions.last(),
                     Keep::Block(Block { header, covers: TailPosition::default(), payload }.into()),
-                )?;
+                )
+                .map_err(BackupError::Restore)?;
             }
-            Line::Tail(HistoryReturn { chain, pieces }) => keep(contents.regions.last(), Keep::Copy { chain, pieces })?,
+            Line::Tail(HistoryReturn { chain, pieces }) => {
+                keep(contents.regions.last(), Keep::Copy { chain, pieces }).map_err(BackupError::Restore)?
+            }
             Line::Roster(roster) => contents.roster = Some(roster),
             Line::Region { name } => contents.regions.push(name),
             Line::End { sum: written } if written == sum => is_whole = true,
-            Line::End { .. } => return Err("lines of its history are missing or changed".to_owned()),
+            Line::End { .. } => return Err(BackupError::HistoryAltered),
         }
         sum = chained(sum, line.trim_end());
     }
-    if is_whole { Ok(contents) } else { Err("its history is cut short".to_owned()) }
+    if is_whole { Ok(contents) } else { Err(BackupError::Truncated) }
 }
 
 #[cfg(test)]
@@ -191,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_endless_file_is_refused() {
-        assert_eq!(read_file(Path::new("/dev/zero"), |_, _| Ok(())).unwrap_err(), "line 1 is too long");
+        assert_eq!(read_file(Path::new("/dev/zero"), |_, _| Ok(())).unwrap_err().to_string(), "line 1 is too long");
     }
 
     #[test]
@@ -210,7 +237,7 @@ mod tests {
                 kept.push(item);
                 Ok(())
             };
-            read_file(&path, keep).map(|contents| (contents.checkpoint, kept))
+            read_file(&path, keep).map(|contents| (contents.checkpoint, kept)).map_err(|error| error.to_string())
         };
         assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));

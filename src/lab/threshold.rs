@@ -16,11 +16,20 @@ pub struct Threshold {
     text: String,
 }
 
-impl FromStr for Threshold {
-    type Err = String;
+/// Why a text is not a threshold.
+#[derive(Debug, thiserror::Error)]
+pub enum ThresholdError {
+    #[error("{0:?} is not of the form METRIC<VALUE, for example p99<50ms")]
+    Syntax(String),
+    #[error("unit {unit:?} in {text:?} is none of us, ms, s, %")]
+    Unit { unit: String, text: String },
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let form = || format!("{text:?} is not of the form METRIC<VALUE, for example p99<50ms");
+impl FromStr for Threshold {
+    type Err = ThresholdError;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let form = || ThresholdError::Syntax(text.to_owned());
         let at = text.find(['<', '>']).ok_or_else(form)?;
         let (metric, rest) = text.split_at(at);
         let above = rest.starts_with('>');
@@ -34,7 +43,7 @@ impl FromStr for Threshold {
             "ms" => 1e3,
             "s" => 1e6,
             "%" => 0.01,
-            other => return Err(format!("unit {other:?} in {text:?} is none of us, ms, s, %")),
+            other => return Err(ThresholdError::Unit { unit: other.to_owned(), text: text.to_owned() }),
         };
         let bound = number.parse::<f64>().map_err(|_| form())? * factor;
         let metric = metric.trim().to_owned();
@@ -108,7 +117,7 @@ mod tests {
 
     #[test]
     fn what_is_no_threshold_is_refused_in_words() {
-        let error = |text: &str| text.parse::<Threshold>().unwrap_err();
+        let error = |text: &str| text.parse::<Threshold>().unwrap_err().to_string();
         assert!(error("p99").contains("METRIC<VALUE") && error("<5").contains("METRIC<VALUE"));
         assert!(error("p99<5h").contains("none of us, ms, s"));
         assert!(

@@ -83,6 +83,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
         blocks: 0,
     };
     read(&String::from_utf8_lossy(&bytes))
+        .map_err(|error| error.to_string())
         .and_then(|(document, _)| {
             if document.hash().to_string() == written.hash {
                 Ok(())
@@ -279,7 +280,7 @@ mod tests {
         let first = document(readings);
         let (found, body) = read(&format!("{first}\n{readings}")).unwrap();
         assert_eq!((found.bytes(), body.unwrap().text().unwrap()), (&*first, readings.as_bytes().to_vec()));
-        let damaged = read(&format!("{first}\n{}", readings.replace('2', "3"))).unwrap_err();
+        let damaged = read(&format!("{first}\n{}", readings.replace('2', "3"))).unwrap_err().to_string();
         assert!(damaged.contains("its readings hash to"), "{damaged}");
         assert!(read(&first).unwrap().1.is_none(), "an exported checkpoint has no readings");
         let empty = document("");

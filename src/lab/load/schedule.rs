@@ -1,10 +1,26 @@
 //! The schedule: when each operation is due. It does not depend on the answers to earlier operations (an open loop).
 
 use std::fmt;
+use std::num::ParseFloatError;
 use std::str::FromStr;
 use std::time::Duration;
 
 use sensorctl_core::rng::Rng;
+
+/// Why a text is not a [`Ramp`] or a [`Mix`].
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ParseError {
+    #[error("{0:?} is not FROM..TO")]
+    NotARange(String),
+    #[error("{0:?}: {1}")]
+    Number(String, ParseFloatError),
+    #[error("{0:?} is none of put, get, watch, read")]
+    UnknownKind(String),
+    #[error("{0:?} is not a share")]
+    InvalidShare(String),
+    #[error("all shares are zero")]
+    AllZero,
+}
 
 /// Readings per second over time: constant, or rising in a straight line.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -16,11 +32,11 @@ pub struct Ramp {
 }
 
 impl FromStr for Ramp {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (from, to) = text.split_once("..").ok_or_else(|| format!("{text:?} is not FROM..TO"))?;
-        let rate = |text: &str| text.trim().parse::<f64>().map_err(|error| format!("{text:?}: {error}"));
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (from, to) = text.split_once("..").ok_or_else(|| ParseError::NotARange(text.to_owned()))?;
+        let rate = |text: &str| text.trim().parse::<f64>().map_err(|error| ParseError::Number(text.to_owned(), error));
         Ok(Self { from: rate(from)?, to: rate(to)? })
     }
 }
@@ -87,22 +103,22 @@ impl Kind {
 pub struct Mix(Vec<(Kind, f64)>);
 
 impl FromStr for Mix {
-    type Err = String;
+    type Err = ParseError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
         let part = |part: &str| {
             let (name, share) = part.trim().split_once('=').unwrap_or((part.trim(), "1"));
             let kind = Kind::ALL.into_iter().find(|kind| kind.as_str() == name);
-            let kind = kind.ok_or_else(|| format!("{name:?} is none of put, get, watch, read"))?;
-            let share: f64 = share.parse().map_err(|error| format!("{part:?}: {error}"))?;
-            if share.is_finite() && share >= 0.0 { Ok((kind, share)) } else { Err(format!("{part:?} is not a share")) }
+            let kind = kind.ok_or_else(|| ParseError::UnknownKind(name.to_owned()))?;
+            let share: f64 = share.parse().map_err(|error| ParseError::Number(part.to_owned(), error))?;
+            if share.is_finite() && share >= 0.0 {
+                Ok((kind, share))
+            } else {
+                Err(ParseError::InvalidShare(part.to_owned()))
+            }
         };
-        let parts = text.split(',').map(part).collect::<Result<Vec<_>, String>>()?;
-        if parts.iter().map(|(_, share)| share).sum::<f64>() > 0.0 {
-            Ok(Self(parts))
-        } else {
-            Err("all shares are zero".to_owned())
-        }
+        let parts = text.split(',').map(part).collect::<Result<Vec<_>, Self::Err>>()?;
+        if parts.iter().map(|(_, share)| share).sum::<f64>() > 0.0 { Ok(Self(parts)) } else { Err(ParseError::AllZero) }
     }
 }
 
@@ -224,9 +240,9 @@ mod tests {
         let gets = ops.iter().filter(|op| op.kind == Kind::Get).count();
         assert!((200..300).contains(&gets), "{gets}");
         assert!(
-            "put=0".parse::<Mix>().unwrap_err().contains("zero")
-                && "pull=1".parse::<Mix>().unwrap_err().contains("none of")
+            "put=0".parse::<Mix>().unwrap_err().to_string().contains("zero")
+                && "pull=1".parse::<Mix>().unwrap_err().to_string().contains("none of")
         );
-        assert!("5".parse::<Ramp>().unwrap_err().contains("FROM..TO"));
+        assert!("5".parse::<Ramp>().unwrap_err().to_string().contains("FROM..TO"));
     }
 }

@@ -43,6 +43,17 @@ pub enum IdentityError {
     Damaged { path: PathBuf, why: String },
 }
 
+/// Why a file holds no usable key.
+#[derive(Debug, thiserror::Error)]
+enum KeyError {
+    #[error("it holds no private key")]
+    Missing,
+    #[error("{0}")]
+    Pem(rustls::pki_types::pem::Error),
+    #[error("its key is not a P-256 key")]
+    WrongAlgorithm,
+}
+
 /// A gateway's private P-256 key.
 pub struct Identity {
     pkcs8: PrivatePkcs8KeyDer<'static>,
@@ -98,7 +109,9 @@ impl Identity {
 
     fn read_from(path: PathBuf) -> Result<Option<Self>, IdentityError> {
         match read(&path) {
-            Ok(text) => Self::from_pem(&text).map(Some).map_err(|why| IdentityError::Damaged { path, why }),
+            Ok(text) => {
+                Self::from_pem(&text).map(Some).map_err(|error| IdentityError::Damaged { path, why: error.to_string() })
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(source) => Err(IdentityError::Io { path, done: "read", source }),
         }
@@ -119,20 +132,20 @@ impl Identity {
         Self::from_pkcs8(made.as_ref().to_vec().into()).expect("a generated key is valid")
     }
 
-    fn from_pem(text: &[u8]) -> Result<Self, String> {
+    fn from_pem(text: &[u8]) -> Result<Self, KeyError> {
         let pkcs8 = PrivatePkcs8KeyDer::from_pem_slice(text).map_err(|error| match error {
-            rustls::pki_types::pem::Error::NoItemsFound => "it holds no private key".to_owned(),
-            other => other.to_string(),
+            rustls::pki_types::pem::Error::NoItemsFound => KeyError::Missing,
+            other => KeyError::Pem(other),
         })?;
         Self::from_pkcs8(pkcs8)
     }
 
-    fn from_pkcs8(pkcs8: PrivatePkcs8KeyDer<'static>) -> Result<Self, String> {
+    fn from_pkcs8(pkcs8: PrivatePkcs8KeyDer<'static>) -> Result<Self, KeyError> {
         let key = PrivateKeyDer::Pkcs8(pkcs8.clone_key());
-        let signing = any_ecdsa_type(&key).map_err(|_| "its key is not a P-256 key".to_owned())?;
+        let signing = any_ecdsa_type(&key).map_err(|_| KeyError::WrongAlgorithm)?;
         let p256 = signing.choose_scheme(&[rustls::SignatureScheme::ECDSA_NISTP256_SHA256]);
         if signing.algorithm() != SignatureAlgorithm::ECDSA || p256.is_none() {
-            return Err("its key is not a P-256 key".to_owned());
+            return Err(KeyError::WrongAlgorithm);
         }
         let public = signing.public_key().expect("an ECDSA key has a public key").to_vec();
         let key = Hash::of(&public);

@@ -57,6 +57,19 @@ enum Come {
     Newcomer(Box<TlsStream<TcpStream>>, Request),
 }
 
+/// Why a peer was refused during its handshake.
+#[derive(Debug, thiserror::Error)]
+enum HandshakeError {
+    #[error("it speaks no TLS, and this cluster is closed")]
+    NoTls,
+    #[error("its key is not on the roster")]
+    UnknownKey,
+    #[error("it has sent too many wrong tokens")]
+    TooManyWrongTokens,
+    #[error("{0}")]
+    Io(#[from] io::Error),
+}
+
 impl<S: Sink> PeerPort<S> {
     pub fn new(sink: Arc<S>) -> Self {
         let keys = sink.keyring().map(|keyring| Keys {
@@ -126,7 +139,7 @@ impl<S: Sink> PeerPort<S> {
                     self.refuse(from, "it has no valid token");
                 }
             }
-            Ok(Err(why)) => self.refuse(from, &why),
+            Ok(Err(error)) => self.refuse(from, &error.to_string()),
             Err(_) => self.refuse(from, "its handshake took longer than 5 s"),
         }
     }
@@ -143,12 +156,11 @@ impl Keys {
     }
 
     /// Performs the handshake and reads a join request, if any.
-    async fn greet(&self, stream: TcpStream, origin: Origin) -> Result<Come, String> {
-        let words = |error: io::Error| error.to_string();
-        if !speaks_tls(&stream).await.map_err(words)? {
-            return Err("it speaks no TLS, and this cluster is closed".to_owned());
+    async fn greet(&self, stream: TcpStream, origin: Origin) -> Result<Come, HandshakeError> {
+        if !speaks_tls(&stream).await? {
+            return Err(HandshakeError::NoTls);
         }
-        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(words)?;
+        let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let is_newcomer = hello.client_hello().alpn().is_some_and(|mut spoken| spoken.any(|one| one == tls::NEWCOMERS));
         let config = if is_newcomer { &self.newcomers } else { &self.members };
         let mut stream = match hello.into_stream(config.clone()).into_fallible().await {
@@ -156,16 +168,16 @@ impl Keys {
             Err((error, stream)) => {
                 linger(stream).await;
                 let is_stranger = tls::is_stranger(&error);
-                return Err(if is_stranger { "its key is not on the roster".to_owned() } else { words(error) });
+                return Err(if is_stranger { HandshakeError::UnknownKey } else { error.into() });
             }
         };
         if !is_newcomer {
             return Ok(Come::Member(stream));
         }
         if self.wrong.is_too_many(origin, Instant::now()) {
-            return Err("it has sent too many wrong tokens".to_owned());
+            return Err(HandshakeError::TooManyWrongTokens);
         }
-        let request = join::request(&mut stream).await.map_err(words)?;
+        let request = join::request(&mut stream).await?;
         Ok(Come::Newcomer(stream, request))
     }
 }
