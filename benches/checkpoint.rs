@@ -34,8 +34,8 @@ fn readings(changed: u64) -> Vec<(Key, Entry)> {
     (0..READINGS).map(one).collect()
 }
 
-fn name(of: &str, n: u64) -> NodeId {
-    NodeId::new(&format!("{of}-{n:04}")).expect("a node id")
+fn name(prefix: &str, n: u64) -> NodeId {
+    NodeId::new(&format!("{prefix}-{n:04}")).expect("a node id")
 }
 
 fn refs(readings: &[(Key, Entry)]) -> impl Iterator<Item = (KeyRef<'_>, &Entry)> {

@@ -71,7 +71,7 @@ fn handle(node: &mut Node, event: Event, now: Now, fx: &mut Vec<Effect>) {
     }
 }
 
-fn hearing(c: &mut Criterion) {
+fn follower_step(c: &mut Criterion) {
     let mut now = Now { mono: Mono::from_micros(1_000_000), wall: Wall::from_millis(1_700_000_000_000) };
     let mut node = voter(now);
     let mut round = 0;
@@ -96,5 +96,5 @@ fn hearing(c: &mut Criterion) {
     assert_eq!(node.group().and_then(|group| group.leader().cloned()), Some(name(1)), "it follows whom it hears");
 }
 
-criterion_group!(benches, hearing);
+criterion_group!(benches, follower_step);
 criterion_main!(benches);

@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 const HANDSHAKES: usize = 1_000;
 const LINKS: usize = 200;
 
-enum Heard {
+enum LinkEvent {
     Up(LinkHandle),
     Frame(Instant),
     Down,
@@ -41,20 +41,20 @@ enum Heard {
 /// One end of a link, which reports what it receives.
 struct End {
     keyring: Option<Arc<Keyring>>,
-    heard: mpsc::UnboundedSender<Heard>,
+    events: mpsc::UnboundedSender<LinkEvent>,
     next: AtomicU64,
 }
 
 impl Sink for End {
     async fn up(&self, handle: LinkHandle, _: Option<Addr>, _: Option<Hash>) {
-        let _ = self.heard.send(Heard::Up(handle));
+        let _ = self.events.send(LinkEvent::Up(handle));
     }
 
     async fn event(&self, event: Event) {
         let now = now();
         let _ = match event {
-            Event::Received { .. } => self.heard.send(Heard::Frame(now)),
-            Event::LinkDown { .. } => self.heard.send(Heard::Down),
+            Event::Received { .. } => self.events.send(LinkEvent::Frame(now)),
+            Event::LinkDown { .. } => self.events.send(LinkEvent::Down),
             Event::LinkReady { .. } => Ok(()),
             other => panic!("{other:?}"),
         };
@@ -98,37 +98,37 @@ impl Sink for End {
 /// Two gateways, of which one dials the other.
 struct Pair {
     near: Arc<End>,
-    near_heard: Mutex<mpsc::UnboundedReceiver<Heard>>,
-    far_heard: Mutex<mpsc::UnboundedReceiver<Heard>>,
+    near_events: Mutex<mpsc::UnboundedReceiver<LinkEvent>>,
+    far_events: Mutex<mpsc::UnboundedReceiver<LinkEvent>>,
     addr: Addr,
 }
 
 impl Pair {
     async fn new(keyrings: [Option<Arc<Keyring>>; 2]) -> Self {
-        let [(near, near_heard), (far, far_heard)] = keyrings.map(|keyring| {
-            let (tell, heard) = mpsc::unbounded_channel();
-            (Arc::new(End { keyring, heard: tell, next: AtomicU64::new(1) }), Mutex::new(heard))
+        let [(near, near_events), (far, far_events)] = keyrings.map(|keyring| {
+            let (sender, events) = mpsc::unbounded_channel();
+            (Arc::new(End { keyring, events: sender, next: AtomicU64::new(1) }), Mutex::new(events))
         });
         let listener = listen("peer", "127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string().into();
         tokio::spawn(serve(listener.into(), far));
-        Self { near, near_heard, far_heard, addr }
+        Self { near, near_events, far_events, addr }
     }
 
     /// A link over which a first frame has passed each way.
     async fn link(&self, bytes: &[u8]) -> LinkHandle {
         dial(self.addr.clone(), self.near.clone());
-        let Some(Heard::Up(link)) = self.near_heard.lock().await.recv().await else { panic!("no link") };
+        let Some(LinkEvent::Up(link)) = self.near_events.lock().await.recv().await else { panic!("no link") };
         link.send(bytes, false);
-        let mut heard = self.far_heard.lock().await;
+        let mut events = self.far_events.lock().await;
         loop {
-            match heard.recv().await.expect("the other end runs") {
-                Heard::Up(back) => _ = back.send(bytes, false),
-                Heard::Frame(_) => break,
-                Heard::Down => {}
+            match events.recv().await.expect("the other end runs") {
+                LinkEvent::Up(back) => _ = back.send(bytes, false),
+                LinkEvent::Frame(_) => break,
+                LinkEvent::Down => {}
             }
         }
-        let Some(Heard::Frame(_)) = self.near_heard.lock().await.recv().await else { panic!("no answer") };
+        let Some(LinkEvent::Frame(_)) = self.near_events.lock().await.recv().await else { panic!("no answer") };
         link
     }
 
@@ -136,11 +136,11 @@ impl Pair {
     async fn pass(&self, link: &LinkHandle, bytes: &[u8]) -> Duration {
         let start = now();
         link.send(bytes, false);
-        let mut heard = self.far_heard.lock().await;
+        let mut events = self.far_events.lock().await;
         loop {
-            match heard.recv().await.expect("the other end runs") {
-                Heard::Frame(at) => return at - start,
-                Heard::Up(_) | Heard::Down => {}
+            match events.recv().await.expect("the other end runs") {
+                LinkEvent::Frame(at) => return at - start,
+                LinkEvent::Up(_) | LinkEvent::Down => {}
             }
         }
     }
@@ -150,7 +150,7 @@ impl Pair {
         let start = processor_time();
         for _ in 0..HANDSHAKES {
             self.link(bytes).await.hang_up();
-            let Some(Heard::Down) = self.near_heard.lock().await.recv().await else { panic!("it does not end") };
+            let Some(LinkEvent::Down) = self.near_events.lock().await.recv().await else { panic!("it does not end") };
         }
         (processor_time() - start).as_secs_f64() * 1e6 / HANDSHAKES as f64
     }

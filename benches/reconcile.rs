@@ -65,9 +65,9 @@ fn symbols(sketches: &[Sketch; 2], stale: usize) -> Cost {
     if stale == 0 {
         return Cost { bytes: envelope + 50, trips: 1 };
     }
-    let mut asked = 0;
+    let mut requested = 0;
     loop {
-        let run = if asked == 0 { Run::of(&theirs, 32, 224) } else { Run::of(&theirs, asked, 0) };
+        let run = if requested == 0 { Run::of(&theirs, 32, 224) } else { Run::of(&theirs, requested, 0) };
         let (symbols, counts) = run.encode(ENTRIES);
         cost.bytes += envelope + base64(symbols.len()) + base64(counts.len());
         let n = run.symbols.len();
@@ -78,7 +78,7 @@ fn symbols(sketches: &[Sketch; 2], stale: usize) -> Cost {
             return cost;
         }
         let guess = sketch::distance(&ours, &run.all_counts()) * 6 / 5;
-        asked = sketch::symbols_for(guess).max(if asked == 0 { 0 } else { 2 * n });
+        requested = sketch::symbols_for(guess).max(if requested == 0 { 0 } else { 2 * n });
         cost.bytes += envelope;
         cost.trips += 1;
     }

@@ -26,7 +26,7 @@ fn sample(time: u64, value: f64, unit: &str) -> Sample {
 }
 
 /// An hour of channels that are read together, every `every_ms`: a slow wave, a walk, and noise of 0.1, in hundredths.
-fn made(channels: usize, every_ms: usize) -> Series {
+fn synthetic(channels: usize, every_ms: usize) -> Series {
     let mut rng = Rng::new(1);
     let mut noise = move || (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0;
     let mut channel = |n: usize| {
@@ -99,7 +99,7 @@ fn speed(c: &mut Criterion, name: &str, block: &Series) {
 }
 
 fn main() {
-    let (few, many) = (made(20, 1000), made(1000, 10_000));
+    let (few, many) = (synthetic(20, 1000), synthetic(1000, 10_000));
     let recording = std::env::var_os("SENSORCTL_DATA").map(|folder| PathBuf::from(folder).join(RECORDING));
     let office = recording.filter(|path| path.is_file()).map(office);
     sizes("20 channels each second, two decimals", std::slice::from_ref(&few));

@@ -108,8 +108,8 @@ fn merging(c: &mut Criterion) {
         );
     });
     let keyed = entry(77, 100, 0);
-    let held = Entry { value: keyed.value.clone(), stamp: keyed.stamp, scope: keyed.scope };
-    group.bench_function("fingerprint", |b| b.iter(|| fingerprint(black_box(&keyed.origin), &keyed.channel, &held)));
+    let stored = Entry { value: keyed.value.clone(), stamp: keyed.stamp, scope: keyed.scope };
+    group.bench_function("fingerprint", |b| b.iter(|| fingerprint(black_box(&keyed.origin), &keyed.channel, &stored)));
     let mut sketch = Sketch::default();
     sketch.grow(8192, (0..100_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     let mut fingerprint = 1u64;

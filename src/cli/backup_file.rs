@@ -165,7 +165,7 @@ pub(crate) fn read_file(
     // Until a whole document was read, this may be any file.
     let mut is_backup = false;
     let mut sum = Hash::of(&[]);
-    let mut is_whole = true;
+    let mut is_complete = true;
     for number in 1.. {
         line.clear();
         let limit = if is_backup { LINE_BYTES_MAX } else { DOCUMENT_BYTES_MAX as u64 + 2 };
@@ -183,7 +183,7 @@ pub(crate) fn read_file(
             continue;
         }
         let damaged = |why: &dyn std::fmt::Display| BackupError::DamagedLine { number, why: why.to_string() };
-        is_whole = false;
+        is_complete = false;
         match serde_json::from_str(&line).map_err(|error| damaged(&error))? {
             Line::Block { header, payload } => {
                 let payload = payload.map(|text| BASE64.decode(text.as_bytes())).transpose();
@@ -202,12 +202,12 @@ pub(crate) fn read_file(
             }
             Line::Roster(roster) => contents.roster = Some(roster),
             Line::Region { name } => contents.regions.push(name),
-            Line::End { sum: written } if written == sum => is_whole = true,
+            Line::End { sum: written } if written == sum => is_complete = true,
             Line::End { .. } => return Err(BackupError::HistoryAltered),
         }
         sum = chained(sum, line.trim_end());
     }
-    if is_whole { Ok(contents) } else { Err(BackupError::Truncated) }
+    if is_complete { Ok(contents) } else { Err(BackupError::Truncated) }
 }
 
 #[cfg(test)]
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_comes_back_whole_or_is_refused() {
+    fn a_history_round_trips_and_damage_is_refused() {
         let chain = Voter { node: "gw-1".parse().unwrap(), store: StoreId(1) };
         let pieces = vec![Segment { place: TailPosition::default(), samples: vec![1, 2, 3] }.into()];
         let mut bytes = b"{}\n".to_vec();
@@ -231,13 +231,13 @@ mod tests {
         writer.finish().unwrap();
         let (text, dir) = (String::from_utf8(bytes).unwrap(), tempfile::tempdir().unwrap());
         let read = |text: &str| {
-            let (path, mut kept) = (dir.path().join("backup"), Vec::new());
+            let (path, mut items) = (dir.path().join("backup"), Vec::new());
             std::fs::write(&path, text).unwrap();
             let keep = |_: Option<&RegionId>, item| {
-                kept.push(item);
+                items.push(item);
                 Ok(())
             };
-            read_file(&path, keep).map(|contents| (contents.checkpoint, kept)).map_err(|error| error.to_string())
+            read_file(&path, keep).map(|contents| (contents.checkpoint, items)).map_err(|error| error.to_string())
         };
         assert_eq!(read(&text), Ok(("{}\n".to_owned(), vec![Keep::Copy { chain, pieces }])));
         assert!(read(&text.replace("AQID", "AQIE")).unwrap_err().contains("changed"));

@@ -15,27 +15,27 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Gateway names, from the local cluster or else from a remote gateway.
 pub fn gateways(current: &OsStr) -> Vec<CompletionCandidate> {
-    let local = Home::find().and_then(|home| home.cluster(&home.meant(context().as_deref())?));
+    let local = Home::find().and_then(|home| home.cluster(&home.selected_cluster(context().as_deref())?));
     let names = match local {
         Ok(cluster) => cluster.nodes.into_iter().map(|node| node.id).collect(),
         Err(_) => ask::<Status>("/v1/status")
             .map(|status| status.nodes.into_iter().map(|node| node.id).collect())
             .unwrap_or_default(),
     };
-    beginning(current, names)
+    with_prefix(current, names)
 }
 
 /// Names of channels that have a reading.
 pub fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
     let readings = ask::<Readings>("/v1/readings").map(|answer| answer.readings).unwrap_or_default();
-    beginning(current, readings.into_iter().map(|reading| reading.channel).collect())
+    with_prefix(current, readings.into_iter().map(|reading| reading.channel).collect())
 }
 
 /// Names of local and remote clusters.
 pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
     let Ok(home) = Home::find() else { return Vec::new() };
     let elsewhere = home.contexts().map(|contexts| contexts.remote.into_keys().collect()).unwrap_or_default();
-    beginning(current, [home.clusters(), elsewhere].concat())
+    with_prefix(current, [home.clusters(), elsewhere].concat())
 }
 
 fn context() -> Option<String> {
@@ -55,7 +55,7 @@ fn ask<T: serde::de::DeserializeOwned>(path: &str) -> Option<T> {
 }
 
 /// The names with the typed prefix, deduplicated.
-fn beginning(typed: &OsStr, mut names: Vec<String>) -> Vec<CompletionCandidate> {
+fn with_prefix(typed: &OsStr, mut names: Vec<String>) -> Vec<CompletionCandidate> {
     let typed = typed.to_string_lossy();
     names.retain(|name| name.starts_with(&*typed) && !name.contains(char::is_control));
     names.sort_unstable();
@@ -68,9 +68,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_proposed_once_if_they_begin_as_typed() {
+    fn completions_match_the_prefix_without_duplicates() {
         let names = ["temp", "lobby/temp", "temp", "tem\x07p", "humidity"].map(str::to_owned).to_vec();
-        let proposed: Vec<_> = beginning(OsStr::new("te"), names).iter().map(|c| c.get_value().to_owned()).collect();
+        let proposed: Vec<_> = with_prefix(OsStr::new("te"), names).iter().map(|c| c.get_value().to_owned()).collect();
         assert_eq!(proposed, ["temp"]);
     }
 }

@@ -11,27 +11,27 @@ use crate::print::output::Format;
 use crate::print::time;
 
 /// Heading of the options that every command takes.
-const FOR_ALL: &str = "Options of all commands";
+const GLOBAL_HEADING: &str = "Options of all commands";
 
 // A doc comment here would become the description in `--help`.
 #[derive(Args)]
 pub struct Global {
     /// Format of the result
-    #[arg(short, long, global = true, value_enum, default_value_t, env = "SENSORCTL_OUTPUT", help_heading = FOR_ALL)]
+    #[arg(short, long, global = true, value_enum, default_value_t, env = "SENSORCTL_OUTPUT", help_heading = GLOBAL_HEADING)]
     output: Format,
     /// The same as -o json
-    #[arg(long, global = true, help_heading = FOR_ALL)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     json: bool,
     /// Gateway to ask: its name in the current cluster, or HOST:PORT of its API
-    #[arg(long, global = true, value_name = "NODE", env = "SENSORCTL_NODE", help_heading = FOR_ALL)]
+    #[arg(long, global = true, value_name = "NODE", env = "SENSORCTL_NODE", help_heading = GLOBAL_HEADING)]
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node: Option<String>,
     /// Cluster to ask instead of the current one (see `sensorctl context`)
-    #[arg(long, global = true, value_name = "NAME", env = "SENSORCTL_CONTEXT", help_heading = FOR_ALL)]
+    #[arg(long, global = true, value_name = "NAME", env = "SENSORCTL_CONTEXT", help_heading = GLOBAL_HEADING)]
     #[arg(add = ArgValueCompleter::new(complete::contexts))]
     context: Option<String>,
     /// Show times in UTC instead of this machine's own time
-    #[arg(long, global = true, help_heading = FOR_ALL)]
+    #[arg(long, global = true, help_heading = GLOBAL_HEADING)]
     utc: bool,
 }
 
@@ -66,12 +66,12 @@ impl Context {
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
         let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
         let by_name = node.filter(|node| !node.contains(':') && !is_here(node)).map(str::to_owned);
-        Ok(client.asking_only(by_name))
+        Ok(client.restricted_to(by_name))
     }
 
     /// Whether the selected cluster is remote, or consists of standalone gateways unknown to this machine's contexts.
     /// `name` is that of a local cluster, if given.
-    pub fn is_elsewhere(&self, name: Option<&str>) -> Result<bool, CliError> {
+    pub fn is_remote(&self, name: Option<&str>) -> Result<bool, CliError> {
         if name.is_some() {
             return Ok(false);
         }
@@ -84,6 +84,6 @@ impl Context {
 
     /// The local cluster selected by `name`, by the context or by default.
     pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
-        self.home.cluster(&self.home.meant(name.or(self.context.as_deref()))?)
+        self.home.cluster(&self.home.selected_cluster(name.or(self.context.as_deref()))?)
     }
 }

@@ -11,7 +11,7 @@ use sensorctl_shell::formats::value::ParsedValue;
 
 /// Replaces the hyphen in `-5,5` and `-5°C` with a minus sign. No option begins with a digit, but the option parser
 /// recognizes only plain negative numbers.
-pub fn not_an_option(argument: OsString) -> OsString {
+pub fn escape_negative_number(argument: OsString) -> OsString {
     match argument.to_str().and_then(|text| Some((text, text.strip_prefix('-')?))) {
         Some((text, rest)) if rest.starts_with(|c: char| c.is_ascii_digit()) && text.parse::<f64>().is_err() => {
             format!("−{rest}").into()
@@ -104,8 +104,11 @@ mod tests {
         }
         assert!(read("1,234").unwrap_err().contains("without a comma"));
         for text in ["NaN", "inf", "-inf", "1e999", "warm"] {
-            let said = read(text).unwrap_err();
-            assert!(said.contains("must be a finite number") && said.contains("--quality bad"), "{text}: {said}");
+            let message = read(text).unwrap_err();
+            assert!(
+                message.contains("must be a finite number") && message.contains("--quality bad"),
+                "{text}: {message}"
+            );
         }
         assert_eq!((number("0,2"), number("0.2 K").is_err()), (Ok(0.2), true));
     }

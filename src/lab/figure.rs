@@ -50,14 +50,14 @@ impl Unit {
 }
 
 /// The value of the figure with this name; `None` if it was not measured.
-pub fn value<T>(figures: &[Figure<T>], name: &str, of: &T) -> Option<f64> {
-    figures.iter().find(|figure| figure.name == name).and_then(|figure| (figure.value)(of))
+pub fn value<T>(figures: &[Figure<T>], name: &str, result: &T) -> Option<f64> {
+    figures.iter().find(|figure| figure.name == name).and_then(|figure| (figure.value)(result))
 }
 
 /// The figure with this name, for people.
-pub fn shown<T>(figures: &[Figure<T>], name: &str, of: &T) -> String {
+pub fn render<T>(figures: &[Figure<T>], name: &str, result: &T) -> String {
     let figure = figures.iter().find(|figure| figure.name == name).expect("the column names a known figure");
-    (figure.value)(of).map_or_else(|| NONE.to_owned(), |value| figure.unit.show(value))
+    (figure.value)(result).map_or_else(|| NONE.to_owned(), |value| figure.unit.show(value))
 }
 
 /// Checks that all thresholds are about figures that are measured.
@@ -76,14 +76,18 @@ pub struct Measured<'a, T> {
     /// The result.
     pub of: &'a T,
     /// Why its figures do not hold, if they do not.
-    pub complaint: Option<String>,
+    pub invalid_reason: Option<String>,
 }
 
 /// Compares all results with all thresholds.
 ///
 /// # Errors
 /// Exit code 5 if a threshold is missed by any result, or cannot be evaluated.
-pub fn judge<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Measured<'_, T>]) -> Result<(), CliError> {
+pub fn check_thresholds<T>(
+    thresholds: &[Threshold],
+    figures: &[Figure<T>],
+    measured: &[Measured<'_, T>],
+) -> Result<(), CliError> {
     verdict(&missed(thresholds, figures, measured))
 }
 
@@ -96,11 +100,11 @@ pub fn missed<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Me
         }
         for result in measured {
             let name = threshold.metric();
-            let why = match (&result.complaint, value(figures, name, result.of)) {
+            let why = match (&result.invalid_reason, value(figures, name, result.of)) {
                 (Some(why), _) => format!("{threshold} is unknown: {why}"),
                 (None, None) => format!("{threshold} was not measured"),
                 (None, Some(value)) if threshold.is_met_by(value) => continue,
-                (None, Some(_)) => format!("{name} is {}, not {threshold}", shown(figures, name, result.of)),
+                (None, Some(_)) => format!("{name} is {}, not {threshold}", render(figures, name, result.of)),
             };
             let colon = if result.setting.is_empty() { "" } else { ": " };
             missed.push(format!("{}{colon}{why}", result.setting));
@@ -118,16 +122,17 @@ mod tests {
 
     #[test]
     fn a_missed_threshold_names_setting_figure_and_unit() {
-        let said = |threshold: &str, complaint: Option<&str>| {
-            let of = &(5807.0, None);
-            let measured = Measured { setting: "N=3".into(), of, complaint: complaint.map(str::to_owned) };
-            judge(&[threshold.parse().unwrap()], FIGURES, &[measured]).err().map(|error| error.message)
+        let text = |threshold: &str, invalid_reason: Option<&str>| {
+            let result = &(5807.0, None);
+            let measured =
+                Measured { setting: "N=3".into(), of: result, invalid_reason: invalid_reason.map(str::to_owned) };
+            check_thresholds(&[threshold.parse().unwrap()], FIGURES, &[measured]).err().map(|error| error.message)
         };
-        assert_eq!(said("p99<6ms", None), None);
-        assert_eq!(said("p99<5ms", None).unwrap(), "N=3: p99 is 5.81 ms, not p99<5ms");
-        assert_eq!(said("ratio<2", None).unwrap(), "N=3: ratio<2 was not measured");
-        assert_eq!(said("p99<6ms", Some("too slow")).unwrap(), "N=3: p99<6ms is unknown: too slow");
-        assert!(judge(&["p99<1".parse().unwrap()], FIGURES, &[]).is_err());
+        assert_eq!(text("p99<6ms", None), None);
+        assert_eq!(text("p99<5ms", None).unwrap(), "N=3: p99 is 5.81 ms, not p99<5ms");
+        assert_eq!(text("ratio<2", None).unwrap(), "N=3: ratio<2 was not measured");
+        assert_eq!(text("p99<6ms", Some("too slow")).unwrap(), "N=3: p99<6ms is unknown: too slow");
+        assert!(check_thresholds(&["p99<1".parse().unwrap()], FIGURES, &[]).is_err());
         assert!(check(&["p98<1".parse().unwrap()], FIGURES).is_err());
     }
 }

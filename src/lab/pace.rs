@@ -20,7 +20,7 @@ pub fn wait_until(due_us: u64) {
 }
 
 /// Asks the system to wake this thread without delay. By default Linux may wait 50 µs, to wake several threads at once.
-pub fn be_punctual() {
+pub fn minimize_timer_slack() {
     let _ = set_current_timer_slack(Some(NonZeroU64::MIN));
 }
 
@@ -30,7 +30,7 @@ pub fn be_punctual() {
 /// If `work` panics.
 pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let paced = move || {
-        be_punctual();
+        minimize_timer_slack();
         work()
     };
     task::spawn_blocking(paced).await.expect("the pacing thread does not panic")

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_threshold_is_refused_in_words() {
+    fn an_invalid_threshold_is_refused_with_a_reason() {
         let error = |text: &str| text.parse::<Threshold>().unwrap_err().to_string();
         assert!(error("p99").contains("METRIC<VALUE") && error("<5").contains("METRIC<VALUE"));
         assert!(error("p99<5h").contains("none of us, ms, s"));

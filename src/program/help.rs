@@ -99,12 +99,12 @@ mod tests {
 
     #[test]
     fn a_verb_of_clusters_is_found_without_its_first_word() {
-        let said = |verb: &str| {
+        let message_for = |verb: &str| {
             let error = Cli::try_parse_from(["sensorctl", verb]).map(|_| ()).unwrap_err();
             with_cluster_verbs(error).to_string()
         };
-        assert!(said("start").contains("'cluster start'"), "{}", said("start"));
-        assert!(said("logs").contains("'cluster logs'"));
-        assert!(said("statu").contains("'status'"));
+        assert!(message_for("start").contains("'cluster start'"), "{}", message_for("start"));
+        assert!(message_for("logs").contains("'cluster logs'"));
+        assert!(message_for("statu").contains("'status'"));
     }
 }

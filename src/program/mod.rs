@@ -48,7 +48,7 @@ pub fn main() -> ExitCode {
     abort_on_panic();
     sensorctl_shell::version::set(VERSION);
     help::answer_completion();
-    let matches = command().try_get_matches_from(std::env::args_os().map(values::not_an_option));
+    let matches = command().try_get_matches_from(std::env::args_os().map(values::escape_negative_number));
     let cli = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     let cli = cli.unwrap_or_else(|error| help::with_cluster_verbs(error).exit());
     match dispatch(cli) {
@@ -83,7 +83,8 @@ mod tests {
     #[test]
     fn a_negative_value_is_no_option() {
         let put = |value: &str| {
-            let line = ["sensorctl", "put", "lobby/temp", value].map(|word| values::not_an_option(word.into()));
+            let line =
+                ["sensorctl", "put", "lobby/temp", value].map(|word| values::escape_negative_number(word.into()));
             Cli::try_parse_from(line).map(|_| ()).map_err(|error| error.to_string())
         };
         for value in ["-5.5", "-5,5", "-5°C", "-1e3"] {

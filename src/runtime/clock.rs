@@ -15,7 +15,7 @@ pub struct Clock {
 }
 
 /// Clock readings this close together count as simultaneous.
-const TOGETHER: Duration = Duration::from_millis(1);
+const SIMULTANEOUS_WITHIN: Duration = Duration::from_millis(1);
 /// Most attempts to read the clocks together.
 const READINGS_MAX: usize = 10;
 
@@ -34,7 +34,7 @@ impl Clock {
         for _ in 0..READINGS_MAX {
             since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let began = std::mem::replace(&mut mono, origin().elapsed());
-            if mono - began < TOGETHER {
+            if mono - began < SIMULTANEOUS_WITHIN {
                 break;
             }
         }

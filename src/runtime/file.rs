@@ -39,7 +39,7 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// # Errors
 /// The error of the operating system. The old file is unchanged, unless only the last sync failed.
 pub fn replace_with(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Result<()> {
-    let temporary = options.temporary.map_or_else(|| beside(path), Path::to_owned);
+    let temporary = options.temporary.map_or_else(|| temporary_path(path), Path::to_owned);
     // A file left by a crash may have another owner or other permissions.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -72,7 +72,7 @@ fn write_new(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Result<()>
     if options.sync { file.sync_all() } else { Ok(()) }
 }
 
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     temporary.into()
@@ -139,8 +139,8 @@ mod tests {
     fn a_temporary_file_of_a_crash_passes_on_neither_content_nor_permissions() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("key.pem");
-        fs::write(beside(&path), "much longer than the key").unwrap();
-        fs::set_permissions(beside(&path), fs::Permissions::from_mode(0o666)).unwrap();
+        fs::write(temporary_path(&path), "much longer than the key").unwrap();
+        fs::set_permissions(temporary_path(&path), fs::Permissions::from_mode(0o666)).unwrap();
         replace_with(&path, b"key", &Options { mode: 0o600, ..Options::default() }).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"key");
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);

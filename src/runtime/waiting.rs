@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silence_counts_from_its_last_beginning_and_wakes_who_asked_last() {
+    async fn the_idle_timer_counts_from_its_last_reset_and_wakes_the_last_poller() {
         let mut silence = IdleTimer::new(Duration::from_millis(1));
         for limit in [20, 30].map(Duration::from_millis) {
             let begun = Instant::now();
@@ -113,18 +113,18 @@ mod tests {
     }
 
     #[test]
-    fn a_seldom_future_is_polled_at_first_and_once_it_is_woken() {
-        let (give, mut given) = tokio::sync::oneshot::channel();
+    fn poll_on_wake_polls_initially_and_after_each_wake() {
+        let (sender, mut receiver) = tokio::sync::oneshot::channel();
         let mut polls = 0;
-        let mut seldom = PollOnWake::new(poll_fn(|cx| {
+        let mut future = PollOnWake::new(poll_fn(|cx| {
             polls += 1;
-            given.poll_unpin(cx)
+            receiver.poll_unpin(cx)
         }));
         let task = Waker::from(Arc::new(Flag { is_woken: AtomicBool::new(false), task: Waker::noop().clone() }));
         let mut cx = Context::from_waker(&task);
-        assert!((0..10).all(|_| seldom.poll_unpin(&mut cx).is_pending()));
-        give.send(7).unwrap();
-        assert_eq!(seldom.poll_unpin(&mut cx), Poll::Ready(Ok(7)));
+        assert!((0..10).all(|_| future.poll_unpin(&mut cx).is_pending()));
+        sender.send(7).unwrap();
+        assert_eq!(future.poll_unpin(&mut cx), Poll::Ready(Ok(7)));
         assert_eq!(polls, 2);
     }
 }

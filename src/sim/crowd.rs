@@ -108,7 +108,7 @@ fn addr(node: usize) -> Addr {
     format!("n{node}").as_str().into()
 }
 
-fn place(addr: &str) -> Option<usize> {
+fn index_of(addr: &str) -> Option<usize> {
     addr.strip_prefix('n')?.parse().ok()
 }
 
@@ -256,7 +256,7 @@ impl ScaleSim {
     /// Lets virtual time pass up to and including `until_us`.
     pub fn run_until(&mut self, until_us: u64) {
         while let Some(event) = self.queue.pop_until(until_us) {
-            self.happen(event);
+            self.handle_event(event);
         }
     }
 
@@ -286,7 +286,7 @@ impl ScaleSim {
         Now { mono: Mono::from_micros(self.now()), wall: Self::wall_at(self.now()) }
     }
 
-    fn happen(&mut self, event: ScaleEvent) {
+    fn handle_event(&mut self, event: ScaleEvent) {
         match event {
             ScaleEvent::Start { node } => self.start(node),
             ScaleEvent::Wake { node } => {
@@ -304,7 +304,7 @@ impl ScaleSim {
             ScaleEvent::Deliver { conn, side, message } => {
                 let (node, link) = self.conns[conn].ends[1 - side];
                 if self.conns[conn].open {
-                    self.show(node, Activity::Received(&message));
+                    self.notify_observer(node, Activity::Received(&message));
                     self.step(node, Event::Received { link, message });
                 }
             }
@@ -370,7 +370,7 @@ impl ScaleSim {
         }
     }
 
-    fn show(&mut self, node: usize, seen: Activity<'_>) {
+    fn notify_observer(&mut self, node: usize, seen: Activity<'_>) {
         if let Some(onlooker) = &mut self.onlooker {
             onlooker(self.queue.now(), node, seen);
         }
@@ -378,7 +378,7 @@ impl ScaleSim {
 
     fn perform(&mut self, node: usize, effect: Effect) {
         match effect {
-            Effect::Dial { addr: to } => match place(&to).filter(|to| *to < self.plan.nodes) {
+            Effect::Dial { addr: to } => match index_of(&to).filter(|to| *to < self.plan.nodes) {
                 Some(to) => self.queue.after(self.plan.links.near_us, ScaleEvent::Dial { from: node, to }),
                 None => debug_assert!(false, "no gateway has the address {to}"),
             },
@@ -398,15 +398,15 @@ impl ScaleSim {
                 self.queue.after(0, ScaleEvent::Computed { node, done });
             }
             Effect::Changed { key, entry } => {
-                self.show(node, Activity::Changed(&key, &entry));
+                self.notify_observer(node, Activity::Changed(&key, &entry));
                 if key.channel == self.channel
                     && let Some(update) = entry.value.reading().and_then(|reading| reading.value)
-                    && let Some(writer) = place(key.origin.as_str())
+                    && let Some(writer) = index_of(key.origin.as_str())
                 {
                     self.held[node].push((update as u64, writer, self.queue.now()));
                 }
             }
-            Effect::Notice(notice) => self.show(node, Activity::Notice(&notice)),
+            Effect::Notice(notice) => self.notify_observer(node, Activity::Notice(&notice)),
             Effect::Reply { request, reply } => self.replies.push((request, reply)),
             Effect::Roster { .. } | Effect::Tell { .. } | Effect::Query { .. } => {}
             Effect::Stop { why } => panic!("n{node} stops in a simulation without faults: {why:?}"),
@@ -418,7 +418,7 @@ impl ScaleSim {
         if !self.conns[conn].open {
             return;
         }
-        self.show(node, Activity::Sent(&message));
+        self.notify_observer(node, Activity::Sent(&message));
         self.scratch.clear();
         message.encode(&mut self.scratch);
         let sent = self.traffic.entry(message.type_name()).or_default();
@@ -482,53 +482,53 @@ mod tests {
     }
 
     /// Lets a gateway write an update after `after_us`.
-    fn write(crowd: &mut ScaleSim, after_us: u64, node: usize, update: u64) {
-        let due = crowd.now() + after_us;
-        crowd.write_at(due, node, Reading::new(update as f64, ScaleSim::wall_at(due)));
+    fn write(sim: &mut ScaleSim, after_us: u64, node: usize, update: u64) {
+        let due = sim.now() + after_us;
+        sim.write_at(due, node, Reading::new(update as f64, ScaleSim::wall_at(due)));
     }
 
     /// A simulation in which every gateway has joined and written three updates.
-    pub(super) fn taught(plan: Plan) -> ScaleSim {
-        let mut crowd = ScaleSim::new(plan, 1000);
-        while !crowd.is_whole() {
-            assert!(crowd.now() < 60_000_000, "the gateways never hold the same");
-            crowd.run_until(crowd.now() + 500_000);
+    pub(super) fn warmed_up(plan: Plan) -> ScaleSim {
+        let mut sim = ScaleSim::new(plan, 1000);
+        while !sim.is_whole() {
+            assert!(sim.now() < 60_000_000, "the gateways never hold the same");
+            sim.run_until(sim.now() + 500_000);
         }
         // Until every gateway has chosen the neighbours that it keeps.
-        crowd.run_until(crowd.now() + 10_000_000);
-        for node in (0..crowd.plan.nodes).cycle().take(3 * crowd.plan.nodes) {
-            write(&mut crowd, 20_000, node, 0);
-            crowd.run_until(crowd.now() + 20_000);
+        sim.run_until(sim.now() + 10_000_000);
+        for node in (0..sim.plan.nodes).cycle().take(3 * sim.plan.nodes) {
+            write(&mut sim, 20_000, node, 0);
+            sim.run_until(sim.now() + 20_000);
         }
-        crowd.run_until(crowd.now() + 1_000_000);
-        crowd.take_held();
-        crowd.take_traffic();
-        crowd
+        sim.run_until(sim.now() + 1_000_000);
+        sim.take_held();
+        sim.take_traffic();
+        sim
     }
 
     #[test]
     fn updates_go_along_trees_and_take_a_few_links() {
-        let mut crowd = taught(plan(40));
-        let begun = crowd.now();
+        let mut sim = warmed_up(plan(40));
+        let begun = sim.now();
         for i in 0..50u64 {
-            write(&mut crowd, i * 20_000, i as usize % 40, 1 + i);
+            write(&mut sim, i * 20_000, i as usize % 40, 1 + i);
         }
-        crowd.run_until(begun + 2_000_000);
-        let held = crowd.take_held();
-        assert!(held.iter().all(|held| held.len() == 50), "every gateway holds every update");
-        let pushes = crowd.take_traffic()["SENSOR_UPDATE"].0 as f64 / (50.0 * 40.0);
+        sim.run_until(begun + 2_000_000);
+        let received = sim.take_held();
+        assert!(received.iter().all(|received| received.len() == 50), "every gateway holds every update");
+        let pushes = sim.take_traffic()["SENSOR_UPDATE"].0 as f64 / (50.0 * 40.0);
         // Flooding takes about seven. An overlay that is still choosing its links floods over each new one once.
         assert!((0.95..2.0).contains(&pushes), "{pushes} copies per gateway and update");
-        let late = held.iter().flatten().map(|(update, _, at)| at - (begun + (update - 1) * 20_000)).max();
+        let late = received.iter().flatten().map(|(update, _, at)| at - (begun + (update - 1) * 20_000)).max();
         assert!((1_000..12_000).contains(&late.unwrap()), "{late:?}");
     }
 
     #[test]
-    fn a_crowd_repeats_itself() {
+    fn the_scale_simulation_is_deterministic() {
         let run = || {
-            let mut crowd = ScaleSim::new(Plan { links: Links { loss: 0.01, ..plan(1).links }, ..plan(12) }, 1000);
-            crowd.run_until(3_000_000);
-            (crowd.steps(), crowd.take_traffic())
+            let mut sim = ScaleSim::new(Plan { links: Links { loss: 0.01, ..plan(1).links }, ..plan(12) }, 1000);
+            sim.run_until(3_000_000);
+            (sim.steps(), sim.take_traffic())
         };
         assert_eq!(run(), run());
     }

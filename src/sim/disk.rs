@@ -154,7 +154,7 @@ pub struct Disk {
     /// A bit has flipped in a hard state.
     flipped: bool,
     /// Documents and bodies in which a bit has flipped.
-    rotten: BTreeSet<Hash>,
+    corrupted: BTreeSet<Hash>,
     /// The stored history.
     pub past: MemoryHistory,
     /// History writes fail until then.
@@ -172,7 +172,7 @@ impl Disk {
             pending: VecDeque::new(),
             busy_until: 0,
             flipped: false,
-            rotten: BTreeSet::new(),
+            corrupted: BTreeSet::new(),
             past: MemoryHistory::default(),
             full_until: 0,
             pending_history: VecDeque::new(),
@@ -203,8 +203,8 @@ impl Disk {
     /// the simulator knows this in advance.
     pub fn is_damaged(&self) -> bool {
         let needed = self.store.needed();
-        let is_rotten = |hash: &Hash| self.rotten.contains(hash);
-        self.flipped || needed.iter().any(is_rotten) || self.store.bodies_of(&needed).iter().any(is_rotten)
+        let is_corrupted = |hash: &Hash| self.corrupted.contains(hash);
+        self.flipped || needed.iter().any(is_corrupted) || self.store.bodies_of(&needed).iter().any(is_corrupted)
     }
 
     /// Begins to write a batch. Returns when it will be durable: after `latency`, or later if earlier work is not
@@ -306,7 +306,7 @@ impl Disk {
         if let Some(hash) = rng.pick(&stored)
             && rng.chance(0.5)
         {
-            self.rotten.insert(*hash);
+            self.corrupted.insert(*hash);
         } else {
             self.flipped = true
         }
@@ -326,7 +326,7 @@ impl Disk {
 
     /// Reads a document or a body. `None` if the disk does not hold it, or a bit has flipped in it.
     pub fn load(&self, content: Content, hash: &Hash) -> Option<Vec<u8>> {
-        if self.rotten.contains(hash) {
+        if self.corrupted.contains(hash) {
             return None;
         }
         match content {
@@ -339,8 +339,8 @@ impl Disk {
         let batch = self.pending.pop_front()?;
         for record in &batch.records {
             match record {
-                Record::Document(document) => drop(self.rotten.remove(&document.hash())),
-                Record::Body(body) => drop(self.rotten.remove(&body.hash())),
+                Record::Document(document) => drop(self.corrupted.remove(&document.hash())),
+                Record::Body(body) => drop(self.corrupted.remove(&body.hash())),
                 _ => {}
             }
             self.store.apply(record);

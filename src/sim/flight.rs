@@ -51,7 +51,7 @@ mod tests {
     use sensorctl_core::state::entry::{Entry, Key, Scope, Value};
 
     #[test]
-    fn what_lands_is_what_was_sent() {
+    fn a_message_in_flight_arrives_unchanged() {
         let key = Key::new(NodeId::new("a").unwrap(), Channel::new("t").unwrap());
         let entry = Entry { value: Value::of(&1), stamp: Hlc::from_bits(7), scope: Scope::Global };
         let update =

@@ -211,21 +211,21 @@ mod tests {
         let of_model = median(of_model.collect());
         let plan =
             crowd::Plan { nodes, regions: 1, voters: 3, degree: 6, links: LINKS, disk_us: crowd::DISK_US, seed: 3 };
-        let mut crowd = ScaleSim::new(plan, 1000);
-        while !crowd.is_whole() {
-            crowd.run_until(crowd.now() + 500_000);
+        let mut sim = ScaleSim::new(plan, 1000);
+        while !sim.is_whole() {
+            sim.run_until(sim.now() + 500_000);
         }
         for update in 0..2 * nodes as u64 {
-            let due = crowd.now() + 30_000;
-            crowd.write_at(due, update as usize % nodes, Reading::new(update as f64, ScaleSim::wall_at(due)));
-            crowd.run_until(crowd.now() + 30_000);
+            let due = sim.now() + 30_000;
+            sim.write_at(due, update as usize % nodes, Reading::new(update as f64, ScaleSim::wall_at(due)));
+            sim.run_until(sim.now() + 30_000);
             if update < nodes as u64 {
-                crowd.take_held();
+                sim.take_held();
             }
         }
-        crowd.run_until(crowd.now() + 100_000);
+        sim.run_until(sim.now() + 100_000);
         let mut last = vec![(u64::MAX, 0u64); 2 * nodes];
-        for (update, _, at) in crowd.take_held().into_iter().flatten() {
+        for (update, _, at) in sim.take_held().into_iter().flatten() {
             let seen = &mut last[update as usize];
             *seen = (seen.0.min(at), seen.1.max(at));
         }

@@ -62,9 +62,9 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_matter_is_cut_and_the_same_rule_still_breaks() {
-        let whole = run(&Plan::draw(&late(), 3, &Cut::default()), Trace::default());
-        let broken = whole.violation.expect("it is late").oracle;
+    fn irrelevant_faults_are_removed_and_the_violation_remains() {
+        let uncut = run(&Plan::draw(&late(), 3, &Cut::default()), Trace::default());
+        let broken = uncut.violation.expect("it is late").oracle;
         let mut tried = 0;
         let (cut, report) = minimize(&late(), 3, |_| tried += 1).expect("it breaks");
         assert!(tried > 3, "{cut:?}");

@@ -58,7 +58,7 @@ struct Direction {
 #[derive(Debug)]
 struct Conn {
     ends: [End; 2],
-    ways: [Direction; 2],
+    directions: [Direction; 2],
 }
 
 /// What arrives at the end of a connection.
@@ -206,10 +206,10 @@ impl Network {
             up,
             closing: false,
         };
-        self.conns.push(Conn { ends: [end(dialer, true), end(other, false)], ways: Default::default() });
+        self.conns.push(Conn { ends: [end(dialer, true), end(other, false)], directions: Default::default() });
         self.links[dialer.0].insert(dialer.2, (conn, 0));
         let accepted = queue.now() + self.latency(dialer.0, other.0);
-        self.conns[conn].ways[0].last_due = accepted;
+        self.conns[conn].directions[0].last_due = accepted;
         queue.at(accepted, SimEvent::Accept { conn });
         conn
     }
@@ -243,16 +243,16 @@ impl Network {
         let now = queue.now();
         let latency = self.latency(member, to) + self.retransmission();
         let mangle = self.mangle(&message);
-        let way = &mut self.conns[conn].ways[side];
+        let direction = &mut self.conns[conn].directions[side];
         if notify {
-            let full = way.flights.len() > WINDOW || way.stalled_until > now;
-            way.owes_ready = full;
+            let full = direction.flights.len() > WINDOW || direction.stalled_until > now;
+            direction.owes_ready = full;
             if !full {
-                way.ready_due = now + 10;
-                queue.at(way.ready_due, SimEvent::Ready { conn, side });
+                direction.ready_due = now + 10;
+                queue.at(direction.ready_due, SimEvent::Ready { conn, side });
             }
         }
-        if way.void {
+        if direction.void {
             return;
         }
         match mangle {
@@ -275,29 +275,29 @@ impl Network {
         let now = queue.now();
         let (from, to) = self.pair(conn, side);
         let blocked = self.is_blocked(from, to);
-        let stalled = self.conns[conn].ways[side].stalled_until;
-        let way = &mut self.conns[conn].ways[side];
-        way.scheduled = false;
-        let Some(&(due, _)) = way.flights.front() else { return Arrival::Nothing };
+        let stalled = self.conns[conn].directions[side].stalled_until;
+        let direction = &mut self.conns[conn].directions[side];
+        direction.scheduled = false;
+        let Some(&(due, _)) = direction.flights.front() else { return Arrival::Nothing };
         if blocked {
             self.watch(queue, conn, side);
             return Arrival::Nothing;
         }
         if due.max(stalled) > now {
-            way.scheduled = true;
+            direction.scheduled = true;
             queue.at(due.max(stalled), SimEvent::Deliver { conn, side });
             return Arrival::Nothing;
         }
-        let (_, flight) = way.flights.pop_front().expect("checked above");
-        way.moved += 1;
-        if let Some(&(due, _)) = way.flights.front() {
-            way.scheduled = true;
+        let (_, flight) = direction.flights.pop_front().expect("checked above");
+        direction.moved += 1;
+        if let Some(&(due, _)) = direction.flights.front() {
+            direction.scheduled = true;
             queue.at(due, SimEvent::Deliver { conn, side });
         }
-        if way.owes_ready && way.flights.len() <= WINDOW / 2 {
-            way.owes_ready = false;
-            way.ready_due = now + 10;
-            queue.at(way.ready_due, SimEvent::Ready { conn, side });
+        if direction.owes_ready && direction.flights.len() <= WINDOW / 2 {
+            direction.owes_ready = false;
+            direction.ready_due = now + 10;
+            queue.at(direction.ready_due, SimEvent::Ready { conn, side });
         }
         let end = &self.conns[conn].ends[1 - side];
         match flight.land() {
@@ -305,7 +305,7 @@ impl Network {
             Some(message) if end.up && !end.closing => Arrival::Message { member: end.member, link: end.link, message },
             Some(_) => {
                 // The receiver has closed this end: its host answers with a reset.
-                self.conns[conn].ways[side].flights.clear();
+                self.conns[conn].directions[side].flights.clear();
                 queue.after(200, SimEvent::Down { conn, side });
                 Arrival::Nothing
             }
@@ -330,7 +330,7 @@ impl Network {
         self.links[end.member].remove(&end.link);
         // After a normal close, everything that was sent before still arrives.
         if !end.closing {
-            self.conns[conn].ways[side].flights.clear();
+            self.conns[conn].directions[side].flights.clear();
         }
         Some(self.conns[conn].ends[side].clone())
     }
@@ -338,7 +338,7 @@ impl Network {
     /// The end that may send more now. `None` if it has sent something since, or is closed.
     pub fn ready(&self, queue: &Queue, conn: usize, side: usize) -> Option<&End> {
         let end = &self.conns[conn].ends[side];
-        (end.up && self.conns[conn].ways[side].ready_due <= queue.now()).then_some(end)
+        (end.up && self.conns[conn].directions[side].ready_due <= queue.now()).then_some(end)
     }
 
     /// A gateway closes its end. Everything that it has sent before still arrives.
@@ -361,7 +361,7 @@ impl Network {
                 let latency = self.latency(member, to);
                 self.enqueue(queue, conn, side, latency, Flight::END);
             } else {
-                self.conns[conn].ways[side].flights.clear();
+                self.conns[conn].directions[side].flights.clear();
             }
         }
     }
@@ -370,7 +370,7 @@ impl Network {
     pub fn reset_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, _)) = self.random_end(rng) else { return false };
         for side in 0..2 {
-            self.conns[conn].ways[side].flights.clear();
+            self.conns[conn].directions[side].flights.clear();
             queue.after(rng.below(5_000) as u64, SimEvent::Down { conn, side });
         }
         true
@@ -380,9 +380,9 @@ impl Network {
     pub fn half_open_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, side)) = self.random_end(rng) else { return false };
         queue.after(0, SimEvent::Down { conn, side });
-        for way in &mut self.conns[conn].ways {
-            way.flights.clear();
-            way.void = true;
+        for direction in &mut self.conns[conn].directions {
+            direction.flights.clear();
+            direction.void = true;
         }
         // The other end learns of it after a quarter of an hour, when its system gives the connection up.
         queue.after(TCP_GIVES_UP_US, SimEvent::Down { conn, side: 1 - side });
@@ -394,8 +394,8 @@ impl Network {
     pub fn half_open(&self) -> Option<(usize, usize)> {
         let mut ends = self.links.iter().flat_map(BTreeMap::values).copied();
         let (conn, side) = ends.find(|(conn, side)| {
-            let Conn { ends, ways } = &self.conns[*conn];
-            ways.iter().all(|way| way.void) && !ends[1 - side].up
+            let Conn { ends, directions } = &self.conns[*conn];
+            directions.iter().all(|direction| direction.void) && !ends[1 - side].up
         })?;
         Some(self.pair(conn, side))
     }
@@ -403,7 +403,7 @@ impl Network {
     /// Stops the deliveries in a random direction for a while. Returns false if there is no connection.
     pub fn stall_one(&mut self, queue: &Queue, rng: &mut Rng, span: u64) -> bool {
         let Some((conn, side)) = self.random_end(rng) else { return false };
-        self.conns[conn].ways[side].stalled_until = queue.now() + span;
+        self.conns[conn].directions[side].stalled_until = queue.now() + span;
         true
     }
 
@@ -411,23 +411,23 @@ impl Network {
     pub fn gave_up(&mut self, conn: usize, side: usize, moved: u64) -> bool {
         let (from, to) = self.pair(conn, side);
         let blocked = self.is_blocked(from, to);
-        let way = &mut self.conns[conn].ways[side];
-        way.watched = false;
-        blocked && way.moved == moved && !way.flights.is_empty()
+        let direction = &mut self.conns[conn].directions[side];
+        direction.watched = false;
+        blocked && direction.moved == moved && !direction.flights.is_empty()
     }
 
     /// Ends everything that is wrong with connections. Messages that were held back arrive.
     pub fn calm(&mut self, queue: &mut Queue) {
         self.mangling = Mangling::default();
-        for way in self.conns.iter_mut().flat_map(|conn| &mut conn.ways) {
-            way.stalled_until = 0;
+        for direction in self.conns.iter_mut().flat_map(|conn| &mut conn.directions) {
+            direction.stalled_until = 0;
         }
         self.release(queue, None);
     }
 
     /// Number of messages on their way, with those that are held back.
     pub fn in_flight(&self) -> usize {
-        self.conns.iter().flat_map(|conn| &conn.ways).map(|way| way.flights.len()).sum()
+        self.conns.iter().flat_map(|conn| &conn.directions).map(|direction| direction.flights.len()).sum()
     }
 
     fn pair(&self, conn: usize, side: usize) -> (usize, usize) {
@@ -435,24 +435,24 @@ impl Network {
     }
 
     fn enqueue(&mut self, queue: &mut Queue, conn: usize, side: usize, latency: u64, flight: Flight) {
-        let way = &mut self.conns[conn].ways[side];
-        if way.void {
+        let direction = &mut self.conns[conn].directions[side];
+        if direction.void {
             return;
         }
-        way.last_due = way.last_due.max(queue.now() + latency);
-        way.flights.push_back((way.last_due, flight));
-        if !way.scheduled {
-            way.scheduled = true;
-            queue.at(way.last_due, SimEvent::Deliver { conn, side });
+        direction.last_due = direction.last_due.max(queue.now() + latency);
+        direction.flights.push_back((direction.last_due, flight));
+        if !direction.scheduled {
+            direction.scheduled = true;
+            queue.at(direction.last_due, SimEvent::Deliver { conn, side });
         }
     }
 
     /// Schedules the moment at which an end gives up, if its path is still blocked then.
     fn watch(&mut self, queue: &mut Queue, conn: usize, side: usize) {
         let timeout = 3_000_000 + self.rng.below(17_000_000) as u64;
-        let way = &mut self.conns[conn].ways[side];
-        if !std::mem::replace(&mut way.watched, true) {
-            queue.after(timeout, SimEvent::TcpTimeout { conn, side, moved: way.moved });
+        let direction = &mut self.conns[conn].directions[side];
+        if !std::mem::replace(&mut direction.watched, true) {
+            queue.after(timeout, SimEvent::TcpTimeout { conn, side, moved: direction.moved });
         }
     }
 
@@ -461,9 +461,9 @@ impl Network {
         for (conn, both) in self.conns.iter_mut().enumerate() {
             for side in 0..2 {
                 let pair = (both.ends[side].member, both.ends[1 - side].member);
-                let way = &mut both.ways[side];
-                if path.is_none_or(|path| path == pair) && !way.flights.is_empty() && !way.scheduled {
-                    way.scheduled = true;
+                let direction = &mut both.directions[side];
+                if path.is_none_or(|path| path == pair) && !direction.flights.is_empty() && !direction.scheduled {
+                    direction.scheduled = true;
                     queue.after(self.rng.below(200_000) as u64, SimEvent::Deliver { conn, side });
                 }
             }
@@ -566,7 +566,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sent_before_hanging_up_arrives_before_the_end_is_seen() {
+    fn messages_sent_before_a_close_arrive_before_it() {
         let (mut net, mut queue, _) = pair();
         say(&mut net, &mut queue);
         say(&mut net, &mut queue);

@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_happen_in_order_of_time_then_of_asking() {
+    fn events_are_ordered_by_time_then_by_insertion() {
         let mut queue = Queue::default();
         queue.at(20, SimEvent::Put);
         queue.at(10, SimEvent::Look);

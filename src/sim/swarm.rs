@@ -84,14 +84,14 @@ mod tests {
             Plan::draw(&all_on(), seed, &Cut::default()).rates.iter().map(|(f, rate)| (f, rate > 0.0)).collect()
         };
         assert_ne!(on(1), on(2));
-        let whole = Plan::draw(&all_on(), 1, &Cut::default());
+        let uncut = Plan::draw(&all_on(), 1, &Cut::default());
         let cut = Plan::draw(&all_on(), 1, &Cut { without: vec![Fault::Crash], duration_s: Some(1.0) });
-        assert!(Fault::ALL.iter().all(|f| *f == Fault::Crash || cut.rates[*f] == whole.rates[*f]));
+        assert!(Fault::ALL.iter().all(|f| *f == Fault::Crash || cut.rates[*f] == uncut.rates[*f]));
         assert_eq!((cut.rates[Fault::Crash], cut.scenario.duration_s), (0.0, 1.0));
     }
 
     #[test]
-    fn without_swarm_the_numbers_stand_as_written() {
+    fn without_swarm_the_configured_rates_are_used() {
         let plan = Plan::draw(&Scenario { swarm: false, ..all_on() }, 3, &Cut::default());
         assert!(plan.rates.iter().all(|(_, rate)| rate == 0.1));
     }

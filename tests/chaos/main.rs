@@ -16,23 +16,33 @@ const NODES: usize = 5;
 #[test]
 fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     let duration = std::env::var("CHAOS").unwrap_or_else(|_| "20s".to_owned());
-    let ground = Ground::prepare();
-    ground.ok(&["cluster", "start", "--detach", "--config", &ground.file()]);
-    let kept = ground.home.path().join("history.jsonl").display().to_string();
+    let testbed = Testbed::prepare();
+    testbed.ok(&["cluster", "start", "--detach", "--config", &testbed.file()]);
+    let history_file = testbed.home.path().join("history.jsonl").display().to_string();
     let faults = "--faults=kill,storm,pause,restart,clock,disk,cut,one-way,stop-all,outage,wipe";
-    let database = format!("--database={}", ground.database);
+    let database = format!("--database={}", testbed.database);
     let seed = format!("--seed={}", std::env::var("CHAOS_SEED").unwrap_or_else(|_| "1".to_owned()));
     eprintln!("chaos {seed}");
-    let output =
-        ground.run(&["chaos", &seed, "--duration", &duration, faults, &database, "--history", &kept, "-o", "json"]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    eprintln!("{said}");
-    let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {said}"));
+    let output = testbed.run(&[
+        "chaos",
+        &seed,
+        "--duration",
+        &duration,
+        faults,
+        &database,
+        "--history",
+        &history_file,
+        "-o",
+        "json",
+    ]);
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    eprintln!("{stderr}");
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("no JSON: {stderr}"));
     eprintln!("{found:#}");
     if !output.status.success() {
-        let lasting = std::env::temp_dir().join("sensorctl-chaos-violation.jsonl");
-        std::fs::copy(&kept, &lasting).unwrap();
-        panic!("what clients saw cannot be explained; their history: {}", lasting.display());
+        let saved = std::env::temp_dir().join("sensorctl-chaos-violation.jsonl");
+        std::fs::copy(&history_file, &saved).unwrap();
+        panic!("what clients saw cannot be explained; their history: {}", saved.display());
     }
     assert_eq!(found["violations"], Value::Array(Vec::new()));
     let answered = |kind: &str| found["operations"][kind]["answered"].as_u64().unwrap_or(0);
@@ -42,7 +52,7 @@ fn clients_of_a_cluster_under_faults_see_one_ledger_and_lose_nothing() {
     assert_eq!(["held", "history", "output"].map(answered), [NODES as u64, NODES as u64, 1], "{found:#}");
     let struck = found["faults"].as_object().unwrap().len() + found["skipped"].as_object().unwrap().len();
     assert!(struck >= 2, "{found:#}");
-    ground.ok(&["chaos", "--judge", &kept]);
+    testbed.ok(&["chaos", "--judge", &history_file]);
 }
 
 #[test]
@@ -71,7 +81,7 @@ fn sensorctl(home: &Path, args: &[&str]) -> Command {
 }
 
 /// The test environment: bridged namespaces, disks and a directory, all removed on drop.
-struct Ground {
+struct Testbed {
     home: tempfile::TempDir,
     net: Option<Net>,
     disks: Vec<PathBuf>,
@@ -79,7 +89,7 @@ struct Ground {
     database: String,
 }
 
-impl Ground {
+impl Testbed {
     fn prepare() -> Self {
         let home = tempfile::tempdir().unwrap();
         let net = Net::make();
@@ -88,25 +98,25 @@ impl Ground {
         }
         let host = net.as_ref().map_or_else(|| "127.0.0.1".to_owned(), |net| net.host(253));
         let taken = std::net::TcpListener::bind((host, 0)).unwrap();
-        let mut ground = Self { home, net, disks: Vec::new(), database: taken.local_addr().unwrap().to_string() };
-        std::fs::write(ground.file(), ground.config()).unwrap();
+        let mut testbed = Self { home, net, disks: Vec::new(), database: taken.local_addr().unwrap().to_string() };
+        std::fs::write(testbed.file(), testbed.config()).unwrap();
         for node in ["gw-1", "gw-2"] {
-            let disk = ground.home.path().join("home/clusters/chaos/nodes").join(node).join("data");
+            let disk = testbed.home.path().join("home/clusters/chaos/nodes").join(node).join("data");
             std::fs::create_dir_all(&disk).unwrap();
             let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=48m", "none"]).arg(&disk).output();
             if mount.is_ok_and(|output| output.status.success()) {
-                ground.disks.push(disk)
+                testbed.disks.push(disk)
             } else {
                 eprintln!("SKIPPED a small disk for {node}: no right to mount one here")
             }
         }
-        ground
+        testbed
     }
 
     fn config(&self) -> String {
         let free = |_| std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let held: Vec<_> = (0..2 * NODES).map(free).collect();
-        let port = |i: usize| held[i].local_addr().unwrap().port();
+        let listeners: Vec<_> = (0..2 * NODES).map(free).collect();
+        let port = |i: usize| listeners[i].local_addr().unwrap().port();
         let mut text = "name = \"chaos\"\n[defaults.consensus]\ncheckpoint_interval = \"500ms\"\n".to_owned();
         write!(text, "[[defaults.outputs]]\nkind = 'influx'\nurl = 'http://{}'\nsensors = '**'\n", self.database)
             .unwrap();
@@ -131,21 +141,21 @@ impl Ground {
     }
 
     fn run(&self, args: &[&str]) -> Output {
-        let said = tempfile::NamedTempFile::new().unwrap();
+        let stderr = tempfile::NamedTempFile::new().unwrap();
         let mut command = sensorctl(self.home.path(), args);
-        let child = command.stdout(Stdio::piped()).stderr(said.reopen().unwrap()).spawn().unwrap();
+        let child = command.stdout(Stdio::piped()).stderr(stderr.reopen().unwrap()).spawn().unwrap();
         let output = child.wait_with_output().unwrap();
-        Output { stderr: std::fs::read(said.path()).unwrap(), ..output }
+        Output { stderr: std::fs::read(stderr.path()).unwrap(), ..output }
     }
 
     fn ok(&self, args: &[&str]) {
         let output = self.run(args);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "sensorctl {}: {said}", args.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "sensorctl {}: {stderr}", args.join(" "));
     }
 }
 
-impl Drop for Ground {
+impl Drop for Testbed {
     fn drop(&mut self) {
         let _ = self.run(&["cluster", "stop", "--name", "chaos"]);
         for disk in &self.disks {
@@ -164,12 +174,12 @@ impl Net {
     fn make() -> Option<Self> {
         let net = Self { tag: std::process::id() };
         let bridge = net.bridge();
-        let made = ip(&["link", "add", &bridge, "type", "bridge"])
+        let created = ip(&["link", "add", &bridge, "type", "bridge"])
             && ip(&["addr", "add", &format!("{}/24", net.host(253)), "dev", &bridge])
             && ip(&["link", "set", &bridge, "up"])
             && (0..NODES).all(|i| net.add(i));
         // Dropping `net` removes what was created so far.
-        made.then_some(net)
+        created.then_some(net)
     }
 
     fn add(&self, i: usize) -> bool {

@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use serde_json::Value;
 
-use crate::alone::ask;
 use crate::harness::{Cluster, TIMEOUT};
+use crate::single_gateway::ask;
 
 fn token(c: &Cluster, args: &[&str]) -> String {
     format!("Bearer {}", c.ok(&[&["token"], args].concat()).trim())
@@ -39,8 +39,8 @@ fn a_local_program_reads_and_writes_and_only_the_owner_administers() {
     let c = Cluster::start();
     let json = [("Content-Type", "application/json")];
     let make = || ask(&c.apis[1], "POST", "/v1/tokens", &json, r#"{"may":"admin"}"#).unwrap();
-    let (status, said) = make();
-    assert!(status == 401 && said.contains("sudo"), "{status} {said}");
+    let (status, reply) = make();
+    assert!(status == 401 && reply.contains("sudo"), "{status} {reply}");
     assert_eq!(ask(&c.apis[1], "POST", "/v1/readings", &[], r#"{"channel":"door","value":1}"#).unwrap().0, 200);
     assert_eq!(std::fs::metadata(c.dir("gw-2").join("data")).unwrap().permissions().mode() & 0o077, 0);
     let warnings = || {
@@ -107,14 +107,14 @@ fn tokens_for_gateways_are_listed_and_removed_and_a_removed_gateway_has_its_toke
     token(&c, &["admin", "--name", "spare", "--node", "gw-3"]);
     let names = || texts(&c.json(&["token", "ls"])["tokens"], "name");
     c.until("the token is known", || (names() == ["spare"]).then_some(()));
-    let said = c.fails(0, &["remove", "gw-3"]);
-    assert!(said.contains("spare (admin)") && said.contains("token rm --made-by gw-3"), "{said}");
+    let reply = c.fails(0, &["remove", "gw-3"]);
+    assert!(reply.contains("spare (admin)") && reply.contains("token rm --made-by gw-3"), "{reply}");
     c.ok(&["token", "rm", "--made-by", "gw-3"]);
     assert_eq!(names(), [""; 0]);
 }
 
 #[test]
-fn uploads_beyond_the_budget_are_told_to_come_back_and_a_sensor_still_writes() {
+fn uploads_beyond_the_budget_must_retry_and_a_sensor_still_writes() {
     let c = Cluster::start();
     let upload = || open(&c.apis[0], "POST /v1/readings", "Content-Length: 4194304\r\nExpect: 100-continue");
     let uploads: Vec<_> = (0..17).map(|_| upload()).collect();

@@ -7,15 +7,15 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::alone::{Alone, ask};
 use crate::harness::Cluster;
+use crate::single_gateway::{SingleGateway, ask};
 
 /// A webhook server that records notifications until the test ends.
 fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/ring", listener.local_addr().unwrap());
-    let heard: Arc<Mutex<Vec<Value>>> = Arc::default();
-    let held = heard.clone();
+    let received: Arc<Mutex<Vec<Value>>> = Arc::default();
+    let stored = received.clone();
     thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = BufReader::new(stream.unwrap());
@@ -28,12 +28,12 @@ fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
-            held.lock().unwrap().push(serde_json::from_slice(&body).unwrap_or_default());
+            stored.lock().unwrap().push(serde_json::from_slice(&body).unwrap_or_default());
             let answer = b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
             stream.get_mut().write_all(answer).unwrap();
         }
     });
-    (url, heard)
+    (url, received)
 }
 
 /// Three gateways with an alarm for a cold store above 5 °C.
@@ -54,16 +54,16 @@ fn watched_with(url: &str, more: &str) -> Cluster {
 }
 
 #[test]
-fn an_alarm_is_told_once_and_its_end_too_though_the_leader_dies() {
-    let (url, heard) = webhook();
+fn an_alarm_and_its_resolution_are_notified_once_despite_a_leader_crash() {
+    let (url, received) = webhook();
     let c = watched(&url);
     let leader = c.leader();
     let other = ["gw-1", "gw-2", "gw-3"].into_iter().find(|node| *node != leader).unwrap();
     c.ok(&["alarms", "--node", other]);
 
     c.ok(&["put", "cold/temp", "6.5", "--node", other]);
-    c.until("somebody is told", || (!heard.lock().unwrap().is_empty()).then_some(()));
-    let first = heard.lock().unwrap()[0].clone();
+    c.until("somebody is told", || (!received.lock().unwrap().is_empty()).then_some(()));
+    let first = received.lock().unwrap()[0].clone();
     let expected = [&first["number"], &first["state"], &first["value"], &first["limit"]];
     assert_eq!(expected, [&json!(1), &json!("ringing"), &json!(6.5), &json!(5.0)], "{first}");
     assert_eq!(first["sensor"], format!("{other}:cold/temp"));
@@ -78,40 +78,40 @@ fn an_alarm_is_told_once_and_its_end_too_though_the_leader_dies() {
 
     c.ok(&["cluster", "kill", &leader]);
     c.ok(&["put", "cold/temp", "3.0", "--node", other]);
-    c.until("its end is told", || (heard.lock().unwrap().len() > 1).then_some(()));
+    c.until("its end is told", || (received.lock().unwrap().len() > 1).then_some(()));
     c.until("nothing rings", || {
         c.json(&["alarms", "--node", other])["alarms"].as_array().unwrap().is_empty().then_some(())
     });
-    let heard = heard.lock().unwrap();
-    let told: Vec<_> = heard.iter().map(|one| (one["number"].clone(), one["state"].clone())).collect();
-    assert_eq!(told, [(json!(1), json!("ringing")), (json!(1), json!("over"))]);
+    let received = received.lock().unwrap();
+    let notified: Vec<_> = received.iter().map(|one| (one["number"].clone(), one["state"].clone())).collect();
+    assert_eq!(notified, [(json!(1), json!("ringing")), (json!(1), json!("over"))]);
 }
 
 #[test]
-fn without_a_majority_somebody_is_told_all_the_same_and_again_when_all_agree() {
-    let (url, heard) = webhook();
+fn an_alarm_is_notified_without_a_majority_and_again_once_committed() {
+    let (url, received) = webhook();
     let c = watched(&url);
     c.leader();
     c.ok(&["cluster", "kill", "gw-2"]);
     c.ok(&["cluster", "kill", "gw-3"]);
     c.ok(&["put", "cold/temp", "6.5", "--node", "gw-1"]);
-    let told = |what: &str, count: usize| {
-        c.until(what, || (heard.lock().unwrap().len() >= count).then_some(()));
-        let message = heard.lock().unwrap()[count - 1].clone();
+    let notified = |what: &str, count: usize| {
+        c.until(what, || (received.lock().unwrap().len() >= count).then_some(()));
+        let message = received.lock().unwrap()[count - 1].clone();
         [message["state"].clone(), message["unconfirmed"].clone(), message["number"].clone()]
     };
-    assert_eq!(told("one gateway tells alone", 1), [json!("ringing"), json!(true), Value::Null]);
+    assert_eq!(notified("one gateway tells alone", 1), [json!("ringing"), json!(true), Value::Null]);
     c.ok(&["cluster", "restart", "gw-2"]);
-    assert_eq!(told("two agree on it", 2), [json!("ringing"), Value::Null, json!(1)]);
+    assert_eq!(notified("two agree on it", 2), [json!("ringing"), Value::Null, json!(1)]);
 }
 
 #[test]
 fn a_link_acknowledges_its_alarm_at_any_gateway_and_opening_it_does_not() {
-    let (url, heard) = webhook();
+    let (url, received) = webhook();
     let c = watched_with(&url, "[defaults.node]\npublic_url = 'https://sensors.example.org'\n");
     c.ok(&["put", "cold/temp", "6.5", "--node", "gw-1"]);
     let link = c.until("a link is sent", || {
-        heard.lock().unwrap().iter().find_map(|it| it["acknowledge"].as_str().map(str::to_owned))
+        received.lock().unwrap().iter().find_map(|it| it["acknowledge"].as_str().map(str::to_owned))
     });
     let path = link.strip_prefix("https://sensors.example.org").unwrap();
     let answers = |api: &str, method: &str, path: &str, status| {
@@ -128,7 +128,7 @@ fn a_link_acknowledges_its_alarm_at_any_gateway_and_opening_it_does_not() {
 
 #[test]
 fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
-    let (url, heard) = webhook();
+    let (url, received) = webhook();
     let c = watched(&url);
     let leader = c.leader();
     let other = ["gw-1", "gw-2", "gw-3"].into_iter().find(|node| *node != leader).unwrap();
@@ -143,7 +143,9 @@ fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
     assert!(c.ok(&["rules", "diff", &file]).contains("+ above = 2.0"));
     assert_eq!(c.json(&["rules", "apply", &file, "--node", other])["number"], 1);
     assert_eq!(c.json(&["rules", "show", "--node", &leader])["text"], rules);
-    c.until("the agreed limit rings", || heard.lock().unwrap().iter().any(|one| one["group"] == "store").then_some(()));
+    c.until("the agreed limit rings", || {
+        received.lock().unwrap().iter().any(|one| one["group"] == "store").then_some(())
+    });
 
     c.ok(&["cluster", "restart", other]);
     c.until("the group is there", || {
@@ -175,7 +177,7 @@ fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
 
 #[test]
 fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets_nothing() {
-    let [(duty, told), (watcher, beats), (other_day, unwanted)] = [(); 3].map(|()| webhook());
+    let [(duty, notified), (watcher, beats), (other_day, unwanted)] = [(); 3].map(|()| webhook());
     let day = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC).weekday().wrapping_add(3);
     let day = format!("{day:?}")[..3].to_lowercase();
     let more = format!(
@@ -185,7 +187,7 @@ fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets
     let c = watched_with(&duty, &more);
     c.until("heartbeats come", || (beats.lock().unwrap().len() > 3).then_some(()));
     c.ok(&["put", "cold/temp", "6.5"]);
-    c.until("somebody is told", || (!told.lock().unwrap().is_empty()).then_some(()));
+    c.until("somebody is told", || (!notified.lock().unwrap().is_empty()).then_some(()));
     let list: Value = serde_json::from_slice(&c.run(&["alarms", "-o", "json"]).stdout).unwrap();
     assert_eq!(list["alarms"][0]["told"].as_array().unwrap().len(), 1, "{list}");
     assert!(unwanted.lock().unwrap().is_empty() && beats.lock().unwrap().iter().all(Value::is_null));
@@ -193,7 +195,7 @@ fn a_watcher_gets_heartbeats_and_no_alarms_and_a_receiver_outside_its_hours_gets
 
 #[test]
 fn an_edit_keeps_the_other_keys_of_its_rule_and_a_stale_change_is_refused() {
-    let gateway = Alone::start("[[fusion.sensor]]\nsensors = 'door'\nsigma = 0.5\n");
+    let gateway = SingleGateway::start("[[fusion.sensor]]\nsensors = 'door'\nsigma = 0.5\n");
     let ask = |method: &str, body: Value| {
         gateway.ask(method, "/v1/rules", &[("content-type", "application/json")], &body.to_string())
     };

@@ -92,12 +92,12 @@ fn http_get(addr: &str, path: &str) -> Vec<u8> {
 fn a_clock_an_hour_ahead_is_refused_by_the_others_and_visible() {
     let c = Cluster::start();
     c.ok(&["cluster", "restart", "gw-3", "--set", "node.clock_offset=1h"]);
-    let said = c.until("status names the clock", || {
+    let output = c.until("status names the clock", || {
         let status = c.status_of("gw-1")?;
         let reasons = status["reasons"].to_string();
         reasons.contains("ahead of the neighbours' median and is not used").then_some(reasons)
     });
-    assert!(said.contains("gw-3"), "{said}");
+    assert!(output.contains("gw-3"), "{output}");
     let offset = c.until("gw-1 has compared clocks", || c.status_of("gw-1")?["nodes"][2]["clock_offset_ms"].as_i64());
     assert!((3_500_000..3_700_000).contains(&offset), "{offset} ms");
     c.until("readings of gw-3 go on, under the median's time", || {

@@ -18,10 +18,10 @@ fn convergence_is_measured_beside_plain_tcp_in_processes_of_their_own() {
         (run["nodes"].as_u64(), run["processes"].as_u64(), run["writes"].as_u64()),
         (Some(3), Some(3), Some(20))
     );
-    let of = |what: &str, p: &str| run[what][p].as_u64().unwrap();
-    assert!(of("to_all", "p50_us") > 0 && of("to_all", "p50_us") <= of("to_all", "max_us"), "{report}");
-    assert!(of("to_50", "p50_us") <= of("to_all", "p50_us"), "{report}");
-    assert!(of("raw_tcp", "p50_us") > 0 && run["frame_bytes"].as_u64().unwrap() > 100, "{report}");
+    let figure = |what: &str, p: &str| run[what][p].as_u64().unwrap();
+    assert!(figure("to_all", "p50_us") > 0 && figure("to_all", "p50_us") <= figure("to_all", "max_us"), "{report}");
+    assert!(figure("to_50", "p50_us") <= figure("to_all", "p50_us"), "{report}");
+    assert!(figure("raw_tcp", "p50_us") > 0 && run["frame_bytes"].as_u64().unwrap() > 100, "{report}");
     assert!(run["data_messages_per_node_update"].as_f64().unwrap() >= 0.66, "two of three hear of it: {report}");
     assert!(!report["host"]["cores"].is_null() && report["seed"] == 1, "{report}");
 }
@@ -43,17 +43,17 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     std::fs::write(&old, report.to_string()).unwrap();
     let again = ["bench", "convergence", "--nodes", "2", "--writes", "10", "--repetitions", "1", "--rate", "200"];
     let against = ["--baseline", old.to_str().unwrap(), "--threshold", "p99<0ms"];
-    let said = c.fails(5, &[&again[..], &against].concat());
-    assert!(said.contains("p99<0ms") && said.contains("P99 WAS"), "{said}");
-    let printed = crate::readme::wording(&said);
+    let output = c.fails(5, &[&again[..], &against].concat());
+    assert!(output.contains("p99<0ms") && output.contains("P99 WAS"), "{output}");
+    let printed = crate::readme::wording(&output);
     for line in crate::readme::wording(crate::readme::output_of("bench convergence")) {
         assert!(
             printed.iter().any(|other| other.starts_with(line.trim_end_matches(" …"))),
-            "README has {line}: {said}"
+            "README has {line}: {output}"
         );
     }
-    let said = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
-    assert!(said.contains("no figure \"p98\""), "{said}");
+    let output = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
+    assert!(output.contains("no figure \"p98\""), "{output}");
 }
 
 #[test]
@@ -63,22 +63,22 @@ fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
     let few = ["bench", "convergence", "--rate", "500", "--writes", "40", "--repetitions", "1", "--no-raw"];
     let mut command = c.command(&[&few[..], &["--threshold", "p99<100s", "-o", "json"]].concat());
     let mut bench = command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
-    let (pid, said) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
+    let (pid, output) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
     // As on a busy machine, it gets the processor only now and then.
     c.until("the rate is lowered", || {
         for signal in [Signal::STOP, Signal::CONT] {
             kill_process(pid, signal).unwrap();
             std::thread::park_timeout(Duration::from_millis(10));
         }
-        said().contains("trying 200/s").then_some(())
+        output().contains("trying 200/s").then_some(())
     });
-    let (status, said) = (bench.wait().unwrap(), said());
+    let (status, output) = (bench.wait().unwrap(), output());
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(out).unwrap()).unwrap();
     let run = &report["runs"][0];
     assert!(run["rate"] == 500.0 && run["kept_schedule"] == false, "{report}");
     assert!(run["lowered_rate"].as_f64().unwrap() <= 200.0 && run["to_all"]["p50_us"].as_u64() > Some(0), "{report}");
-    assert_eq!(status.code(), Some(5), "{said}");
-    assert!(said.contains("p99<100s is unknown") && said.contains("so it was measured at"), "{said}");
+    assert_eq!(status.code(), Some(5), "{output}");
+    assert!(output.contains("p99<100s is unknown") && output.contains("so it was measured at"), "{output}");
 }
 
 #[test]
@@ -87,25 +87,25 @@ fn flat_and_hierarchical_are_drawn_in_the_terminal_and_on_the_page() {
     let page = c.home.path().join("sweep.html");
     let few = ["--sweep", "--transport", "sim", "--nodes", "3,6", "--writes", "10", "--repetitions", "1"];
     let rest = ["--report", page.to_str().unwrap(), "--threshold", "p99<0ms"];
-    let said = c.fails(5, &[&["bench", "convergence"], &few[..], &rest].concat());
-    assert!(said.contains("A p99: flat") && said.contains("B p99: hierarchical"), "{said}");
-    assert!(said.contains(&format!("report: {}", page.display())) && said.contains("sim N=6 R=2"), "{said}");
+    let output = c.fails(5, &[&["bench", "convergence"], &few[..], &rest].concat());
+    assert!(output.contains("A p99: flat") && output.contains("B p99: hierarchical"), "{output}");
+    assert!(output.contains(&format!("report: {}", page.display())) && output.contains("sim N=6 R=2"), "{output}");
     assert!(std::fs::read_to_string(page).unwrap().contains("Flat against hierarchical"));
 }
 
 #[test]
-fn the_running_cluster_is_measured_and_a_stopped_gateway_is_named() {
+fn the_running_cluster_is_measured_and_a_stopped_gateway_is_reported() {
     let c = Cluster::start();
     let page = c.home.path().join("live.html");
     let live = ["--node", "gw-1", "bench", "convergence", "--live", "--writes", "10", "--rate", "20"];
-    let said = c.ok(&[&live[..], &["--timeout", "1m", "--report", page.to_str().unwrap()]].concat());
-    assert!(said.contains("live") && said.contains("3 of 3"), "{said}");
+    let output = c.ok(&[&live[..], &["--timeout", "1m", "--report", page.to_str().unwrap()]].concat());
+    assert!(output.contains("live") && output.contains("3 of 3"), "{output}");
     assert!(std::fs::read_to_string(&page).unwrap().contains("Slowest link: "));
     assert!(!c.ok(&["--node", "gw-2", "get", "**", "-o", "json"]).contains("@probe"));
 
     c.ok(&["cluster", "kill", "gw-3"]);
-    let said = c.fails(4, &[&live[..], &["--timeout", "1s", "--threshold", "p99<100s"]].concat());
-    assert!(said.contains("gw-3 (10 of 10 probes)"), "{said}");
+    let output = c.fails(4, &[&live[..], &["--timeout", "1s", "--threshold", "p99<100s"]].concat());
+    assert!(output.contains("gw-3 (10 of 10 probes)"), "{output}");
     for wrong in [&["--live", "--nodes", "5"][..], &["--timeout", "1s"], &["--live", "--timeout", "1h"]] {
         c.fails(2, &[&["bench", "convergence"], wrong].concat());
     }
@@ -128,8 +128,8 @@ fn throughput_is_of_what_all_nodes_hold_and_a_hot_key_ends_with_its_last_value_o
     let c = Cluster::prepare();
     let report = c.json(&["bench", "throughput", "--keys", "2000", "--hot-ms", "100", "--repetitions", "1"]);
     let (flood, hot) = (&report["floods"][0], &report["hot"][0]);
-    let held = flood["updates_per_s"].as_f64().unwrap();
-    assert!(held > 0.0 && flood["accepted_per_s"].as_f64().unwrap() >= held, "{report}");
+    let stored = flood["updates_per_s"].as_f64().unwrap();
+    assert!(stored > 0.0 && flood["accepted_per_s"].as_f64().unwrap() >= stored, "{report}");
     assert!(flood["bytes_per_update"].as_f64().unwrap() > 100.0, "two nodes received each: {report}");
     assert!(hot["updates_per_s"].as_f64().unwrap() > 0.0, "{report}");
     let seen = hot["seen_elsewhere"].as_f64().unwrap();
@@ -149,22 +149,22 @@ fn a_newcomer_gets_members_first_and_a_stopped_node_only_what_has_changed() {
 }
 
 #[test]
-fn the_dead_are_seen_by_all_others_and_come_back() {
+fn dead_gateways_are_detected_by_all_others_and_rejoin() {
     let c = Cluster::prepare();
     let report = c.json(&["bench", "death", "--nodes", "4", "--deaths", "2"]);
-    let of = |i: usize| &report["deaths"][i];
-    assert_eq!((of(0)["how"].as_str(), of(1)["how"].as_str()), (Some("killed"), Some("stopped")), "{report}");
-    for figure in [of(0), of(1)] {
+    let row = |i: usize| &report["deaths"][i];
+    assert_eq!((row(0)["how"].as_str(), row(1)["how"].as_str()), (Some("killed"), Some("stopped")), "{report}");
+    for figure in [row(0), row(1)] {
         assert_eq!((figure["nodes"].as_u64(), figure["times"].as_u64()), (Some(4), Some(2)), "{report}");
         let (each, last) = (figure["each"]["p50_us"].as_u64().unwrap(), figure["last"]["max_us"].as_u64().unwrap());
         assert!(0 < each && each <= last, "{report}");
     }
     // A stopped process keeps its connections: it has to be silent for `silence_max`, less one keepalive on its way.
-    assert!(of(1)["each"]["p50_us"].as_u64().unwrap() >= 1_500_000, "{report}");
+    assert!(row(1)["each"]["p50_us"].as_u64().unwrap() >= 1_500_000, "{report}");
 }
 
 #[test]
-fn a_load_tells_latency_from_when_it_was_due_and_what_watchers_saw() {
+fn load_reports_corrected_latency_and_convergence() {
     let c = Cluster::start();
     let hdr = c.home.path().join("load.hdr");
     let mixed = ["--mix", "put=8,get=1,watch=1,read=1", "--channels", "5", "--payload", "20"];
@@ -176,11 +176,14 @@ fn a_load_tells_latency_from_when_it_was_due_and_what_watchers_saw() {
     let errors: u64 = report["errors"].as_object().unwrap().iter().map(|(_, n)| n.as_u64().unwrap()).sum();
     assert_eq!(report["ok"].as_u64().unwrap() + errors, sent, "{report}");
     assert!(report["errors"].as_object().unwrap().keys().all(|kind| kind == "redirect"), "only one leads: {report}");
-    let of = |what: &str, p: &str| report[what][p].as_u64().unwrap();
-    assert!(of("latency", "p99_us") >= of("latency_uncorrected", "p99_us") && of("latency", "p50_us") > 0, "{report}");
+    let figure = |what: &str, p: &str| report[what][p].as_u64().unwrap();
+    assert!(
+        figure("latency", "p99_us") >= figure("latency_uncorrected", "p99_us") && figure("latency", "p50_us") > 0,
+        "{report}"
+    );
     let puts = report["by_kind"]["put"]["count"].as_u64().unwrap();
     assert_eq!(
-        (of("convergence", "watched"), of("convergence", "seen_by_all"), of("convergence", "unseen")),
+        (figure("convergence", "watched"), figure("convergence", "seen_by_all"), figure("convergence", "unseen")),
         (3, puts, 0)
     );
     c.until("its channels are gone", || {
@@ -191,49 +194,50 @@ fn a_load_tells_latency_from_when_it_was_due_and_what_watchers_saw() {
 }
 
 #[test]
-fn a_load_searches_for_what_holds_and_misses_what_cannot() {
+fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
     let c = Cluster::start();
     let batches = ["load", "--rate", "100", "--batch", "10", "--duration", "500ms", "--targets", "gw-1"];
-    let said = c.fails(5, &[&batches[..], &["--find-max", "p99<0ms"]].concat());
-    assert!(said.contains("no rate holds"), "{said}");
+    let output = c.fails(5, &[&batches[..], &["--find-max", "p99<0ms"]].concat());
+    assert!(output.contains("no rate holds"), "{output}");
     let ramp = ["load", "--ramp", "50..150", "--batch", "10", "--duration", "500ms", "--ack", "disk"];
     let report = c.json(&ramp);
     assert_eq!((report["requests"].as_u64(), report["sent"].as_u64()), (Some(5), Some(50)), "{report}");
-    let said = c.fails(2, &["load", "--targets", "gw-9"]);
-    assert!(said.contains("gw-9") && said.contains("gw-1, gw-2, gw-3"), "{said}");
+    let output = c.fails(2, &["load", "--targets", "gw-9"]);
+    assert!(output.contains("gw-9") && output.contains("gw-1, gw-2, gw-3"), "{output}");
 }
 
 #[test]
-fn fusing_is_measured_on_made_up_sensors_whose_truth_is_known() {
+fn fusing_is_measured_on_simulated_sensors_whose_truth_is_known() {
     let c = Cluster::prepare();
     let report = c.home.path().join("fusion.html");
     let measured = c.json(&["bench", "fusion", "--windows", "50", "--report", report.to_str().unwrap()]);
     let points = measured["synthetic"].as_array().unwrap();
-    let of = |fault: &str, faulty: u64| points.iter().find(|p| p["fault"] == fault && p["faulty"] == faulty).unwrap();
-    assert!(of("collusion", 3)["coverage"].as_f64().unwrap() >= 0.98, "{}", of("collusion", 3));
-    assert!(of("collusion", 3)["rms_mean"].as_f64() > of("collusion", 3)["rms_fused"].as_f64());
+    let figure =
+        |fault: &str, faulty: u64| points.iter().find(|p| p["fault"] == fault && p["faulty"] == faulty).unwrap();
+    assert!(figure("collusion", 3)["coverage"].as_f64().unwrap() >= 0.98, "{}", figure("collusion", 3));
+    assert!(figure("collusion", 3)["rms_mean"].as_f64() > figure("collusion", 3)["rms_fused"].as_f64());
     let html = std::fs::read_to_string(report).unwrap();
     assert!(html.contains("<svg") && !html.contains("http://") && !html.contains("https://"), "it needs nothing else");
 }
 
 /// The recorded office: next to the checkout, or where SENSORCTL_DATA says.
 fn data() -> Option<PathBuf> {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/data");
-    let named = std::env::var_os("SENSORCTL_DATA").map(PathBuf::from);
-    named.into_iter().chain([beside]).find(|dir| dir.join("intel-lab-nodes.csv").is_file())
+    let default_dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/data");
+    let from_env = std::env::var_os("SENSORCTL_DATA").map(PathBuf::from);
+    from_env.into_iter().chain([default_dir]).find(|dir| dir.join("intel-lab-nodes.csv").is_file())
 }
 
 #[test]
-fn a_real_office_is_fused_and_the_sun_condemns_nobody() {
+fn a_recorded_office_is_fused_and_sunlit_sensors_are_not_marked_faulty() {
     let Some(data) = data() else {
         eprintln!("SKIPPED: no recording in ../shared/data, and SENSORCTL_DATA names none");
         return;
     };
     let c = Cluster::prepare();
     let file = |name: &str| data.join(name).display().to_string();
-    let (recording, places) = (file("intel-lab-2004-03-04-05.csv.gz"), file("intel-lab-nodes.csv"));
+    let (recording, positions) = (file("intel-lab-2004-03-04-05.csv.gz"), file("intel-lab-nodes.csv"));
     // This takes half a minute of processor time, so the harness's timeout would test the machine's load.
-    let args = ["bench", "fusion", &recording, "--truth", &places, "--windows", "10", "--every", "12", "-o", "json"];
+    let args = ["bench", "fusion", &recording, "--truth", &positions, "--windows", "10", "--every", "12", "-o", "json"];
     let output = c.command(&args).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let measured: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -26,8 +26,8 @@ impl Machine {
 
     pub fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "sensorctl {}: {said}", args.join(" "));
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "sensorctl {}: {printed}", args.join(" "));
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -42,7 +42,7 @@ impl Machine {
     }
 
     /// The gateways whose readings this machine's gateway has received.
-    pub fn heard(&self) -> Vec<String> {
+    pub fn known_origins(&self) -> Vec<String> {
         let readings = self.json(&["get"]);
         let rows = readings["readings"].as_array().cloned().unwrap_or_default();
         let mut nodes: Vec<String> = rows.iter().filter_map(|row| Some(row["node"].as_str()?.to_owned())).collect();
@@ -84,7 +84,7 @@ pub fn texts_in(dir: &Path, found: &mut String) {
 }
 
 #[test]
-fn a_machine_comes_in_by_the_line_that_another_printed_and_is_out_when_it_is_removed() {
+fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
     let (first, second, third) = (Machine::new(), Machine::new(), Machine::new());
     let printed = first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
     let line = line(&printed);
@@ -93,7 +93,7 @@ fn a_machine_comes_in_by_the_line_that_another_printed_and_is_out_when_it_is_rem
     join.extend(["--port", &own]);
     let joined = second.ok(&join);
     assert!(joined.starts_with("gw-2 is in greenhouse, with 1 other"), "{joined}");
-    until("both hold both", || first.heard() == ["gw-1", "gw-2"] && second.heard() == ["gw-1", "gw-2"]);
+    until("both hold both", || first.known_origins() == ["gw-1", "gw-2"] && second.known_origins() == ["gw-1", "gw-2"]);
 
     let refused = third.fails(&join);
     assert!(refused.contains("gw-2 used this token at"), "{refused}");
@@ -107,7 +107,7 @@ fn a_machine_comes_in_by_the_line_that_another_printed_and_is_out_when_it_is_rem
     assert!(texts.contains("gw-1") && !texts.contains(token.trim()), "the token is on disk");
 
     first.ok(&["remove", "gw-2"]);
-    until("gw-1 is alone", || first.heard() == ["gw-1"]);
+    until("gw-1 is alone", || first.known_origins() == ["gw-1"]);
     let why = || second.json(&["status"])["reasons"].to_string();
     until("gw-2 says why", || why().contains("gw-2 was removed from this cluster"));
 }

@@ -58,15 +58,15 @@ fn readings_are_struck_out_written_again_and_moved_and_each_correction_is_listed
     everywhere("taken/level", &[]);
 
     let listed = c.json(&["history", "verify"])["corrections"].clone();
-    let said = |it: &Value| it["what"].as_str().unwrap().split(' ').next().unwrap().to_owned();
+    let output = |it: &Value| it["what"].as_str().unwrap().split(' ').next().unwrap().to_owned();
     assert_eq!(
-        listed.as_array().unwrap().iter().map(said).collect::<Vec<_>>(),
+        listed.as_array().unwrap().iter().map(output).collect::<Vec<_>>(),
         ["struck", "renamed", "renamed", "undid"]
     );
     assert!(listed[0]["what"].as_str().unwrap().ends_with(": lay outside") && listed[0]["by"] != json!(""), "{listed}");
 
     let path = "/v1/history?pattern=fridge/level&since=2020-01-01T00:00:00Z&format=csv&limit=1";
-    let (status, csv) = crate::alone::ask(&c.apis[2], "GET", path, &[("Host", "localhost")], "").unwrap();
+    let (status, csv) = crate::single_gateway::ask(&c.apis[2], "GET", path, &[("Host", "localhost")], "").unwrap();
     assert_eq!((status, csv.matches(",gw-3,main,fridge/level,").count()), (200, 3), "{csv}");
 }
 
@@ -147,7 +147,8 @@ fn a_reading_of_a_fast_clock_is_stored_once_however_often_it_is_sent() {
     let time = jiff::Timestamp::now() + std::time::Duration::from_secs(9);
     let body = json!({"channel": "level", "value": 4.0, "time": time.to_string()}).to_string();
     for _ in 0..3 {
-        let answer = crate::alone::ask(&c.apis[0], "POST", "/v1/readings?ack=disk", &[("Host", "localhost")], &body);
+        let answer =
+            crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings?ack=disk", &[("Host", "localhost")], &body);
         assert_eq!(answer.unwrap().0, 200);
     }
     assert_eq!(values(&c, "gw-1", "level", &[]), [4.0]);

@@ -4,9 +4,9 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::alone::Alone;
 use crate::harness::{Cluster, free_row};
 use crate::readme;
+use crate::single_gateway::SingleGateway;
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 
@@ -125,8 +125,8 @@ fn the_example_of_a_node_is_valid() {
 
 #[test]
 fn a_source_gives_its_unit_and_sigma_to_readings_that_have_none() {
-    let gateway = Alone::start("[[sources]]\nkind = \"stdin\"\nunit = \"°C\"\nsigma = 0.3\n");
-    gateway.say("{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\",\"value\":2,\"unit\":\"K\",\"sigma\":0.1}\n");
+    let gateway = SingleGateway::start("[[sources]]\nkind = \"stdin\"\nunit = \"°C\"\nsigma = 0.3\n");
+    gateway.send("{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\",\"value\":2,\"unit\":\"K\",\"sigma\":0.1}\n");
     let readings = gateway.until("both are read", || {
         let (_, body) = gateway.ask("GET", "/v1/readings", &[("Host", &gateway.api)], "");
         serde_json::from_str::<Value>(&body).ok()?["readings"].as_array().filter(|all| all.len() == 2).cloned()

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::Cluster;
 
 /// The estimate of a group.
-fn of<'a>(report: &'a Value, quantity: &str, group: &str) -> Option<&'a Value> {
+fn estimate_of<'a>(report: &'a Value, quantity: &str, group: &str) -> Option<&'a Value> {
     let estimates = report["estimates"].as_array()?;
     estimates.iter().find(|e| e["quantity"] == quantity && e["group"] == group)
 }
@@ -31,10 +31,10 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     c.ok(&["--node", "gw-2", "put", "hall/9/heat", "77.0", "--unit", "°C", "--sigma", "0.1", "--ack", "checkpoint"]);
     let report = c.until("all five are fused", || {
         let report = c.json(&["fuse", "heat"]);
-        of(&report, "heat", "rooms/hall").is_some_and(|e| e["n"] == 5).then_some(report)
+        estimate_of(&report, "heat", "rooms/hall").is_some_and(|e| e["n"] == 5).then_some(report)
     });
     assert_eq!(report["schema"], "sensorctl/fuse/v1");
-    let heat = of(&report, "heat", "rooms/hall").unwrap();
+    let heat = estimate_of(&report, "heat", "rooms/hall").unwrap();
     assert!((heat["value"].as_f64().unwrap() - 30.0).abs() < 0.1, "{heat}");
     assert_eq!(
         (heat["used"].as_u64(), heat["tolerates"].as_u64(), heat["status"].as_str()),
@@ -46,16 +46,16 @@ fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute
     );
     let interval = heat["interval"].as_array().unwrap();
     assert!(interval[0].as_f64().unwrap() < 30.0 && interval[1].as_f64().unwrap() > 30.0, "{heat}");
-    let said = c.ok(&["fuse", "--group", "rooms/hall", "--explain"]);
+    let output = c.ok(&["fuse", "--group", "rooms/hall", "--explain"]);
     assert!(
-        said.contains("used 4 of 5, 1 may be faulty; 1 rejected: gw-2:hall/9/heat (47 °C above the others)")
-            && said.contains("hall/0/heat"),
-        "{said}"
+        output.contains("used 4 of 5, 1 may be faulty; 1 rejected: gw-2:hall/9/heat (47 °C above the others)")
+            && output.contains("hall/0/heat"),
+        "{output}"
     );
 
     let index = c.json(&["checkpoint", "latest"])["checkpoint"]["index"].as_u64().unwrap().to_string();
     let agreed = c.json(&["fuse", "heat", "--at", &index, "--explain"]);
-    let agreed = of(&agreed, "heat", "rooms/hall").unwrap();
+    let agreed = estimate_of(&agreed, "heat", "rooms/hall").unwrap();
     assert_eq!((agreed["n"].as_u64(), agreed["used"].as_u64()), (Some(5), Some(4)), "{agreed}");
     assert_eq!(agreed["contributions"].as_array().unwrap().len(), 5, "{agreed}");
     let verdict = c.json(&["checkpoint", "verify"]);
@@ -73,7 +73,7 @@ fn gateways_with_the_same_channel_are_fused_unasked_and_a_contradiction_is_exit_
         c.ok(&["--node", node, "put", "hall/heat", value, "--unit", "°C", "--sigma", "0.1"]);
     };
     [("gw-1", "30.0"), ("gw-2", "30.1"), ("gw-3", "29.9")].iter().for_each(|(node, value)| put(node, value));
-    let used = |report: &Value| of(report, "hall/heat", "main").and_then(|estimate| estimate["used"].as_u64());
+    let used = |report: &Value| estimate_of(report, "hall/heat", "main").and_then(|estimate| estimate["used"].as_u64());
     c.until("all three are fused", || (used(&c.json(&["fuse", "heat"])) == Some(3)).then_some(()));
     assert!(c.ok(&["fuse", "hall/heat"]).contains("30.0"));
     put("gw-2", "50.0");
@@ -81,7 +81,7 @@ fn gateways_with_the_same_channel_are_fused_unasked_and_a_contradiction_is_exit_
     put("gw-3", "10.0");
     c.until("they contradict each other", || {
         let report = c.json(&["fuse", "heat"]);
-        (of(&report, "hall/heat", "main")?["status"] == "inconsistent").then_some(())
+        (estimate_of(&report, "hall/heat", "main")?["status"] == "inconsistent").then_some(())
     });
     assert!(c.fails(3, &["fuse", "hall/heat"]).contains("INCONSISTENT"));
 }
@@ -104,15 +104,20 @@ fn a_faulty_sensor_is_marked_and_shown() {
 }
 
 #[test]
-fn estimates_have_a_past_of_what_came_late_too() {
+fn past_estimates_include_late_readings() {
     let c = Cluster::start();
     for (node, values) in c.apis.iter().zip([[20.0, 22.0], [20.2, 22.2], [20.1, 90.0]]) {
         for (minute, value) in values.iter().enumerate() {
             let time = format!("2026-01-01T10:0{minute}:00Z");
             let reading = serde_json::json!({
                 "channel": "lobby/temp", "value": value, "unit": "°C", "sigma": 0.1, "time": time });
-            let answer =
-                crate::alone::ask(node, "POST", "/v1/readings", &[("Host", "localhost")], &reading.to_string());
+            let answer = crate::single_gateway::ask(
+                node,
+                "POST",
+                "/v1/readings",
+                &[("Host", "localhost")],
+                &reading.to_string(),
+            );
             assert_eq!(answer.unwrap().0, 200);
         }
     }
@@ -131,14 +136,19 @@ fn estimates_have_a_past_of_what_came_late_too() {
         c.json(&["plot", "lobby/temp", "--fused", "--since", "2026-01-01", "--until", "2026-01-02", "--every", "1m"]);
     assert_eq!(plot["series"].as_array().unwrap().len(), 3, "{plot}");
     let refused = c.run(&["fuse", "lobby/temp", "--since", "2020-01-01", "--every", "1s"]);
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("make it longer"), "{said}");
+    let output = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && output.contains("make it longer"), "{output}");
 }
 
 /// Posts readings to the first gateway.
 fn post(c: &Cluster, readings: &[Value]) {
-    let answer =
-        crate::alone::ask(&c.apis[0], "POST", "/v1/readings", &[("Host", "localhost")], &json!(readings).to_string());
+    let answer = crate::single_gateway::ask(
+        &c.apis[0],
+        "POST",
+        "/v1/readings",
+        &[("Host", "localhost")],
+        &json!(readings).to_string(),
+    );
     assert_eq!(answer.unwrap().0, 200);
 }
 
@@ -192,13 +202,13 @@ fn records_that_are_fitted_against_a_reference_correct_the_estimate_and_checkpoi
     c.ok(&["--node", "gw-1", "put", "lab/heat", "20.0", "--unit", "°C", "--ack", "checkpoint"]);
     let index = c.json(&["--node", "gw-1", "checkpoint", "latest"])["checkpoint"]["index"].to_string();
     let agreed = c.json(&["--node", "gw-1", "fuse", "--at", &index]);
-    let hall = of(&agreed, "heat", "hall").unwrap();
+    let hall = estimate_of(&agreed, "heat", "hall").unwrap();
     assert!((number(&hall["value"]) - 20.0).abs() < 0.01 && hall["shared_sigma"].is_number(), "{hall}");
     assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
     assert_eq!(c.json(&["--node", "gw-1", "get", "hall/a/heat"])["readings"][0]["value"], 22.0, "it stays raw");
-    let said = c.ok(&["--node", "gw-1", "sensors"]);
-    assert!(said.contains("gw-1:hall/a/heat is calibrated: gain 1, offset -2 °C ("), "{said}");
-    assert!(said.contains("reference gw-1:lab/heat)") && !said.contains("NO LONGER"), "{said}");
+    let output = c.ok(&["--node", "gw-1", "sensors"]);
+    assert!(output.contains("gw-1:hall/a/heat is calibrated: gain 1, offset -2 °C ("), "{output}");
+    assert!(output.contains("reference gw-1:lab/heat)") && !output.contains("NO LONGER"), "{output}");
 }
 
 #[test]
@@ -237,7 +247,7 @@ fn a_stuck_sensor_is_still_marked_after_a_restart() {
 }
 
 #[test]
-fn a_derived_value_is_shown_has_a_past_and_rings() {
+fn a_derived_value_is_shown_has_a_history_and_fires_alarms() {
     let c = with(
         "[[defaults.fusion.derived]]\nname = \"house\"\noperation = \"sum\"\nof = [\"loads/*/power\"]\n\
          [[defaults.alarm]]\nname = \"overload\"\ngroup = \"house\"\nabove = 1600.0\n",
@@ -251,11 +261,13 @@ fn a_derived_value_is_shown_has_a_past_and_rings() {
     for more in [&[][..], &["--since", "1h"]] {
         c.until("the sum is there", || {
             let report = c.json(&[&["fuse", "--group", "house"], more].concat());
-            of(&report, "power", "house").filter(|sum| sum["value"] == 1623.0 && sum["derived"] == "sum").map(drop)
+            estimate_of(&report, "power", "house")
+                .filter(|sum| sum["value"] == 1623.0 && sum["derived"] == "sum")
+                .map(drop)
         });
     }
     c.until("it rings", || {
-        Some(c.run(&["alarms"]).stdout).filter(|said| String::from_utf8_lossy(said).contains("1623"))
+        Some(c.run(&["alarms"]).stdout).filter(|output| String::from_utf8_lossy(output).contains("1623"))
     });
 }
 
@@ -285,8 +297,13 @@ fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten(
         noise = -noise;
         let reading = |(name, value): (&str, f64)| json!({"channel": format!("hall/{name}/heat"), "value": value + noise, "unit": "°C"});
         post(&c, &[("a", first), ("b", 20.0), ("c", 20.0)].map(reading));
-        let answer =
-            crate::alone::ask(&c.apis[0], "GET", "/v1/baselines?channel=hall/a/heat", &[("Host", "localhost")], "");
+        let answer = crate::single_gateway::ask(
+            &c.apis[0],
+            "GET",
+            "/v1/baselines?channel=hall/a/heat",
+            &[("Host", "localhost")],
+            "",
+        );
         serde_json::from_str::<Value>(&answer.unwrap().1).unwrap()["sensors"][0].clone()
     };
     for (usual, command) in
@@ -295,8 +312,8 @@ fn a_drift_is_explained_and_ends_when_the_sensor_is_declared_moved_or_forgotten(
         c.until("it has a baseline", || diagnosis(usual)["baseline"]["limit"].as_f64());
         c.until("it is marked", || diagnosis(usual + 2.5)["mark"].as_str().map(drop));
         c.until("another gateway tells why", || {
-            let said = c.run(&["--node", "gw-2", "fuse", "--group", "hall", "--explain"]).stdout;
-            String::from_utf8_lossy(&said).contains("is usual, give or take").then_some(())
+            let output = c.run(&["--node", "gw-2", "fuse", "--group", "hall", "--explain"]).stdout;
+            String::from_utf8_lossy(&output).contains("is usual, give or take").then_some(())
         });
         c.ok(&[&["--node", "gw-2"], command].concat());
         assert_eq!(diagnosis(usual + 2.5)["mark"], Value::Null);

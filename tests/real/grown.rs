@@ -1,7 +1,7 @@
 //! A gateway that was there before its cluster had regions.
 
-use crate::alone::ask;
 use crate::harness::Cluster;
+use crate::single_gateway::ask;
 
 #[test]
 fn readings_of_a_region_that_was_added_are_watched_by_its_name_and_counted_as_repaired() {

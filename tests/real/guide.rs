@@ -10,7 +10,7 @@ use std::process::Command;
 use sensorctl::shell::config::SourceConfig;
 use serde_json::Value;
 
-use crate::alone::Alone;
+use crate::single_gateway::SingleGateway;
 
 const SENSORS: &str = include_str!("../../src/docs/sensors.md");
 
@@ -52,7 +52,7 @@ fn kind(settings: &str) -> String {
 }
 
 /// A gateway beside the files and programs that the examples name.
-fn gateway(source: &str) -> Alone {
+fn gateway(source: &str) -> SingleGateway {
     let home = tempfile::tempdir().unwrap();
     let write = |path: &str, text: &str| {
         let path = home.path().join(path);
@@ -66,16 +66,16 @@ fn gateway(source: &str) -> Alone {
     write("recording.csv", block("csv"));
     write("readings.ndjson", "");
     write("my-program", &format!("#!/bin/sh\ncat <<'END'\n{}END\n", block("json")));
-    Alone::start_in(home, source)
+    SingleGateway::start_in(home, source)
 }
 
 /// The value and the unit of a channel, once it has a good reading.
-fn reading(gateway: &Alone, channel: &str) -> Option<(f64, String)> {
+fn reading(gateway: &SingleGateway, channel: &str) -> Option<(f64, String)> {
     let (status, body) = gateway.ask("GET", "/v1/readings", &[("Host", &gateway.api)], "");
     assert_eq!(status, 200, "{body}");
     let answer: Value = serde_json::from_str(&body).unwrap();
-    let is_it = |reading: &&Value| reading["channel"] == channel && reading["quality"] == "good";
-    let found = answer["readings"].as_array()?.iter().find(is_it)?;
+    let is_match = |reading: &&Value| reading["channel"] == channel && reading["quality"] == "good";
+    let found = answer["readings"].as_array()?.iter().find(is_match)?;
     Some((found["value"].as_f64()?, found["unit"].as_str()?.to_owned()))
 }
 
@@ -112,7 +112,7 @@ fn every_source_in_the_guide_reads_the_right_value() {
             match kind.as_str() {
                 // A file is followed from where it ends when it is seen first: lines are added until one is read.
                 "file" => append(&gateway.home.path().join("readings.ndjson"), line),
-                "stdin" => gateway.say(line),
+                "stdin" => gateway.send(line),
                 _ => {}
             }
             let (channel, value, unit, range) = right();
@@ -145,8 +145,8 @@ fn every_way_to_write_in_the_guide_writes_the_right_value() {
                 let path = &url[url.find('/').unwrap()..];
                 // The content type that curl sends by default.
                 let headers = [("Host", &gateway.api[..]), ("Content-Type", "application/x-www-form-urlencoded")];
-                let (status, said) = gateway.ask("POST", path, &headers, body);
-                assert_eq!(status, 200, "{said}");
+                let (status, reply) = gateway.ask("POST", path, &headers, body);
+                assert_eq!(status, 200, "{reply}");
             }
             None => {
                 let program = Path::new(env!("CARGO_BIN_EXE_sensorctl")).parent().unwrap().display();

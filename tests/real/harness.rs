@@ -95,16 +95,16 @@ impl Cluster {
 
     /// Runs a command to completion. On timeout it is killed, and the test fails with its output.
     pub fn run(&self, args: &[&str]) -> Output {
-        let said = tempfile::NamedTempFile::new().unwrap();
+        let printed = tempfile::NamedTempFile::new().unwrap();
         let mut command = self.command(args);
-        command.stdout(Stdio::piped()).stderr(said.reopen().unwrap());
+        command.stdout(Stdio::piped()).stderr(printed.reopen().unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let output = runtime.block_on(async {
             let mut command = tokio::process::Command::from(command);
             let child = command.kill_on_drop(true).spawn().unwrap();
             tokio::time::timeout(TIMEOUT, child.wait_with_output()).await
         });
-        let stderr = std::fs::read(said.path()).unwrap();
+        let stderr = std::fs::read(printed.path()).unwrap();
         match output {
             Ok(output) => Output { stderr, ..output.unwrap() },
             Err(_) => {
@@ -125,9 +125,9 @@ impl Cluster {
     /// Runs a command that must exit with this code, and returns its stdout and stderr.
     pub fn fails(&self, code: i32, args: &[&str]) -> String {
         let output = self.run(args);
-        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert_eq!(output.status.code(), Some(code), "sensorctl {}: {said}", args.join(" "));
-        said
+        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert_eq!(output.status.code(), Some(code), "sensorctl {}: {printed}", args.join(" "));
+        printed
     }
 
     /// JSON of a command, whatever its exit code says.

@@ -15,7 +15,7 @@ fn values(page: &Value) -> Vec<f64> {
 }
 
 #[test]
-fn any_gateway_tells_the_past_of_a_dead_one_with_late_and_imported_readings() {
+fn any_gateway_serves_the_history_of_a_dead_one_with_late_and_imported_readings() {
     let c = Cluster::start();
     let past = |node: &str, pattern: &str, more: &[&str]| {
         c.json(&[&["get", pattern, "--since", "2019-01-01", "--node", node], more].concat())
@@ -24,7 +24,8 @@ fn any_gateway_tells_the_past_of_a_dead_one_with_late_and_imported_readings() {
         c.ok(&["put", "lobby/temp", value, "--node", "gw-1"]);
     }
     let late = json!({ "channel": "lobby/temp", "value": 15, "time": "2026-01-01T10:00:00Z" });
-    let answer = crate::alone::ask(&c.apis[0], "POST", "/v1/readings?ack=disk", HOST, &late.to_string()).unwrap();
+    let answer =
+        crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings?ack=disk", HOST, &late.to_string()).unwrap();
     assert_eq!(answer.0, 200, "{}", answer.1);
     let latest = c.json(&["get", "gw-1:lobby/temp", "--node", "gw-1"]);
     assert_eq!(latest["readings"][0]["value"], 21.0, "the latest stays the latest");
@@ -50,12 +51,13 @@ fn any_gateway_tells_the_past_of_a_dead_one_with_late_and_imported_readings() {
 
     let page = |node: usize, query: &str| {
         let path = format!("/v1/history?since=2019-01-01T00:00:00Z&{query}");
-        serde_json::from_str::<Value>(&crate::alone::ask(&c.apis[node], "GET", &path, HOST, "").unwrap().1).unwrap()
+        serde_json::from_str::<Value>(&crate::single_gateway::ask(&c.apis[node], "GET", &path, HOST, "").unwrap().1)
+            .unwrap()
     };
     c.until("the others keep it too", || {
         let whole = |node| {
-            let held = |pattern: &str| values(&page(node, &format!("here=true&pattern={pattern}")));
-            held("lobby/temp") == [15.0, 20.0, 21.0] && held("old/temp") == [1.5, 2.5]
+            let stored = |pattern: &str| values(&page(node, &format!("here=true&pattern={pattern}")));
+            stored("lobby/temp") == [15.0, 20.0, 21.0] && stored("old/temp") == [1.5, 2.5]
         };
         (whole(1) && whole(2)).then_some(())
     });
@@ -77,11 +79,11 @@ fn forge(c: &Cluster, node: &str) {
     let own = format!(r#""node":"{node}""#);
     let line = headers.lines().find(|line| line.contains(&own) && line.contains(r#""number":1,"#)).unwrap();
     let json = line.split_once(' ').unwrap().1;
-    let said: Value = serde_json::from_str(json).unwrap();
-    let (segment, at) = (said["payload"][0].as_u64().unwrap(), said["payload"][1].as_u64().unwrap() as usize);
+    let output: Value = serde_json::from_str(json).unwrap();
+    let (segment, at) = (output["payload"][0].as_u64().unwrap(), output["payload"][1].as_u64().unwrap() as usize);
     let file = dir.join(format!("payloads-{segment:06}"));
     let mut payloads = fs::read(&file).unwrap();
-    let header = &said["block"]["header"];
+    let header = &output["block"]["header"];
     let payload = &mut payloads[at..at + header["len"].as_u64().unwrap() as usize];
     *payload.last_mut().unwrap() ^= 1;
     let json = json.replace(header["payload"].as_str().unwrap(), &Hash::of(payload).to_string());
@@ -100,19 +102,19 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     };
     for first in (0..6000).step_by(1000) {
         let readings = Value::from_iter((first..first + 1000).map(reading)).to_string();
-        let answer = crate::alone::ask(&c.apis[0], "POST", "/v1/readings", HOST, &readings).unwrap();
+        let answer = crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings", HOST, &readings).unwrap();
         assert_eq!(answer.0, 200, "{}", answer.1);
     }
     let verify = |node: &str| c.json(&["history", "verify", "gw-1:lobby/temp", "--node", node]);
     let proved = c.until("a checkpoint names the block", || {
-        let said = verify("gw-1");
-        said["chains"][0]["readings"].as_u64().filter(|readings| *readings > 4000).map(|_| said)
+        let output = verify("gw-1");
+        output["chains"][0]["readings"].as_u64().filter(|readings| *readings > 4000).map(|_| output)
     });
     assert_eq!((&proved["ok"], &proved["broken"]), (&json!(true), &json!([])), "{proved}");
     let by = proved["chains"][0]["unaltered_since"]["index"].as_u64().unwrap();
     assert!(by <= c.index("gw-1"));
-    let said = c.ok(&["history", "verify", "lobby/temp", "--node", "gw-1"]);
-    assert!(said.contains("gw-1") && said.contains(&by.to_string()), "{said}");
+    let output = c.ok(&["history", "verify", "lobby/temp", "--node", "gw-1"]);
+    assert!(output.contains("gw-1") && output.contains(&by.to_string()), "{output}");
     let elsewhere = c.json(&["history", "verify", "lobby/temp", "--since", "2026-01-02", "--until", "2026-01-03"]);
     assert_eq!(elsewhere["chains"], json!([]), "nothing was measured then");
 
@@ -123,8 +125,8 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     }
     keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "kill", keeper])));
     forge(&c, "gw-1");
-    let said = c.fails(1, &["history", "verify", "lobby/temp", "--node", "gw-1", "--utc"]);
-    assert!(said.contains("broken: block 1 of gw-1 (2026-01-01T00:00:00.000Z to "), "{said}");
+    let output = c.fails(1, &["history", "verify", "lobby/temp", "--node", "gw-1", "--utc"]);
+    assert!(output.contains("broken: block 1 of gw-1 (2026-01-01T00:00:00.000Z to "), "{output}");
     assert_eq!(verify("gw-1")["broken"][0]["block"], 1);
     keepers.iter().for_each(|keeper| drop(c.ok(&["cluster", "restart", keeper])));
     c.until("the others still have what was sealed", || verify("gw-2")["ok"].as_bool().filter(|ok| *ok));
@@ -150,7 +152,7 @@ fn consecutive_batches_without_times_overwrite_nothing() {
     let batch = |first: u32| (first..first + 300).map(|value| json!({ "channel": "counter", "value": value }));
     for first in [0, 300] {
         let body = Value::from_iter(batch(first)).to_string();
-        assert_eq!(crate::alone::ask(&c.apis[0], "POST", "/v1/readings", HOST, &body).unwrap().0, 200);
+        assert_eq!(crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings", HOST, &body).unwrap().0, 200);
     }
     fs::write(c.file(), batch(600).map(|line| line.to_string() + "\n").collect::<String>()).unwrap();
     let mut put = c.command(&["put", "--lines", "--node", "gw-1", "--ack", "disk"]);

@@ -83,23 +83,23 @@ fn a_mistyped_channel_is_forgotten_everywhere_and_stays_so_after_a_restart() {
 }
 
 #[test]
-fn mistakes_are_refused_in_words_and_by_exit_code() {
+fn mistakes_are_refused_with_a_reason_and_by_exit_code() {
     let c = Cluster::prepare();
     assert!(c.fails(4, &["status", "--node", &c.apis[0]]).contains("nobody listens on"));
     assert!(c.fails(1, &["cluster", "stop", "--name", "nope"]).contains("no local cluster called nope"));
     c.fails(2, &["stauts"]);
     let file = c.home.path().join("bad.toml");
     std::fs::write(&file, "[consensus]\nhearbeat_interval = \"1s\"\n").unwrap();
-    let said = c.fails(78, &["config", "check", &file.display().to_string()]);
+    let output = c.fails(78, &["config", "check", &file.display().to_string()]);
     assert!(
-        said.contains("bad.toml:2: unknown setting `hearbeat_interval`; did you mean `heartbeat_interval`?"),
-        "{said}"
+        output.contains("bad.toml:2: unknown setting `hearbeat_interval`; did you mean `heartbeat_interval`?"),
+        "{output}"
     );
     c.fails(78, &["node", "--config", &file.display().to_string()]);
-    let held = std::net::TcpListener::bind(&c.peers[1]).unwrap();
-    let said = c.fails(1, &["cluster", "start", "--detach", "--config", &c.file()]);
-    assert!(said.contains(&format!("{} is in use, and gw-2 needs it", c.peers[1])), "{said}");
-    drop(held);
+    let stored = std::net::TcpListener::bind(&c.peers[1]).unwrap();
+    let output = c.fails(1, &["cluster", "start", "--detach", "--config", &c.file()]);
+    assert!(output.contains(&format!("{} is in use, and gw-2 needs it", c.peers[1])), "{output}");
+    drop(stored);
 }
 
 #[test]
@@ -134,11 +134,11 @@ fn voters_are_added_and_removed_while_it_runs() {
 
 /// Two releases in one cluster: the second, a fictitious one, supports one more protocol version.
 #[test]
-fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_refused_in_words() {
+fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_refused_with_a_reason() {
     let c = Cluster::start();
-    let speaking = |node: &str, versions: &str| ["cluster", "restart", node, "--set", versions].map(str::to_owned);
+    let with_versions = |node: &str, versions: &str| ["cluster", "restart", node, "--set", versions].map(str::to_owned);
     let restart = |node: &str, versions: &str| {
-        let args = speaking(node, &format!("node.protocol={versions}"));
+        let args = with_versions(node, &format!("node.protocol={versions}"));
         c.ok(&args.each_ref().map(String::as_str));
     };
     let before = c.ledger("gw-1");
@@ -165,10 +165,10 @@ fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_re
 fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let c = Cluster::prepare();
     let mut command = c.command(&["cluster", "start", "--in-process", "--config", &c.file()]);
-    let said = c.file() + ".said";
-    let mut process = command.stdout(std::fs::File::create(&said).unwrap()).stderr(Stdio::null()).spawn().unwrap();
+    let output = c.file() + ".said";
+    let mut process = command.stdout(std::fs::File::create(&output).unwrap()).stderr(Stdio::null()).spawn().unwrap();
     // Before its greeting, Ctrl-C interrupts the start.
-    c.until("it greets", || std::fs::read_to_string(&said).unwrap().contains("is healthy").then_some(()));
+    c.until("it greets", || std::fs::read_to_string(&output).unwrap().contains("is healthy").then_some(()));
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
     c.until("they commit", committed);
     let kept = c.ledger("gw-1");

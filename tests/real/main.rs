@@ -3,7 +3,7 @@
 mod access;
 mod advice;
 mod alarms;
-mod alone;
+mod single_gateway;
 mod attacks;
 #[cfg(feature = "lab")]
 mod benches;
@@ -12,7 +12,7 @@ mod closed;
 mod closed_pipes;
 mod corrections;
 mod crashes;
-mod entering;
+mod unattended_join;
 mod everyday;
 mod first_hour;
 mod fusion;

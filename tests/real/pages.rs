@@ -1,12 +1,12 @@
 //! Protection against cross-site requests and DNS rebinding.
 
-use crate::alone::Alone;
+use crate::single_gateway::SingleGateway;
 
 const FORM: (&str, &str) = ("Content-Type", "text/plain");
 
 #[test]
 fn a_web_page_elsewhere_neither_stops_a_gateway_nor_writes_nor_reads() {
-    let gateway = Alone::start("");
+    let gateway = SingleGateway::start("");
     let api = gateway.api.as_str();
     let reading = r#"{"channel":"hall/temp","value":99}"#;
 
@@ -15,18 +15,18 @@ fn a_web_page_elsewhere_neither_stops_a_gateway_nor_writes_nor_reads() {
     let old = [("Host", api), ("Origin", "https://evil.example"), FORM];
     for headers in [&new[..], &old[..]] {
         for path in ["/v1/leave", "/v1/readings", "/v1/readings/stream", "/v1/forget/gw-2", "/v1/nowhere"] {
-            let (status, said) = gateway.ask("POST", path, headers, reading);
-            assert_eq!(status, 403, "{path}: {said}");
-            assert!(said.contains("evil.example") || said.contains("cross-site"), "{said}");
-            assert!(said.contains("node.api_hosts"), "the way out: {said}");
+            let (status, reply) = gateway.ask("POST", path, headers, reading);
+            assert_eq!(status, 403, "{path}: {reply}");
+            assert!(reply.contains("evil.example") || reply.contains("cross-site"), "{reply}");
+            assert!(reply.contains("node.api_hosts"), "the way out: {reply}");
         }
     }
     // DNS rebinding: the page's host name resolves to the gateway's address.
     let rebound = [("Host", "evil.example:7501"), ("Accept-Language", "en")];
     for path in ["/v1/readings", "/v1/status", "/v1/watch", "/metrics", "/livez"] {
-        let (status, said) = gateway.ask("GET", path, &rebound, "");
-        assert_eq!(status, 403, "{path}: {said}");
-        assert!(said.contains("evil.example:7501") && said.contains("node.api_hosts"), "{said}");
+        let (status, reply) = gateway.ask("GET", path, &rebound, "");
+        assert_eq!(status, 403, "{path}: {reply}");
+        assert!(reply.contains("evil.example:7501") && reply.contains("node.api_hosts"), "{reply}");
     }
 
     let (status, readings) = gateway.ask("GET", "/v1/readings", &[("Host", api)], "");
@@ -36,7 +36,7 @@ fn a_web_page_elsewhere_neither_stops_a_gateway_nor_writes_nor_reads() {
 
 #[test]
 fn programs_proxies_and_names_of_the_machine_go_on_working() {
-    let gateway = Alone::start("api_hosts = [\"sensors.example.org\"]\n");
+    let gateway = SingleGateway::start("api_hosts = [\"sensors.example.org\"]\n");
     let port = gateway.api.rsplit_once(':').unwrap().1;
     let reading = r#"{"channel":"hall/temp","value":21}"#;
     let host = |name: &str| format!("{name}:{port}");

@@ -117,13 +117,14 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     let before = c.ledger("gw-1");
     // The entries of this region that a node of another region stores: values, and placeholders for them.
-    let held = || {
-        let (_, body) = crate::alone::ask(&c.apis[3], "GET", "/v1/readings?here=true", &[("Host", &c.apis[3])], "")?;
+    let stored = || {
+        let (_, body) =
+            crate::single_gateway::ask(&c.apis[3], "GET", "/v1/readings?here=true", &[("Host", &c.apis[3])], "")?;
         let rows = serde_json::from_str::<serde_json::Value>(&body).ok()?["readings"].as_array()?.clone();
         let eu = rows.into_iter().filter(|row| row["region"] == "eu" && row["channel"] == "temp");
         Some(eu.map(|row| (row["value"].as_f64(), row["note"].as_str().map(str::to_owned))).collect::<Vec<_>>())
     };
-    assert_eq!(held().unwrap(), [], "readings stay in their region");
+    assert_eq!(stored().unwrap(), [], "readings stay in their region");
     c.until("a query covers all regions", || {
         (c.json(&["get", "temp", "--from", "gw-4"])["readings"].as_array()?.len() == 9).then_some(())
     });
@@ -134,13 +135,13 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     };
     roll("global");
     c.until("the others hold them", || {
-        (held()?.iter().filter(|(value, _)| value.is_some()).count() == 3).then_some(())
+        (stored()?.iter().filter(|(value, _)| value.is_some()).count() == 3).then_some(())
     });
     roll("region");
     c.until("the others hold that they stay at home", || {
-        let held = held()?;
-        let stay = held.iter().filter(|(_, note)| note.as_deref() == Some("stays in its region"));
-        (stay.count() == 3 && held.len() == 3).then_some(())
+        let stored = stored()?;
+        let stay = stored.iter().filter(|(_, note)| note.as_deref() == Some("stays in its region"));
+        (stay.count() == 3 && stored.len() == 3).then_some(())
     });
     let eu = c.json(&["get", "eu/*:temp", "--from", "gw-4"]);
     assert!(eu["readings"].as_array().unwrap().iter().all(|row| row["value"].is_f64()), "asked for there: {eu}");

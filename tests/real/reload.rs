@@ -14,8 +14,8 @@ fn a_mistake_in_the_file_stops_nothing() {
     let before = pid(&c);
     write(&c, &format!("{text}{SOURCE}intervall = \"2s\"\n"));
     for command in ["reload", "restart", "restart --in-turn", "cluster restart gw-1", "cluster restart --all"] {
-        let said = c.fails(78, &command.split(' ').collect::<Vec<_>>());
-        assert!(said.contains("intervall"), "{command}: {said}");
+        let output = c.fails(78, &command.split(' ').collect::<Vec<_>>());
+        assert!(output.contains("intervall"), "{command}: {output}");
     }
     hang_up(&c);
     c.until("the signal is handled", || c.log("gw-1").contains("nothing was reloaded").then_some(()));
@@ -23,7 +23,7 @@ fn a_mistake_in_the_file_stops_nothing() {
 }
 
 #[test]
-fn sources_and_receivers_change_at_once_and_other_settings_are_named() {
+fn sources_and_receivers_change_at_once_and_other_settings_are_reported() {
     let (c, text) = start();
     let sent = c.dir("gw-1").join("sent");
     let receiver = format!("[[send]]\nname = \"duty\"\ncommand = [\"tee\", \"-a\", {sent:?}]\n");

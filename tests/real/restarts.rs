@@ -38,15 +38,15 @@ impl Running {
     }
 
     fn next(&mut self) -> Value {
-        let line = self.lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no line: {}", self.said()));
+        let line = self.lines.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no line: {}", self.stderr()));
         serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"))
     }
 
-    fn said(&mut self) -> String {
-        let mut said = String::new();
+    fn stderr(&mut self) -> String {
+        let mut output = String::new();
         self.errors.seek(SeekFrom::Start(0)).unwrap();
-        self.errors.read_to_string(&mut said).unwrap();
-        said
+        self.errors.read_to_string(&mut output).unwrap();
+        output
     }
 }
 
@@ -73,7 +73,7 @@ fn restart(c: &Cluster, node: &str, in_order: bool, meanwhile: impl FnOnce()) {
 }
 
 #[test]
-fn watch_goes_on_and_shows_only_what_is_new() {
+fn watch_reconnects_and_shows_only_new_readings() {
     let c = Cluster::start();
     c.ok(&["put", "still", "1", "--node", "gw-1", "--ack", "disk"]);
     let mut watch = Running::start(&c, &["watch", "gw-1:*", "--node", "gw-1", "-o", "json"]);
@@ -92,8 +92,8 @@ fn watch_goes_on_and_shows_only_what_is_new() {
             }
         }
     }
-    let said = watch.said();
-    assert_eq!(said.matches("waiting up to 60 s").count(), 2, "{said}");
+    let output = watch.stderr();
+    assert_eq!(output.matches("waiting up to 60 s").count(), 2, "{output}");
 }
 
 /// The values that the history has of a channel, by time.
@@ -113,9 +113,9 @@ fn has_each_once(c: &Cluster, channel: &str, from: &str, count: u64) {
         });
     }));
     let missing: Vec<_> = wanted.iter().filter(|value| !last.contains(value)).collect();
-    let astray: Vec<_> = last.windows(2).filter(|pair| pair[0] + 1 != pair[1]).collect();
-    let said = format!("{} of {count}, missing {missing:?}, not in order {astray:?}", last.len());
-    assert!(has_all.is_ok() && last == wanted, "{channel} from {from}: {said}");
+    let out_of_order: Vec<_> = last.windows(2).filter(|pair| pair[0] + 1 != pair[1]).collect();
+    let output = format!("{} of {count}, missing {missing:?}, not in order {out_of_order:?}", last.len());
+    assert!(has_all.is_ok() && last == wanted, "{channel} from {from}: {output}");
 }
 
 #[test]
@@ -148,8 +148,11 @@ fn put_loses_no_line_and_counts_each_once() {
         program.join().unwrap()
     });
     let output = put.wait_with_output().unwrap();
-    let said: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!((output.status.code(), said["taken"].as_u64(), &said["refused"]), (Some(0), Some(2 * count), &0.into()));
+    let printed: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(
+        (output.status.code(), printed["taken"].as_u64(), &printed["refused"]),
+        (Some(0), Some(2 * count), &0.into())
+    );
     for channel in ["gw-1:timed", "gw-1:untimed"] {
         has_each_once(&c, channel, "gw-1", count);
     }

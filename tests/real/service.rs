@@ -52,7 +52,7 @@ fn manager(home: &Path, name: &str) -> UnixDatagram {
 }
 
 /// The first message with this text in it.
-fn heard(manager: &UnixDatagram, wanted: &str) -> String {
+fn wait_for_message(manager: &UnixDatagram, wanted: &str) -> String {
     let mut bytes = [0; 4096];
     loop {
         let length = manager.recv(&mut bytes).unwrap_or_else(|error| panic!("{wanted}: {error}"));
@@ -72,17 +72,17 @@ fn a_service_manager_is_told_what_a_gateway_waits_for_until_it_is_ready() {
     let founders = "\"gw-1\", \"gw-2\"";
     write(home, "gw-1", (&addrs[0], &addrs[1]), &format!("\"{}\"", addrs[2]), founders);
     write(home, "gw-2", (&addrs[2], &addrs[3]), &format!("\"{}\"", addrs[0]), founders);
-    let told = manager(home, "gw-1");
+    let notify_socket = manager(home, "gw-1");
 
     let mut first = Gateway::start(home, "gw-1");
-    let message = heard(&told, "waiting for: gw-2");
+    let message = wait_for_message(&notify_socket, "waiting for: gw-2");
     assert!(message.starts_with("STATUS=") && message.lines().count() == 1, "{message}");
-    let said = c.fails(4, &["wait", "ready", "--timeout", "0.3", "--node", &addrs[1]]);
-    assert!(said.contains("waiting for: gw-2"), "{said}");
+    let output = c.fails(4, &["wait", "ready", "--timeout", "0.3", "--node", &addrs[1]]);
+    assert!(output.contains("waiting for: gw-2"), "{output}");
 
     // The second gateway runs although nothing listens on its notification socket.
     let second = Gateway::start(home, "gw-2");
-    let message = heard(&told, "READY=1");
+    let message = wait_for_message(&notify_socket, "READY=1");
     assert!(message.contains("STATUS=in cluster sensors"), "{message}");
     c.ok(&["wait", "ready", "--node", &addrs[1]]);
     c.ok(&["wait", "ready", "--node", &addrs[3]]);
@@ -91,7 +91,7 @@ fn a_service_manager_is_told_what_a_gateway_waits_for_until_it_is_ready() {
     drop(second);
     c.ok(&["wait", "ready", "--node", &addrs[1]]);
     first.stop();
-    heard(&told, "STOPPING=1");
+    wait_for_message(&notify_socket, "STOPPING=1");
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn a_store_of_a_newer_version_ends_like_a_wrong_configuration() {
     let home = c.home.path();
     let addrs = free(2);
     write(home, "gw-1", (&addrs[0], &addrs[1]), "", "\"gw-1\"");
-    let told = manager(home, "gw-1");
+    let notify_socket = manager(home, "gw-1");
     let mut gateway = Gateway::start(home, "gw-1");
-    heard(&told, "READY=1");
+    wait_for_message(&notify_socket, "READY=1");
     gateway.stop();
 
     let layout = b"99";
@@ -114,6 +114,6 @@ fn a_store_of_a_newer_version_ends_like_a_wrong_configuration() {
     drop(store);
 
     let file = home.join("gw-1.toml").display().to_string();
-    let said = c.fails(78, &["node", "--config", &file]);
-    assert!(said.contains("newer version (layout 99"), "{said}");
+    let output = c.fails(78, &["node", "--config", &file]);
+    assert!(output.contains("newer version (layout 99"), "{output}");
 }

@@ -35,14 +35,14 @@ impl Image {
     fn setup(&self, args: &[&str]) -> (Option<i32>, String) {
         let root = self.path("").display().to_string();
         let output = self.machine.run(&[&["setup", "--root", &root], args].concat());
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.code(), String::from_utf8(said).unwrap())
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.code(), String::from_utf8(printed).unwrap())
     }
 
     /// Sets it up on ports of its own.
     fn begin(&self) {
-        let (code, said) = self.setup(&[]);
-        assert_eq!(code, Some(0), "{said}");
+        let (code, output) = self.setup(&[]);
+        assert_eq!(code, Some(0), "{output}");
         let text = self.config().replace("127.0.0.1:7401", &self.listen).replace("127.0.0.1:7501", &self.api);
         fs::write(self.path("etc/sensorctl/gateway.toml"), text).unwrap();
     }
@@ -91,10 +91,10 @@ fn a_machine_is_set_up_once_and_its_gateway_runs_closed() {
     assert_eq!(image.setup(&[]), (Some(0), String::new()));
     assert!(image.files() == before, "the second time changes something");
 
-    let (code, said) = image.setup(&["--address", "localhost"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = image.setup(&["--address", "localhost"]);
+    assert_eq!(code, Some(0), "{output}");
     let port = image.listen.rsplit(':').next().unwrap();
-    assert!(said.contains(&format!("other gateways reach it at localhost:{port}")), "{said}");
+    assert!(output.contains(&format!("other gateways reach it at localhost:{port}")), "{output}");
     assert!(image.config().contains(&format!("listen = \"0.0.0.0:{port}\"")), "{}", image.config());
     assert!(image.config().contains("# Its sensors."), "what people read stays");
 
@@ -119,11 +119,11 @@ fn a_gateway_that_was_alone_brings_its_readings_into_a_cluster() {
     let printed = first.ok(&["token", "gateway"]);
     let token = printed.trim().rsplit(' ').next().unwrap();
     // The gateway is admitted, and switches clusters once its data directory is unlocked.
-    let (code, said) = image.setup(&["--join", token]);
-    assert!(code == Some(1) && said.contains("a gateway runs on"), "{said}");
+    let (code, output) = image.setup(&["--join", token]);
+    assert!(code == Some(1) && output.contains("a gateway runs on"), "{output}");
     image.stop();
-    let (code, said) = image.setup(&[]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = image.setup(&[]);
+    assert_eq!(code, Some(0), "{output}");
     image.start();
     until("both are there", || {
         let status = first.json(&["status"]);
@@ -156,8 +156,8 @@ fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
     let restored = Machine::new();
     restored.ok(&["restore", &backup]);
     restored.ok(&["cluster", "start", "--name", "greenhouse", "--detach"]);
-    let (code, said) = image.setup(&["--rejoin", "--join", restored.ok(&["token", "gateway"]).trim()]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, output) = image.setup(&["--rejoin", "--join", restored.ok(&["token", "gateway"]).trim()]);
+    assert_eq!(code, Some(0), "{output}");
     image.start();
     until("the hub has the reading", || {
         String::from_utf8_lossy(&restored.run(&["get", "lobby/temp"]).stdout).contains("21.5")
@@ -165,7 +165,7 @@ fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
 }
 
 #[test]
-fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
+fn a_failed_setup_reports_why_and_changes_nothing() {
     let image = Image::new();
     image.begin();
     let file = image.path("etc/sensorctl/gateway.toml");
@@ -175,17 +175,17 @@ fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
         (["--address", "192.0.2.11:7401"], 2, "without a port"),
         (["--address", "0.0.0.0"], 2, "others cannot reach it there"),
     ] {
-        let (ended, said) = image.setup(&args);
-        assert!(ended == Some(code) && said.contains(wanted), "{args:?}: {said}");
+        let (ended, output) = image.setup(&args);
+        assert!(ended == Some(code) && output.contains(wanted), "{args:?}: {output}");
     }
     assert!(image.files() == before, "something has changed");
 
     fs::write(image.path("var/lib/sensorctl/layout"), "99\n").unwrap();
-    let (code, said) = image.setup(&[]);
-    assert!(code == Some(78) && said.contains("newer version (layout 99"), "{said}");
+    let (code, output) = image.setup(&[]);
+    assert!(code == Some(78) && output.contains("newer version (layout 99"), "{output}");
     fs::write(&file, "nonsense = 1\n").unwrap();
-    let (code, said) = image.setup(&[]);
-    assert!(code == Some(78) && said.contains("nonsense"), "{said}");
+    let (code, output) = image.setup(&[]);
+    assert!(code == Some(78) && output.contains("nonsense"), "{output}");
 
     // `--join` is refused if the file already configures a cluster.
     fs::write(&file, "[node]\nid = \"gw-1\"\n[cluster]\nname = \"mine\"\n[cluster.voters]\nmain = [\"gw-1\"]\n")
@@ -193,6 +193,6 @@ fn what_cannot_be_set_up_is_said_and_left_as_it_was() {
     let first = Machine::new();
     first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
     let printed = first.ok(&["token", "gateway"]);
-    let (code, said) = image.setup(&["--join", printed.trim()]);
-    assert!(code == Some(1) && said.contains("already sets the cluster"), "{said}");
+    let (code, output) = image.setup(&["--join", printed.trim()]);
+    assert!(code == Some(1) && output.contains("already sets the cluster"), "{output}");
 }

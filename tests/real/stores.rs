@@ -25,8 +25,8 @@ fn comes_back_as_a_stranger(c: &Cluster, old: &str) {
     // It may be back before its death was noticed: then the others were healthy all along.
     let before = c.until("it joins the cluster that it is shown", || {
         let log = c.log("gw-3");
-        let life = &log[log.rfind("store=")?..];
-        life.find("joined the cluster").map(|joined| life[..joined].to_owned())
+        let last_run = &log[log.rfind("store=")?..];
+        last_run.find("joined the cluster").map(|joined| last_run[..joined].to_owned())
     });
     assert!(!before.contains("voted"), "it never votes before");
     assert_eq!(c.json(&["checkpoint", "verify"])["ok"], true);
@@ -79,14 +79,14 @@ fn a_cloned_data_directory_is_refused() {
     c.ok(&["wait", "healthy"]);
     let config = c.dir("gw-3").join("node.toml").display().to_string();
     let dir = format!("node.data_dir={}", clone.display());
-    let said = c.fails(
+    let output = c.fails(
         1,
         &["node", "--config", &config, "--set", &dir, "--set", "node.listen=127.0.0.1:0", "--set", "node.api="],
     );
-    assert!(said.contains("runs on a copy of the data directory of the live gw-3"), "{said}");
+    assert!(output.contains("runs on a copy of the data directory of the live gw-3"), "{output}");
     assert_eq!(c.json(&["status"])["healthy"], true, "the one that was first goes on");
-    let said = c.fails(1, &["node", "--config", &config, "--set", "node.listen=127.0.0.1:0", "--set", "node.api="]);
-    assert!(said.contains("is in use by another process"), "{said}");
+    let output = c.fails(1, &["node", "--config", &config, "--set", "node.listen=127.0.0.1:0", "--set", "node.api="]);
+    assert!(output.contains("is in use by another process"), "{output}");
 }
 
 #[test]
@@ -100,8 +100,8 @@ fn a_directory_that_cannot_be_used_is_a_clear_error() {
         file.join("data").display()
     );
     fs::write(&config, text).unwrap();
-    let said = c.fails(1, &["node", "--config", &config.display().to_string()]);
-    assert!(said.contains("the path is a file, not a directory"), "{said}");
+    let output = c.fails(1, &["node", "--config", &config.display().to_string()]);
+    assert!(output.contains("the path is a file, not a directory"), "{output}");
 }
 
 /// Unmounts a small disk on drop, so that its directory can be deleted.
@@ -134,14 +134,14 @@ fn a_full_disk_stops_the_node_and_says_so() {
     let log = c.home.path().join("log");
     let mut command = c.command(&["node", "--config", &config.display().to_string()]);
     let mut node = command.stderr(fs::File::create(&log).unwrap()).spawn().unwrap();
-    let said = || fs::read_to_string(&log).unwrap();
-    c.until("it commits", || said().contains("index=3 ").then_some(()));
+    let printed = || fs::read_to_string(&log).unwrap();
+    c.until("it commits", || printed().contains("index=3 ").then_some(()));
     let mut filler = fs::File::create(disk.join("filler")).unwrap();
     while filler.write_all(&[1; 4096]).is_ok() {}
     let status = c.until("it stops", || node.try_wait().unwrap());
-    let said = said();
-    assert_eq!(status.code(), Some(1), "{said}");
-    assert!(said.contains("the disk is full; make room and start the node again"), "{said}");
+    let printed = printed();
+    assert_eq!(status.code(), Some(1), "{printed}");
+    assert!(printed.contains("the disk is full; make room and start the node again"), "{printed}");
 }
 
 #[test]
@@ -159,12 +159,15 @@ fn a_cluster_whose_majority_of_disks_is_gone_is_rebuilt_under_a_new_id() {
     for node in ["gw-2", "gw-3"] {
         fs::remove_dir_all(c.dir(node).join("data")).unwrap();
     }
-    let said = c.fails(1, &["cluster", "recover", "--from", "1000000", "--on", "gw-1"]);
-    assert!(said.contains("not in this node's ledger") && said.contains("its newest is"), "{said}");
-    let newest = said.split("its newest is ").nth(1).unwrap().trim().to_owned();
+    let printed = c.fails(1, &["cluster", "recover", "--from", "1000000", "--on", "gw-1"]);
+    assert!(printed.contains("not in this node's ledger") && printed.contains("its newest is"), "{printed}");
+    let newest = printed.split("its newest is ").nth(1).unwrap().trim().to_owned();
     let output = c.run(&["cluster", "recover", "--from", &newest]);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success() && said.contains("NEW cluster id") && said.contains("POSSIBLY LOST"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(
+        output.status.success() && printed.contains("NEW cluster id") && printed.contains("POSSIBLY LOST"),
+        "{printed}"
+    );
     c.ok(&["cluster", "start", "--detach", "--name", "test"]);
     let status = c.json(&["status"]);
     assert_ne!(status["cluster"]["id"].as_str().unwrap(), old);

@@ -26,13 +26,13 @@ impl Stream {
     }
 
     /// Writes a part of the body; an empty one ends it.
-    fn say(&mut self, bytes: &[u8]) {
+    fn send(&mut self, bytes: &[u8]) {
         let chunk = [format!("{:x}\r\n", bytes.len()).as_bytes(), bytes, b"\r\n"].concat();
         self.connection.write_all(&chunk).unwrap();
     }
 
     /// The next JSON line of the answer.
-    fn hear(&mut self) -> Value {
+    fn receive(&mut self) -> Value {
         loop {
             let mut line = String::new();
             assert_ne!(self.answers.read_line(&mut line).unwrap(), 0, "the answer ended");
@@ -44,35 +44,35 @@ impl Stream {
 }
 
 #[test]
-fn a_line_is_taken_once_it_is_whole_and_a_bad_one_is_refused_alone() {
+fn a_line_is_accepted_once_complete_and_only_bad_lines_are_refused() {
     let c = Cluster::start();
     let mut stream = Stream::open(&c.apis[0]);
-    stream.say(b"{\"channel\":\"lines/a\",\"value\":1}\n{\"channel\":\"@node\",\"value\":1}\n");
-    let refused = stream.hear();
+    stream.send(b"{\"channel\":\"lines/a\",\"value\":1}\n{\"channel\":\"@node\",\"value\":1}\n");
+    let refused = stream.receive();
     assert_eq!(refused["line"], 2, "{refused}");
     assert!(refused["error"].as_str().unwrap().contains("belongs to the system"), "{refused}");
-    let held = |channel: &str| {
+    let stored = |channel: &str| {
         let got = c.json(&["get", &format!("gw-1:{channel}"), "--from", "gw-2"]);
         got["readings"][0]["value"].as_f64()
     };
-    c.until("another node holds the first line, the request going on", || held("lines/a"));
-    stream.say(b"\n{\"channel\":\"lines/b\",\"val");
-    stream.say(b"ue\":2}\r\nno JSON\n{\"channel\":\"lines/c\",\"value\":3}");
-    assert_eq!(stream.hear()["line"], 5);
-    assert_eq!(c.until("the line that came in pieces", || held("lines/b")), 2.0);
-    assert_eq!(held("lines/c"), None, "a line without its end");
-    stream.say(b"");
-    let last = stream.hear();
+    c.until("another node holds the first line, the request going on", || stored("lines/a"));
+    stream.send(b"\n{\"channel\":\"lines/b\",\"val");
+    stream.send(b"ue\":2}\r\nno JSON\n{\"channel\":\"lines/c\",\"value\":3}");
+    assert_eq!(stream.receive()["line"], 5);
+    assert_eq!(c.until("the line that came in pieces", || stored("lines/b")), 2.0);
+    assert_eq!(stored("lines/c"), None, "a line without its end");
+    stream.send(b"");
+    let last = stream.receive();
     assert_eq!((&last["taken"], &last["refused"], &last["ended"]), (&3.into(), &2.into(), &"all was read".into()));
-    c.until("the last line ends with the body", || held("lines/c"));
+    c.until("the last line ends with the body", || stored("lines/c"));
 
     let mut broken = Stream::open(&c.apis[0]);
-    broken.say(b"{\"channel\":\"lines/d\",\"value\":4}\n{\"channel\":\"lines/e\",\"value\":5}");
-    c.until("the whole line", || held("lines/d"));
+    broken.send(b"{\"channel\":\"lines/d\",\"value\":4}\n{\"channel\":\"lines/e\",\"value\":5}");
+    c.until("the whole line", || stored("lines/d"));
     drop(broken);
     c.ok(&["put", "lines/f", "6", "--ack", "peers=2", "--node", "gw-1"]);
-    c.until("what came after it", || held("lines/f"));
-    assert_eq!(held("lines/e"), None, "what may be a part of a line is no line");
+    c.until("what came after it", || stored("lines/f"));
+    assert_eq!(stored("lines/e"), None, "what may be a part of a line is no line");
 }
 
 #[test]
@@ -87,10 +87,10 @@ fn put_takes_lines_from_a_pipe_and_says_which_were_refused() {
         (output.status.code(), text(output.stdout), text(output.stderr))
     };
     let many: String = (0..3000).map(|i| format!("{{\"channel\":\"many/{i}\",\"value\":{i}}}\n")).collect();
-    let (code, said, _) = put(&many, &["--ack", "checkpoint", "-o", "json"]);
-    let said: Value = serde_json::from_str(&said).unwrap();
+    let (code, printed, _) = put(&many, &["--ack", "checkpoint", "-o", "json"]);
+    let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(
-        (code, &said["taken"], &said["refused"], &said["ack"]),
+        (code, &printed["taken"], &printed["refused"], &printed["ack"]),
         (Some(0), &3000.into(), &0.into(), &"checkpoint".into())
     );
     let ledger = c.json(&["checkpoint", "ls"]);

@@ -6,17 +6,17 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::alone::{Alone, ask};
 use crate::harness::Cluster;
+use crate::single_gateway::{SingleGateway, ask};
 
 /// When the process that answers has started, by its metrics.
-fn log_starts(gateway: &Alone) -> usize {
+fn log_starts(gateway: &SingleGateway) -> usize {
     gateway.log().matches("started id=").count()
 }
 
 #[test]
 fn a_gateway_that_restarts_refuses_nobody() {
-    let gateway = Alone::start("");
+    let gateway = SingleGateway::start("");
     let done = AtomicBool::new(false);
     let pushed = thread::scope(|scope| {
         let pushes = scope.spawn(|| {
@@ -46,14 +46,14 @@ fn a_gateway_that_restarts_refuses_nobody() {
 #[test]
 fn gateways_that_are_told_to_restart_at_once_do_it_one_after_another() {
     let c = Cluster::start();
-    let said = thread::scope(|scope| {
+    let output = thread::scope(|scope| {
         let all = ["gw-1", "gw-2", "gw-3"].map(|node| {
             let c = &c;
             scope.spawn(move || c.ok(&["restart", "--in-turn", "--node", node]))
         });
         all.map(|one| one.join().unwrap())
     });
-    assert_eq!(said.len(), 3);
+    assert_eq!(output.len(), 3);
     // The downtimes of the gateways must not overlap.
     let time = |line: &str| line.split_whitespace().next().unwrap_or_default().to_owned();
     let mut spans: Vec<(String, String)> = ["gw-1", "gw-2", "gw-3"]

@@ -53,7 +53,7 @@ impl Credentials {
     }
 
     /// The token of the environment, if there is one.
-    pub fn stated() -> Result<Option<Self>, CliError> {
+    pub fn from_env() -> Result<Option<Self>, CliError> {
         let text = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty());
         let (variable, token) = match (text, std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty())) {
             (Some(token), _) => (VARIABLE, Ok(token)),
@@ -66,7 +66,7 @@ impl Credentials {
 
     /// The saved token for the target of `node` and `context`. The default context's token is not used for an address
     /// outside that context.
-    pub fn kept(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
+    pub fn saved(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
         let contexts = home.contexts()?;
         let Some(name) = context.or(contexts.current.as_deref()) else { return Ok(None) };
         let addrs = contexts.remote.get(name).map_or(&[][..], Vec::as_slice);
@@ -202,13 +202,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_believes_who_made_its_token_and_whom_that_gateway_names() {
+    async fn a_client_trusts_the_token_issuer_and_the_gateways_it_lists() {
         let (maker, other) = (closed("local = []").await, closed("local = []").await);
         let token = maker.token(Role::Read);
         other.grant(token, Role::Read);
         let client = |addr: &str| {
-            let kept = SavedToken { token: token.to_string(), keys: Vec::new() };
-            Client::with_credentials(target(addr), Credentials::new(&kept).unwrap())
+            let saved = SavedToken { token: token.to_string(), keys: Vec::new() };
+            Client::with_credentials(target(addr), Credentials::new(&saved).unwrap())
         };
         client(&maker.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap();
         let stranger = client(&other.addr).get::<NodeStatus>("/v1/node", SECONDS).await.unwrap_err();
@@ -239,10 +239,10 @@ mod tests {
         let maker = closed("local = []").await;
         maker.admit(Hash::of(b"another"), "gw-2");
         let token = maker.token(Role::Read).to_string();
-        let (kept, addrs) = keep(&token, Vec::new()).await.unwrap();
+        let (saved, addrs) = keep(&token, Vec::new()).await.unwrap();
         assert_eq!(addrs, *std::slice::from_ref(&maker.addr));
-        assert!(kept.keys.contains(&Hash::of(b"another")), "{kept:?}");
-        assert!(!format!("{kept:?}").contains("sctl_"));
+        assert!(saved.keys.contains(&Hash::of(b"another")), "{saved:?}");
+        assert!(!format!("{saved:?}").contains("sctl_"));
         let removed = Token::new(TokenKind::Client, &maker.keyring.key(), [maker.addr.as_str().into()]);
         let refused = keep(&removed.to_string(), Vec::new()).await.unwrap_err();
         assert!(refused.message.contains("not valid here"), "{}", refused.message);

@@ -25,14 +25,18 @@ impl Client {
     pub fn of_gateway(&self, status: &Status, node: &NodeStatus) -> Self {
         // All gateways of a cluster that runs on this machine alone can be asked directly.
         let is_here = self.target.cluster.is_some() && is_loopback(&node.addr) && node.api.is_some();
-        if status.forwards && !is_here { self.via(&node.id) } else { self.asking(node.api.iter().cloned().collect()) }
+        if status.forwards && !is_here {
+            self.via(&node.id)
+        } else {
+            self.with_addrs(node.api.iter().cloned().collect())
+        }
     }
 
     /// A client that tries a region's gateways in order: the one that returned `status`, then the live ones.
     pub fn of_region(&self, status: &Status, region: &str) -> Self {
-        let mut there: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
-        there.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
-        self.asking(there.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
+        let mut in_region: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
+        in_region.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
+        self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
     }
 
     /// Queries these gateways concurrently and returns the responses in the same order.
@@ -52,7 +56,10 @@ impl Client {
     pub async fn direct_addr(&self, status: &Status, node: &NodeStatus) -> Option<String> {
         let own = self.target.addrs.iter().filter(|addr| node.id == status.answered_by && !addr.contains('/'));
         for addr in own.chain(&node.api) {
-            if self.get_from::<NodeStatus>(addr, "/v1/node", PROBE_TIMEOUT).await.is_ok_and(|there| there.id == node.id)
+            if self
+                .get_from::<NodeStatus>(addr, "/v1/node", PROBE_TIMEOUT)
+                .await
+                .is_ok_and(|in_region| in_region.id == node.id)
             {
                 return Some(addr.clone());
             }
@@ -61,7 +68,7 @@ impl Client {
     }
 
     fn via(&self, name: &str) -> Self {
-        self.asking(self.target.addrs.iter().map(|addr| format!("{addr}/via/{name}")).collect())
+        self.with_addrs(self.target.addrs.iter().map(|addr| format!("{addr}/via/{name}")).collect())
     }
 
     /// The address of the gateway called `name`: its own if that can be reached, else one through another gateway.

@@ -14,7 +14,7 @@ use sensorctl_shell::config::paths;
 use std::fmt;
 
 /// Permissions of a file without secrets, before the umask.
-const FOR_ALL: u32 = 0o666;
+const PUBLIC_MODE: u32 = 0o666;
 
 /// The directory of everything local.
 #[derive(Clone, Debug)]
@@ -161,7 +161,7 @@ impl Home {
     /// # Errors
     /// If the directory cannot be written.
     pub fn save_contexts(&self, contexts: &Contexts) -> Result<(), CliError> {
-        let mode = if contexts.tokens.is_empty() { FOR_ALL } else { 0o600 };
+        let mode = if contexts.tokens.is_empty() { PUBLIC_MODE } else { 0o600 };
         write_json_as(&self.0.join("contexts.json"), contexts, mode)
     }
 
@@ -178,7 +178,7 @@ impl Home {
     ///
     /// # Errors
     /// If no cluster is selected.
-    pub fn meant(&self, name: Option<&str>) -> Result<String, CliError> {
+    pub fn selected_cluster(&self, name: Option<&str>) -> Result<String, CliError> {
         if let Some(name) = name {
             return Ok(name.to_owned());
         }
@@ -248,7 +248,7 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError
 
 /// Replaces the file's content atomically.
 pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CliError> {
-    write_json_as(path, value, FOR_ALL)
+    write_json_as(path, value, PUBLIC_MODE)
 }
 
 /// The same, with these permissions.

@@ -80,7 +80,7 @@ impl Target {
         if let Some(addrs) = name.as_ref().and_then(|name| contexts.remote.get(name)) {
             return Ok(Self { addrs: addrs.clone(), cluster: None });
         }
-        let Ok(name) = home.meant(name.as_deref()) else {
+        let Ok(name) = home.selected_cluster(name.as_deref()) else {
             return Ok(Self { addrs: vec![DEFAULT_API.to_owned()], cluster: None });
         };
         let cluster = home.cluster(&name)?;
@@ -107,7 +107,7 @@ impl Client {
     /// # Errors
     /// If a name means nothing, or the token makes no sense.
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
-        let stated = Credentials::stated()?;
+        let stated = Credentials::from_env()?;
         let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
         let target = match configured {
             // A token contains the addresses of its issuer.
@@ -117,7 +117,7 @@ impl Client {
             _ => Target::find(home, node, context)?,
         };
         let credentials =
-            stated.map_or_else(|| Credentials::kept(home, node, context), |credentials| Ok(Some(credentials)))?;
+            stated.map_or_else(|| Credentials::saved(home, node, context), |credentials| Ok(Some(credentials)))?;
         Ok(match credentials {
             Some(credentials) => Self::with_credentials(target, credentials),
             None => Self::new(target),
@@ -145,7 +145,7 @@ impl Client {
     }
 
     /// Restricts the client to the named gateway, whose address is looked up at the target.
-    pub fn asking_only(self, name: Option<String>) -> Self {
+    pub fn restricted_to(self, name: Option<String>) -> Self {
         Self { only: name.map(|name| Arc::new(NamedGateway { name, api: OnceCell::new() })), ..self }
     }
 
@@ -156,7 +156,7 @@ impl Client {
     }
 
     /// A copy of this client for other addresses.
-    pub fn asking(&self, addrs: Vec<String>) -> Self {
+    pub fn with_addrs(&self, addrs: Vec<String>) -> Self {
         let target = Target { addrs, cluster: self.target.cluster.clone() };
         Self { target, only: None, ..self.clone() }
     }
@@ -278,7 +278,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::send`].
-    pub async fn get_if_kept(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
+    pub async fn get_unless_pruned(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
         let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
         if response.status() == StatusCode::GONE {
             return Ok(None);
@@ -360,7 +360,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::send`].
-    pub async fn settled(&self) -> Result<(Self, Response), CliError> {
+    pub async fn pinned(&self) -> Result<(Self, Response), CliError> {
         let answer = self.send(|addr| self.request(addr, Method::GET, "/livez").timeout(CONNECT_TIMEOUT)).await?;
         let addr = format!("{}{}", answer.url().authority(), answer.url().path().trim_end_matches("/livez"));
         Ok((self.at(&addr), answer))
@@ -448,13 +448,13 @@ mod tests {
             stream.write_all(answer.as_bytes()).await.unwrap();
         });
         let client = Client::new(Target { addrs: vec![addr], cluster: None });
-        let got = client.get_if_kept("/v1/checkpoints/7/body", Duration::from_secs(10)).await;
+        let got = client.get_unless_pruned("/v1/checkpoints/7/body", Duration::from_secs(10)).await;
         server.await.unwrap();
         got
     }
 
     #[tokio::test]
-    async fn what_a_gateway_has_thrown_away_is_no_error() {
+    async fn pruned_content_is_not_an_error() {
         assert_eq!(ask("HTTP/1.1 410 Gone\r\ncontent-length: 0\r\n\r\n").await.unwrap(), None);
         assert_eq!(ask("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await.unwrap(), Some(b"ok".to_vec()));
         let failed = ask("HTTP/1.1 500 Internal Server Error\r\ncontent-length: 5\r\n\r\nwrong").await.unwrap_err();

@@ -9,35 +9,35 @@ use crate::error::{CliError, Kind};
 use crate::print::output::print_note;
 
 /// How long a gateway may be unavailable.
-const AWAY_MAX: Duration = Duration::from_secs(60);
+const DOWNTIME_MAX: Duration = Duration::from_secs(60);
 /// Time between attempts.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether a retry can succeed once the gateway is back.
-pub fn is_away(error: &CliError) -> bool {
+pub fn is_transient(error: &CliError) -> bool {
     error.kind == Kind::Unreachable
 }
 
 /// Waits for an unavailable gateway.
-pub struct Patience {
+pub struct Reconnect {
     limit: Duration,
     /// Number of waiting requests.
     waiting: Cell<usize>,
 }
 
-impl Default for Patience {
+impl Default for Reconnect {
     fn default() -> Self {
-        Self { limit: AWAY_MAX, waiting: Cell::new(0) }
+        Self { limit: DOWNTIME_MAX, waiting: Cell::new(0) }
     }
 }
 
-impl Patience {
+impl Reconnect {
     /// Retries until the gateway responds. `why` is the reason the last connection ended. The user is notified once,
     /// however many requests wait.
     ///
     /// # Errors
     /// What the gateway refuses; or, if it stays away, why the last attempt failed.
-    pub async fn until_back<T>(
+    pub async fn retry<T>(
         &self,
         why: &CliError,
         mut attempt: impl AsyncFnMut() -> Result<T, CliError>,
@@ -53,7 +53,7 @@ impl Patience {
             loop {
                 ticks.tick().await;
                 match attempt().await {
-                    Err(error) if is_away(&error) => last = Some(error),
+                    Err(error) if is_transient(&error) => last = Some(error),
                     done => return done,
                 }
             }
@@ -75,18 +75,18 @@ mod tests {
     #[tokio::test]
     async fn a_gateway_is_waited_for_until_it_answers_refuses_or_stays_away() {
         let gone = CliError::unreachable("it has stopped");
-        let patience = Patience::default();
+        let reconnect = Reconnect::default();
         let mut attempts = 0;
-        let back = patience.until_back(&gone, async || {
+        let back = reconnect.retry(&gone, async || {
             attempts += 1;
             if attempts < 3 { Err(CliError::unreachable("nobody listens")) } else { Ok(attempts) }
         });
         assert_eq!(back.await.unwrap(), 3);
         let refused =
-            patience.until_back(&gone, async || Err::<(), _>(CliError::usage("no such pattern"))).await.unwrap_err();
+            reconnect.retry(&gone, async || Err::<(), _>(CliError::usage("no such pattern"))).await.unwrap_err();
         assert_eq!((refused.kind, &*refused.message), (Kind::Usage, "no such pattern"));
-        let patience = Patience { limit: Duration::from_millis(500), ..patience };
-        let away = patience.until_back(&gone, async || Err::<(), _>(CliError::unreachable("nobody listens"))).await;
+        let reconnect = Reconnect { limit: Duration::from_millis(500), ..reconnect };
+        let away = reconnect.retry(&gone, async || Err::<(), _>(CliError::unreachable("nobody listens"))).await;
         let away = away.unwrap_err();
         assert_eq!(away.kind, Kind::Unreachable);
         assert_eq!(away.message, "the gateway has not come back within 0.5 s: nobody listens");

@@ -55,7 +55,7 @@ pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
 }
 
 /// Brings back a gateway that has lost its disk, if its cluster is closed.
-pub async fn let_back(cluster: &LocalCluster, node: &LocalNode) -> Result<(), CliError> {
+pub async fn readmit(cluster: &LocalCluster, node: &LocalNode) -> Result<(), CliError> {
     if has_key(node) {
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub async fn let_back(cluster: &LocalCluster, node: &LocalNode) -> Result<(), Cl
     if addrs.is_empty() {
         enroll(&cluster.nodes, false)
     } else {
-        let_in(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await
+        admit(&Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }), node).await
     }
 }
 
@@ -76,13 +76,13 @@ fn name_of(node: &LocalNode) -> Result<NodeId, CliError> {
 }
 
 /// Admits a new gateway to the cluster of `client`, if that is closed.
-pub async fn let_in(client: &Client, node: &LocalNode) -> Result<(), CliError> {
+pub async fn admit(client: &Client, node: &LocalNode) -> Result<(), CliError> {
     let name = name_of(node)?;
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
-    let made = tokens::bound_to(client, &name).await?;
-    let token: Token = made.parse().map_err(|error| CliError::failed(format!("{error}")))?;
+    let issued = tokens::bound_to(client, &name).await?;
+    let token: Token = issued.parse().map_err(|error| CliError::failed(format!("{error}")))?;
     let joined = transport::join(&token, Some(name), None, &identity(node)?).await;
     let (welcome, ..) = joined.map_err(|error| CliError::failed(error.to_string()))?;
     write(&node.dir.join("data"), &welcome.roster.into_iter().collect())

@@ -74,7 +74,7 @@ pub struct Processes(System);
 
 impl Processes {
     /// Takes a snapshot of these processes.
-    pub fn look(pids: &[u32]) -> Self {
+    pub fn snapshot(pids: &[u32]) -> Self {
         let mut system = System::new().expect("creating an empty System does not fail");
         let pids: Vec<Pid> = pids.iter().map(|pid| Pid::from_u32(*pid)).collect();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&pids), true, ProcessRefreshKind::nothing());
@@ -90,7 +90,7 @@ impl Processes {
     /// The node's pid, if it is running. A reused pid does not count.
     pub fn running(node: &LocalNode) -> Option<u32> {
         let noted: ProcessRef = read_json(&node.pid_file()).ok()??;
-        let started = Self::look(&[noted.pid]).started(noted.pid)?;
+        let started = Self::snapshot(&[noted.pid]).started(noted.pid)?;
         let is_same = match (&noted.since_boot, since_boot(noted.pid)) {
             (Some(noted), Some(found)) => *noted == found,
             _ => started.abs_diff(noted.started) <= START_SLACK_S,
@@ -156,7 +156,7 @@ pub fn tail(path: &Path, lines: usize) -> String {
 
 /// The pid file contents for a running process.
 pub fn process_ref(pid: u32) -> ProcessRef {
-    let started = Processes::look(&[pid]).started(pid).unwrap_or_default();
+    let started = Processes::snapshot(&[pid]).started(pid).unwrap_or_default();
     ProcessRef { pid, started, since_boot: since_boot(pid) }
 }
 

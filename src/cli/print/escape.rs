@@ -2,12 +2,12 @@
 
 /// The text in one line, with control characters written out: they could move the cursor or break a table.
 pub fn printable(text: &str) -> String {
-    written_out(text, obeyed)
+    escape_matching(text, is_terminal_control)
 }
 
 /// The same for text of several lines.
 pub fn lines(text: &str) -> String {
-    written_out(text, |c| c != '\n' && obeyed(c))
+    escape_matching(text, |c| c != '\n' && is_terminal_control(c))
 }
 
 /// JSON with all control characters escaped. JSON requires this only below U+0020, but terminals interpret others too.
@@ -15,28 +15,32 @@ pub fn json(text: &str) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
         // Characters below U+0020 occur only between values here, never inside a string.
-        if c >= ' ' && obeyed(c) { safe.push_str(&format!("\\u{:04x}", u32::from(c))) } else { safe.push(c) }
+        if c >= ' ' && is_terminal_control(c) {
+            safe.push_str(&format!("\\u{:04x}", u32::from(c)))
+        } else {
+            safe.push(c)
+        }
     }
     safe
 }
 
 /// A text as a cell of CSV. One that a spreadsheet would take for a formula begins with an apostrophe.
 pub fn cell(text: String) -> String {
-    let text = if text.contains(obeyed) { printable(&text) } else { text };
+    let text = if text.contains(is_terminal_control) { printable(&text) } else { text };
     let formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     if formula && text.parse::<f64>().is_err() { format!("'{text}") } else { text }
 }
 
-fn written_out(text: &str, obeyed: impl Fn(char) -> bool) -> String {
+fn escape_matching(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
     let mut safe = String::with_capacity(text.len());
     for c in text.chars() {
-        if obeyed(c) { safe.extend(c.escape_default()) } else { safe.push(c) }
+        if needs_escape(c) { safe.extend(c.escape_default()) } else { safe.push(c) }
     }
     safe
 }
 
 /// Whether a terminal interprets the character: control characters, line separators and bidirectional controls.
-fn obeyed(c: char) -> bool {
+fn is_terminal_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
@@ -45,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_terminal_obeys_nothing_that_others_wrote() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(printable("\x1b[2Ja\nb\u{9b}2J\u{202e}°C"), "\\u{1b}[2Ja\\nb\\u{9b}2J\\u{202e}°C");
         assert_eq!(lines("a\nb\r\x07"), "a\nb\\r\\u{7}");
         let text = "{\n  \"note\": \"\u{9b}2J°C\"\n}";
@@ -56,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spreadsheet_computes_nothing_that_others_wrote() {
+    fn spreadsheet_formulas_are_escaped() {
         for (text, expected) in [
             ("=1+1", "'=1+1"),
             ("@SUM(A1)", "'@SUM(A1)"),

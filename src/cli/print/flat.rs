@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_null_everywhere_is_an_empty_column_and_nothing_is_nothing() {
+    fn null_fields_give_empty_columns_and_no_rows_give_no_output() {
         assert_eq!(written(&[r#"{"a":null}"#, r#"{"a":null}"#]), "a\n\"\"\n\"\"\n");
         assert_eq!(written(&[]), "");
     }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_a_stream_has_the_columns_that_were_promised() {
+    fn a_streamed_row_has_the_columns_of_the_header() {
         let item: &RawValue = serde_json::from_str(r#"{"b":1,"c":2}"#).unwrap();
         assert_eq!(csv_row(&["a", "b"], &item), ",1\n");
     }

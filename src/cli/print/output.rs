@@ -98,17 +98,17 @@ pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'
     lines.join("\n")
 }
 
-/// Prints a result: `whole` as JSON, `items` as its rows in NDJSON and CSV and as a table.
+/// Prints a result: `document` as JSON, `items` as its rows in NDJSON and CSV and as a table.
 ///
 /// # Errors
 /// If stdout cannot be written.
 pub fn print<T: Serialize>(
     format: Format,
-    whole: &impl Serialize,
+    document: &impl Serialize,
     items: &[T],
     columns: &[Column<T>],
 ) -> Result<(), CliError> {
-    print_with(format, whole, items, |wide| table(columns, items, wide))
+    print_with(format, document, items, |wide| table(columns, items, wide))
 }
 
 /// The same, for rows that have a list of fields: CSV has these columns whatever the rows hold, also without any row.
@@ -117,7 +117,7 @@ pub fn print<T: Serialize>(
 /// If stdout cannot be written.
 pub fn print_rows<T: Serialize>(
     format: Format,
-    whole: &impl Serialize,
+    document: &impl Serialize,
     (fields, items): (&[&str], &[T]),
     people: impl FnOnce(bool) -> String,
 ) -> Result<(), CliError> {
@@ -127,7 +127,7 @@ pub fn print_rows<T: Serialize>(
             flat::write_rows(&mut out, fields, items).map_err(csv_error)?;
             Ok(out.flush()?)
         }
-        _ => print_with(format, whole, items, people),
+        _ => print_with(format, document, items, people),
     }
 }
 
@@ -137,7 +137,7 @@ pub fn print_rows<T: Serialize>(
 /// If stdout cannot be written.
 pub fn print_with<T: Serialize>(
     format: Format,
-    whole: &impl Serialize,
+    document: &impl Serialize,
     items: &[T],
     people: impl FnOnce(bool) -> String,
 ) -> Result<(), CliError> {
@@ -145,7 +145,7 @@ pub fn print_with<T: Serialize>(
     match format {
         Format::Table | Format::Wide => writeln!(out, "{}", people(format == Format::Wide))?,
         Format::Json => {
-            let json = serde_json::to_string_pretty(whole).map_err(io::Error::from)?;
+            let json = serde_json::to_string_pretty(document).map_err(io::Error::from)?;
             writeln!(out, "{}", escape::json(&json))?;
         }
         Format::Ndjson => {
@@ -209,18 +209,18 @@ pub fn or_dash<T: ToString>(value: Option<T>) -> String {
 /// Formats a value to two significant digits of its uncertainty, or else to six digits. Very small or large values use
 /// scientific notation.
 pub fn value_text(value: f64, sigma: Option<f64>) -> String {
-    let Some(sigma) = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()) else { return alone(value) };
+    let Some(sigma) = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()) else { return without_sigma(value) };
     let digits = decimals(sigma);
     if digits <= DECIMALS_MAX && value.abs().max(sigma) < LARGE {
         let digits = digits.max(0) as usize;
         return format!("{value:.digits$} ± {sigma:.digits$}");
     }
-    let sigma = if (SMALL..LARGE).contains(&sigma) { alone(two_digits(sigma)) } else { format!("{sigma:.1e}") };
+    let sigma = if (SMALL..LARGE).contains(&sigma) { without_sigma(two_digits(sigma)) } else { format!("{sigma:.1e}") };
     // Places behind the first digit of the value, down to the second digit of sigma.
     let places = if value == 0.0 { -1 } else { magnitude(value) + digits };
     match places {
         0..=15 if !(SMALL..LARGE).contains(&value.abs()) => format!("{value:.*e} ± {sigma}", places as usize),
-        _ => format!("{} ± {sigma}", alone(value)),
+        _ => format!("{} ± {sigma}", without_sigma(value)),
     }
 }
 
@@ -230,7 +230,7 @@ pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     if digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
         format!("[{lo:.0$}, {hi:.0$}]", digits.max(0) as usize)
     } else {
-        format!("[{}, {}]", alone(lo), alone(hi))
+        format!("[{}, {}]", without_sigma(lo), without_sigma(hi))
     }
 }
 
@@ -242,7 +242,7 @@ const DECIMALS_MAX: i32 = 9;
 
 /// Formats a number to six digits. The integer part is never cut, and large numbers keep three decimals, as meters
 /// have.
-fn alone(value: f64) -> String {
+fn without_sigma(value: f64) -> String {
     let trimmed = |text: &str| {
         if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text.to_owned() }
     };
@@ -313,13 +313,13 @@ mod tests {
     }
 
     #[test]
-    fn what_others_wrote_cannot_move_the_cursor() {
+    fn untrusted_text_cannot_move_the_cursor() {
         let text = table(COLUMNS, &[("\x1b[2Jgw\n", 1.0)], false);
         assert_eq!(text.lines().nth(1).unwrap().split(' ').next().unwrap(), "\\u{1b}[2Jgw\\n");
     }
 
     #[test]
-    fn numbers_show_the_digits_they_deserve() {
+    fn numbers_show_their_significant_digits() {
         assert_eq!(value_text(21.456_78, Some(0.25)), "21.46 ± 0.25");
         assert_eq!(value_text(21.5, None), "21.5");
         assert_eq!(value_text(8_123_456_789.0, None), "8123456789");
@@ -332,7 +332,7 @@ mod tests {
     }
     #[test]
     fn tiny_and_huge_numbers_show_their_first_digits_and_are_short() {
-        for (value, sigma, shown) in [
+        for (value, sigma, expected) in [
             (4.2e-10, None, "4.2e-10"),
             (-3.1e250, None, "-3.1e250"),
             (9.999_999_9e-5, None, "1e-4"),
@@ -343,7 +343,7 @@ mod tests {
             (0.0, Some(1e-12), "0 ± 1.0e-12"),
             (4.2e-10, Some(1e-300), "4.2e-10 ± 1.0e-300"),
         ] {
-            assert_eq!(value_text(value, sigma), shown);
+            assert_eq!(value_text(value, sigma), expected);
         }
         assert_eq!(range_text((22.1, 22.7), 0.08), "[22.100, 22.700]");
         assert_eq!(range_text((-3e250, 4.2e-10), 1e249), "[-3e250, 4.2e-10]");

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_that_of_the_clock_on_the_wall() {
+    fn times_are_shown_in_the_local_zone() {
         let zone = |hours| TimeZone::fixed(jiff::tz::offset(hours));
         let date = |hours| format_time("2026-01-09T15:29:00.5Z", &zone(hours), "%Y-%m-%dT%H:%M:%S%.3f");
         assert_eq!(date(-5), "2026-01-09T10:29:00.500-05:00");

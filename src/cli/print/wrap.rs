@@ -9,7 +9,7 @@ pub fn width() -> Option<usize> {
 }
 
 /// The text in lines of at most `width` columns, broken between words. A word that is longer has a line of its own.
-pub fn folded(text: &str, width: usize) -> Vec<String> {
+pub fn wrap_lines(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for paragraph in text.lines() {
         let mut line = String::new();
@@ -33,8 +33,8 @@ mod tests {
 
     #[test]
     fn lines_are_broken_between_words() {
-        assert_eq!(folded("gw-3 ist tot, 21 °C", 13), ["gw-3 ist tot,", "21 °C"]);
-        assert_eq!(folded("a bottomless word", 5), ["a", "bottomless", "word"]);
-        assert_eq!(folded("one\ntwo", 80), ["one", "two"]);
+        assert_eq!(wrap_lines("gw-3 ist tot, 21 °C", 13), ["gw-3 ist tot,", "21 °C"]);
+        assert_eq!(wrap_lines("a bottomless word", 5), ["a", "bottomless", "word"]);
+        assert_eq!(wrap_lines("one\ntwo", 80), ["one", "two"]);
     }
 }

@@ -229,7 +229,7 @@ async fn write_history(
         };
         let mut lost = newest.saturating_sub(headers.len() as u64);
         for header in headers {
-            let mut payload = client.get_if_kept(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            let mut payload = client.get_unless_pruned(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
             lost += u64::from(payload.take_if(|payload| !header.holds(payload)).is_some());
             file.block(header, payload.as_deref())?;
             blocks += 1;

@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sensor_that_contradicts_the_others_is_named() {
+    fn a_sensor_that_contradicts_the_others_is_reported() {
         let fused = |rejected: &str| -> Estimates {
             let text = format!(
                 r#"{{"schema":"","time":"","estimates":[{{"quantity":"temp","group":"hall","region":null,"value":20,"unit":"°C",
@@ -245,8 +245,8 @@ mod tests {
                 "term":0,"checkpoint":null,"nodes":[],"regions":[],"converged":null,"answered_by":"gw-1"}"#,
         )
         .unwrap();
-        let liar = sensors(&status, &fused(r#"{"node":"gw-2","channel":"hall/temp","reason":"outlier"}"#));
-        assert_eq!((liar.ok, liar.what.as_str()), (false, "gw-2:hall/temp (outlier)"));
+        let outlier = sensors(&status, &fused(r#"{"node":"gw-2","channel":"hall/temp","reason":"outlier"}"#));
+        assert_eq!((outlier.ok, outlier.what.as_str()), (false, "gw-2:hall/temp (outlier)"));
         assert!(sensors(&status, &fused("")).ok);
     }
 }

@@ -32,7 +32,7 @@ enum End {
     /// It stays stopped.
     Stopped,
     /// The process restarts and inherits the API socket.
-    Again(Option<OwnedFd>),
+    Restart(Option<OwnedFd>),
 }
 
 /// The settings that win over the file: environment, then flags.
@@ -64,8 +64,8 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
         || NodeConfig::load(&args.config, &overrides).map_err(|error| CliError::new(Kind::Config, error.to_string()));
     let config = load()?;
     telemetry::init(&config.log_level, config.log_format).map_err(|why| CliError::new(Kind::Config, why))?;
-    for doubt in &config.doubts {
-        warn!(%doubt, "the configuration may not work as intended");
+    for warning in &config.doubts {
+        warn!(doubt = %warning, "the configuration may not work as intended");
     }
     let runtime = process::runtime()?;
     let manager = Manager::find();
@@ -84,7 +84,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome? {
         End::Stopped => Ok(()),
-        End::Again(port) => {
+        End::Restart(port) => {
             let error = own.begin_anew(port.as_ref().map(AsFd::as_fd));
             Err(CliError::because("the gateway has ended, and its program cannot be started again", &error))
         }
@@ -100,17 +100,17 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
         manager.keep(port);
     }
     task::spawn(manager.clone().follow(gateway.node.clone()));
-    let door = gateway.door();
-    let mut leaves = false;
-    let mut again = false;
+    let api = gateway.door();
+    let mut is_leaving = false;
+    let mut restarts = false;
     let mut terminated = std::pin::pin!(signals.terminated());
     loop {
         tokio::select! {
             outcome = gateway.run() => {
                 return match outcome {
-                    Ok(_) if again => {
+                    Ok(_) if restarts => {
                         info!("begins anew");
-                        Ok(End::Again(gateway.port().and_then(|port| port.try_clone_to_owned().ok())))
+                        Ok(End::Restart(gateway.port().and_then(|port| port.try_clone_to_owned().ok())))
                     }
                     Ok(_) => {
                         info!("stopped");
@@ -122,8 +122,8 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
                     }
                 };
             }
-            () = door.restart_asked(), if !leaves => {
-                (leaves, again) = (true, true);
+            () = api.restart_asked(), if !is_leaving => {
+                (is_leaving, restarts) = (true, true);
                 info!("leaving, to restart");
                 manager.status("begins anew");
                 gateway.leave().await;
@@ -131,15 +131,15 @@ async fn serve(config: NodeConfig, manager: &Manager, mut signals: GatewaySignal
             () = signals.reload() => gateway.reload(),
             () = &mut terminated => {
                 terminated.set(signals.terminated());
-                if leaves && !again {
+                if is_leaving && !restarts {
                     return Err(CliError::silent(Kind::Interrupted));
                 }
                 info!("leaving; a second signal stops at once");
                 manager.stopping();
-                if !leaves {
+                if !is_leaving {
                     gateway.leave().await;
                 }
-                (leaves, again) = (true, false);
+                (is_leaving, restarts) = (true, false);
             }
         }
     }

@@ -137,8 +137,8 @@ fn list(cx: &Context, survey: &Survey) -> Result<(), CliError> {
         print_note("no gateway has an output; add [[outputs]] or [mqtt] to their files");
         return Ok(());
     }
-    let whole = json!({ "schema": "sensorctl/outputs/v1", "outputs": rows, "silent": survey.silent });
-    output::print(cx.format, &whole, &rows, COLUMNS)?;
+    let document = json!({ "schema": "sensorctl/outputs/v1", "outputs": rows, "silent": survey.silent });
+    output::print(cx.format, &document, &rows, COLUMNS)?;
     if cx.format.is_for_people() {
         for row in &rows {
             row.problems.iter().for_each(|problem| print_note(&format!("{}: {problem}", row.gateway)));
@@ -155,8 +155,8 @@ async fn test(cx: &Context, survey: &Survey, name: &str) -> Result<(), CliError>
         answer.unwrap_or_else(|error| OutputTest { gateway: output.gateway.clone(), failed: Some(error.message) })
     };
     let tests = join_all(survey.named(name)?.into_iter().map(test_on)).await;
-    let whole = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": survey.silent });
-    output::print(cx.format, &whole, &tests, TEST_COLUMNS)?;
+    let document = json!({ "schema": "sensorctl/output-test/v1", "tests": tests, "silent": survey.silent });
+    output::print(cx.format, &document, &tests, TEST_COLUMNS)?;
     if tests.iter().any(|test| test.failed.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
@@ -198,8 +198,8 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
             rows[first].resend.error = Some(format!("not all estimates were sent: {}", error.message));
         }
     }
-    let whole = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
-    output::print(cx.format, &whole, &rows, RESEND_COLUMNS)?;
+    let document = json!({ "schema": "sensorctl/output-resend/v1", "gateways": rows, "silent": survey.silent });
+    output::print(cx.format, &document, &rows, RESEND_COLUMNS)?;
     if outputs.iter().any(|(_, output)| output.kind == "parquet") {
         print_note(
             "readings that arrived in the current hour are not included: their files are written when the hour is over",

@@ -481,8 +481,8 @@ mod tests {
         };
         let lines = [line("a", Some("°C")), line("b", Some("%")), line("c", Some("°C")), line("d", None)];
         let charts = by_unit(&lines.iter().collect::<Vec<_>>());
-        let named: Vec<String> = charts.iter().map(|c| c.iter().map(|line| line.channel.as_str()).collect()).collect();
-        assert_eq!(named, ["ac", "b", "d"]);
+        let names: Vec<String> = charts.iter().map(|c| c.iter().map(|line| line.channel.as_str()).collect()).collect();
+        assert_eq!(names, ["ac", "b", "d"]);
     }
 
     #[test]
@@ -494,7 +494,7 @@ mod tests {
     #[test]
     fn a_line_has_gaps_and_one_unit() {
         let mut lines = Lines::new();
-        let said = [
+        let samples = [
             (0, Some(1.0), "W"),
             (1, Some(0.002), "kW"),
             (2, None, "W"),
@@ -502,7 +502,7 @@ mod tests {
             (4, Some(4.0), "W"),
             (50, Some(5.0), "W"),
         ];
-        for (minute, value, unit) in said {
+        for (minute, value, unit) in samples {
             add_point(
                 &mut lines,
                 "gw-1",

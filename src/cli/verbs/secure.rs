@@ -17,7 +17,7 @@ use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, Wan
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long all gateways may take to follow.
-const EVERYWHERE_WITHIN: Duration = Duration::from_secs(15);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -169,7 +169,7 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
 /// Sets what is closed, and waits until all live gateways have received the change.
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
-    everywhere(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))
+    wait_for_all(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))
         .await;
     Ok(())
 }
@@ -184,7 +184,7 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
         let wanted = WantedAdmin { admin_closed };
         client.command::<serde_json::Value>(Method::PUT, "/v1/access/admin", Some(&wanted), TIMEOUT).await?;
     }
-    everywhere(client, status, |now| now.admin_closed == admin_closed).await;
+    wait_for_all(client, status, |now| now.admin_closed == admin_closed).await;
     print_note(if admin_closed {
         "administration needs root, the gateway's own user, or an admin token"
     } else {
@@ -194,15 +194,15 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
 }
 
 /// Waits until all gateways that are alive are in this state, and names those that are not.
-async fn everywhere(client: &Client, status: &Status, is_so: impl Fn(&AccessState) -> bool + Sync) {
-    let is_so = &is_so;
+async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&AccessState) -> bool + Sync) {
+    let condition = &condition;
     let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
     let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
-    let deadline = tokio::time::Instant::now() + EVERYWHERE_WITHIN;
+    let deadline = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {
         let response = missing.iter().map(|(id, gateway)| async move {
             let state = gateway.get::<AccessState>("/v1/access", TIMEOUT).await;
-            state.is_ok_and(|state| is_so(&state)).then_some(*id)
+            state.is_ok_and(|state| condition(&state)).then_some(*id)
         });
         for id in futures_util::future::join_all(response).await.into_iter().flatten() {
             missing.remove(id);

@@ -35,7 +35,7 @@ struct All {
 
 /// A source as a row of its own, for programs.
 #[derive(Serialize)]
-struct Placed<'a> {
+struct SourceOnNode<'a> {
     #[serde(flatten)]
     source: &'a SourceStatus,
     node: &'a str,
@@ -70,8 +70,11 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
     gateways.sort_by(|a, b| natural(&a.node, &b.node));
     let all = All { schema: "sensorctl/sensors-all/v1", gateways, silent };
     let fields = [fields::SOURCE, &["node"]].concat();
-    let rows: Vec<Placed<'_>> =
-        all.gateways.iter().flat_map(|of| of.sources.iter().map(|source| Placed { source, node: &of.node })).collect();
+    let rows: Vec<SourceOnNode<'_>> = all
+        .gateways
+        .iter()
+        .flat_map(|sources_of| sources_of.sources.iter().map(|source| SourceOnNode { source, node: &sources_of.node }))
+        .collect();
     output::print_rows(cx.format, &all, (&fields, &rows), |wide| table(&all.gateways, wide))?;
     if cx.format.is_for_people() {
         all.gateways.iter().for_each(print_notes);
@@ -104,24 +107,26 @@ async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool
 }
 
 fn table(gateways: &[Sources], wide: bool) -> String {
-    let rows: Vec<Row<'_>> =
-        gateways.iter().flat_map(|of| of.sources.iter().map(|source| (of.node.as_str(), source))).collect();
+    let rows: Vec<Row<'_>> = gateways
+        .iter()
+        .flat_map(|sources_of| sources_of.sources.iter().map(|source| (sources_of.node.as_str(), source)))
+        .collect();
     output::table(&columns(), &rows, wide)
 }
 
 /// Prints what the sources of a gateway skip, and its faulty sensors.
-fn print_notes(of: &Sources) {
-    for source in &of.sources {
-        skipped::lines(&format!("{} of {}", source.name, of.node), &source.skipped)
+fn print_notes(report: &Sources) {
+    for source in &report.sources {
+        skipped::lines(&format!("{} of {}", source.name, report.node), &source.skipped)
             .iter()
             .for_each(|line| print_note(line));
     }
-    for fault in &of.faults {
+    for fault in &report.faults {
         let since = time::date_time(&fault.since);
-        let line = format!("{}:{} is faulty: {} since {since}", of.node, fault.channel, fault.fault);
+        let line = format!("{}:{} is faulty: {} since {since}", report.node, fault.channel, fault.fault);
         println!("{}", printable(&line));
     }
-    of.calibrations.iter().for_each(|record| println!("{}", printable(&calibrate::describe(record))));
+    report.calibrations.iter().for_each(|record| println!("{}", printable(&calibrate::describe(record))));
 }
 
 /// A source beside the gateway that has it.
@@ -146,8 +151,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sources_of_several_gateways_stand_in_one_table() {
-        let of = |node: &str| -> Sources {
+    fn sources_of_several_gateways_share_one_table() {
+        let sources_of = |node: &str| -> Sources {
             let source = r#"{"name":"boiler","kind":"exec","ok":false,"error":"no such device","readings":3,"failures":1,
                 "channels":["boiler/temp"],"last_reading_ms":1500}"#;
             serde_json::from_str(&format!(r#"{{"schema":"","node":"{node}","sources":[{source}]}}"#)).unwrap()
@@ -155,6 +160,6 @@ mod tests {
         let expected = "NODE  SOURCE  KIND  STATE    READINGS  FAILURES   LAST  ERROR\n\
                         gw-1  boiler  exec  failing         3         1  1.5 s  no such device\n\
                         gw-2  boiler  exec  failing         3         1  1.5 s  no such device";
-        assert_eq!(table(&[of("gw-1"), of("gw-2")], false), expected);
+        assert_eq!(table(&[sources_of("gw-1"), sources_of("gw-2")], false), expected);
     }
 }

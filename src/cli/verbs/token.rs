@@ -168,34 +168,34 @@ pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliE
         outpost: args.outpost,
         metered: args.metered,
     };
-    let made = make(client, &wanted).await?;
+    let issued = make(client, &wanted).await?;
     let who = match (&args.name, args.uses) {
         (Some(name), _) => name.to_string(),
         (None, None | Some(1)) => "one gateway".to_owned(),
         (None, Some(uses)) => format!("{uses} gateways"),
     };
-    let until = made.until_ms.map(time::minute_at).unwrap_or_default();
+    let until = issued.until_ms.map(time::minute_at).unwrap_or_default();
     if let Some(path) = &args.file {
-        file::replace_with(path, made.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
+        file::replace_with(path, issued.token.as_bytes(), &file::Options { mode: 0o600, ..file::Options::default() })
             .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
         print_note(&format!("{} has a token for {who}, until {until}", path.display()));
         return Ok(());
     }
     print_note(&format!("on the next machine, for {who}, until {until}:"));
-    println!("sensorctl join {}", made.token);
+    println!("sensorctl join {}", issued.token);
     Ok(())
 }
 
 async fn for_client(client: &Client, may: &str, args: ClientArgs) -> Result<(), CliError> {
     let wanted = WantedToken { valid_ms: args.valid.map(|valid| valid.0.as_millis() as u64), ..wanted(may, args.name) };
-    let made = make(client, &wanted).await?;
-    let name = made.name.unwrap_or_default();
-    if wanted.valid_ms.is_some() && made.until_ms.is_none() {
+    let issued = make(client, &wanted).await?;
+    let name = issued.name.unwrap_or_default();
+    if wanted.valid_ms.is_some() && issued.until_ms.is_none() {
         remove(client, &name).await?;
         return Err(CliError::failed("this gateway's version makes no tokens that expire")
             .hint("upgrade it, or leave out --for"));
     }
-    println!("{}", made.token);
+    println!("{}", issued.token);
     print_note(&format!("it is called {name}, and shown only now; `sensorctl token rm {name}` revokes it"));
     Ok(())
 }

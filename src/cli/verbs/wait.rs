@@ -55,7 +55,7 @@ struct Waited {
 /// Poll interval.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of a readiness request.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
     if !(0.0..=86_400.0).contains(&args.timeout) {
@@ -80,7 +80,7 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
 pub async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
-    until(limit, async || client.get_bytes("/readyz", ANSWERS_WITHIN).await.map(|_| None)).await
+    until(limit, async || client.get_bytes("/readyz", RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 
 /// Polls for up to `limit` until nothing is missing. Returns what is still missing, if anything.
@@ -129,7 +129,7 @@ mod tests {
     use sensorctl_shell::api::model::{CheckpointAge, ClusterRef};
 
     #[test]
-    fn what_is_missing_is_said() {
+    fn an_unmet_condition_is_explained() {
         let status = Status {
             forwards: true,
             schema: String::new(),
@@ -149,11 +149,11 @@ mod tests {
             answered_by: "gw-1".into(),
             history: None,
         };
-        let said = |what, index| missing(what, index, &status);
-        assert_eq!(said(Condition::Healthy, 0).unwrap(), "still unhealthy: gw-3 is dead; gw-4 is dead");
-        assert_eq!(said(Condition::Leader, 0).unwrap(), "still no leader");
-        assert_eq!(said(Condition::Checkpoint, 99).unwrap(), "still no checkpoint 99: the newest is 61");
-        assert_eq!(said(Condition::Checkpoint, 61), None);
-        assert!(said(Condition::Converged, 0).unwrap().starts_with("99% "));
+        let missing_for = |what, index| missing(what, index, &status);
+        assert_eq!(missing_for(Condition::Healthy, 0).unwrap(), "still unhealthy: gw-3 is dead; gw-4 is dead");
+        assert_eq!(missing_for(Condition::Leader, 0).unwrap(), "still no leader");
+        assert_eq!(missing_for(Condition::Checkpoint, 99).unwrap(), "still no checkpoint 99: the newest is 61");
+        assert_eq!(missing_for(Condition::Checkpoint, 61), None);
+        assert!(missing_for(Condition::Converged, 0).unwrap().starts_with("99% "));
     }
 }

@@ -9,7 +9,7 @@ use clap_complete::engine::ArgValueCompleter;
 use futures_util::StreamExt;
 
 use crate::client::Client;
-use crate::client::retry::{Patience, is_away};
+use crate::client::retry::{Reconnect, is_transient};
 use crate::complete;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -57,11 +57,11 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     if cx.format == Format::Csv {
         writeln!(out, "{}", FIELDS.join(","))?;
     }
-    let mut is_whole = true;
+    let mut is_complete = true;
     while left > 0 {
         match events.next().await {
             Ok(WatchEvent::Reading(row)) => {
-                if !selection.includes_reading(&row) || (!printed.note(&row) && printed.is_again) {
+                if !selection.includes_reading(&row) || (!printed.note(&row) && printed.is_replaying) {
                     continue;
                 }
                 write!(out, "{}", line(cx.format, &row))?;
@@ -71,19 +71,19 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
             Ok(WatchEvent::Missed(missed)) => eprintln!("{missed} changes came too fast to be shown"),
             Ok(WatchEvent::Unreachable(region)) => {
                 print_note(&format!("region {region} cannot be reached: its readings are missing until it is back"));
-                is_whole = false;
-                printed.is_again = true;
+                is_complete = false;
+                printed.is_replaying = true;
             }
-            Err(error) if is_away(&error) => {
+            Err(error) if is_transient(&error) => {
                 // Include the current readings: some have changed meanwhile.
                 let open = async || Events::open(&client, &selection.pattern, true).await;
-                events = Patience::default().until_back(&error, open).await?;
-                printed.is_again = true;
+                events = Reconnect::default().retry(&error, open).await?;
+                printed.is_replaying = true;
             }
             Err(error) => return Err(error),
         }
     }
-    if is_whole { Ok(()) } else { Err(CliError::silent(Kind::Unreachable)) }
+    if is_complete { Ok(()) } else { Err(CliError::silent(Kind::Unreachable)) }
 }
 
 /// What the gateway holds itself: `watch` shows no more.
@@ -97,7 +97,7 @@ async fn current_readings(client: &Client, pattern: &str) -> Result<Vec<ReadingR
 struct SeenStamps {
     stamps: HashMap<(String, String), (u64, u32)>,
     /// Whether the stream has reconnected and is repeating readings.
-    is_again: bool,
+    is_replaying: bool,
 }
 
 impl SeenStamps {
@@ -218,10 +218,10 @@ mod tests {
     fn a_line_for_people_moves_no_cursor() {
         let text = r#"{"node":"gw-1","region":"eu","channel":"lobby/temp","value":21.5,"unit":"°C","sigma":null,
             "quality":"bad","note":"a\u001b[2J","stamp":"1.0","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
-        let shown = line(Format::Table, &serde_json::from_str(text).unwrap());
+        let printed = line(Format::Table, &serde_json::from_str(text).unwrap());
         let clock = time::clock("2026-01-01T00:00:00.000Z");
         assert_eq!(
-            shown,
+            printed,
             format!("{clock}  gw-1     lobby/temp                         21.5 °C  bad: a\\u{{1b}}[2J\n")
         );
     }
@@ -233,9 +233,9 @@ mod tests {
                 "quality":"good","stamp":"STAMP","time":"2026-01-01T00:00:00.000Z","age_ms":1500}"#;
             serde_json::from_str(&text.replace("STAMP", stamp)).unwrap()
         };
-        let mut shown = SeenStamps::default();
+        let mut seen = SeenStamps::default();
         let new =
-            ["900.7", "900.7", "900.10", "1000.0", "900.11", "later", "later"].map(|stamp| shown.note(&row(stamp)));
+            ["900.7", "900.7", "900.10", "1000.0", "900.11", "later", "later"].map(|stamp| seen.note(&row(stamp)));
         assert_eq!(new, [true, false, true, true, false, true, true]);
     }
 

@@ -8,9 +8,11 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
-use crate::bench::convergence::held::Times;
+use crate::bench::convergence::times::Times;
 use crate::bench::host::Host;
-use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, Kept, Order, Share, Stream, WorkerMessage, flood_share};
+use crate::bench::pool::orders::{
+    FLOOD_TIMEOUT, Flood, Kept, Share, Stream, WorkerCommand, WorkerMessage, flood_share,
+};
 use crate::bench::pool::plan::Schedule;
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::bench::{Percentiles, bar};
@@ -105,7 +107,7 @@ const NODES: usize = 3;
 const PUSHES: u64 = 2500;
 const PUSH_INTERVAL: Duration = Duration::from_millis(2);
 /// Time to send an order to all workers before its first write is due.
-const NOTICE_US: u64 = 50_000;
+const LEAD_TIME_US: u64 = 50_000;
 
 const FIGURES: &[Figure<Report>] = &[
     time("newcomer", |report| report.newcomers(|newcomer| newcomer.held_us)),
@@ -207,7 +209,11 @@ pub async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
         eprintln!("\n{}", report.host.line());
         eprintln!("medians of {} newcomers; all nodes share {} processors", args.newcomers, report.host.cores);
     }
-    figure::judge(&args.threshold, FIGURES, &[Measured { setting: String::new(), of: &report, complaint: None }])
+    figure::check_thresholds(
+        &args.threshold,
+        FIGURES,
+        &[Measured { setting: String::new(), of: &report, invalid_reason: None }],
+    )
 }
 
 async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool, CliError> {
@@ -215,7 +221,7 @@ async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool
     let plan = PoolPlan {
         nodes: NODES,
         regions: 1,
-        place: Hosting::Processes(NODES),
+        hosting: Hosting::Processes(NODES),
         voters: NODES,
         checkpoint_ms: PUSHES * PUSH_INTERVAL.as_millis() as u64,
         top_checkpoint_ms: None,
@@ -227,7 +233,7 @@ async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool
     };
     let mut pool = WorkerPool::start(plan).await?;
     let flood = Flood { writer: 0, keys: args.entries, before: 0, batch: 100, payload: 0 };
-    pool.order_all(&Order::Flood { flood }).await?;
+    pool.send_all(&WorkerCommand::Flood { flood }).await?;
     pool.answers(FLOOD_TIMEOUT, flood_share).await?;
     Ok(pool)
 }
@@ -241,12 +247,12 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
     let index = pool.add().await?;
     let schedule = pushes(PUSHES);
     for i in 0..NODES {
-        pool.order(i, &Order::Write { schedule }).await?;
+        pool.order(i, &WorkerCommand::Write { schedule }).await?;
     }
     let begun = machine_micros();
     pool.join(index).await?;
     let flood = Flood { writer: usize::MAX, keys: args.entries, before: 0, batch: 0, payload: 0 };
-    pool.order(index, &Order::Flood { flood }).await?;
+    pool.order(index, &WorkerCommand::Flood { flood }).await?;
     let mut shares = Vec::new();
     let mut filled = None;
     while shares.len() < NODES || filled.is_none() {
@@ -256,7 +262,7 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
             _ => {}
         }
     }
-    let stored = kept(&mut pool, index, 0, 0).await?;
+    let stored = await_keys(&mut pool, index, 0, 0).await?;
     pool.stop().await;
     let arrival_time = filled.into_iter().flat_map(|share| share.held_us).map(|(_, at)| at).max().unwrap_or(begun);
     Ok(Newcomer {
@@ -270,7 +276,7 @@ async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer
 
 fn pushes(count: u64) -> Schedule {
     Schedule {
-        begin_us: machine_micros() + NOTICE_US,
+        begin_us: machine_micros() + LEAD_TIME_US,
         interval_ns: PUSH_INTERVAL.as_nanos() as u64,
         first: machine_micros(),
         count,
@@ -284,9 +290,9 @@ fn pushes(count: u64) -> Schedule {
 /// Writes updates on the three old gateways. Returns the times until all three held them.
 async fn push(pool: &mut WorkerPool, count: u64) -> Result<Percentiles, CliError> {
     let schedule = pushes(count.max(20));
-    pool.order_all(&Order::Write { schedule }).await?;
+    pool.send_all(&WorkerCommand::Write { schedule }).await?;
     let wrote = |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None };
-    let shares = pool.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
+    let shares = pool.answers(Duration::from_micros(schedule.duration_us()), wrote).await?;
     percentiles(schedule, &shares)
 }
 
@@ -301,22 +307,22 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     let mut pool = filled(args, progress).await?;
     let paused = NODES - 1;
     let keys = args.stale.min(args.entries);
-    let before = kept(&mut pool, paused, 0, 0).await?;
-    let rss_before_kib = kept(&mut pool, 0, 0, 0).await?.rss_kib;
+    let before = await_keys(&mut pool, paused, 0, 0).await?;
+    let rss_before_kib = await_keys(&mut pool, 0, 0, 0).await?.rss_kib;
     progress.set_message(format!("a node is stopped for {} s", args.pause_s));
     pool.signal(paused, Signal::STOP)?;
     let stream = Stream { writer: 0, keys, rate: args.rate, seconds: args.pause_s, value: 2 };
-    pool.order(0, &Order::Stream { stream }).await?;
-    let takes = Duration::from_secs(args.pause_s);
+    pool.order(0, &WorkerCommand::Stream { stream }).await?;
+    let duration = Duration::from_secs(args.pause_s);
     let streamed = loop {
-        if let WorkerMessage::Streamed { streamed } = pool.next(FLOOD_TIMEOUT + takes).await?.1 {
+        if let WorkerMessage::Streamed { streamed } = pool.next(FLOOD_TIMEOUT + duration).await?.1 {
             break streamed;
         }
     };
     progress.set_message("the node catches up");
     let begun = machine_micros();
     pool.signal(paused, Signal::CONT)?;
-    let after = kept(&mut pool, paused, keys, streamed.newest).await?;
+    let after = await_keys(&mut pool, paused, keys, streamed.newest).await?;
     pool.stop().await;
     Ok(Paused {
         seconds: streamed.took_us as f64 / 1e6,
@@ -332,8 +338,8 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
 }
 
 /// Waits until the gateway of worker `i` holds this value, or a newer one, of `keys` keys. Returns what it holds then.
-async fn kept(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
-    pool.order(i, &Order::Kept { keys, value }).await?;
+async fn await_keys(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
+    pool.order(i, &WorkerCommand::Kept { keys, value }).await?;
     loop {
         if let (from, WorkerMessage::Kept { kept }) = pool.next(FLOOD_TIMEOUT).await?
             && from == i

@@ -104,12 +104,12 @@ const COLUMNS: &[Column<Deaths>] = &[
     number("nodes", |deaths| deaths.nodes.to_string()),
     text("one is", |deaths| deaths.how.as_str().to_owned()),
     number("times", |deaths| deaths.times.to_string()),
-    number("seen dead by p50", |deaths| figure::shown(FIGURES, "p50", deaths)),
-    number("p99", |deaths| figure::shown(FIGURES, "p99", deaths)),
-    number("max", |deaths| figure::shown(FIGURES, "max", deaths)),
-    number("by the last p50", |deaths| figure::shown(FIGURES, "last_p50", deaths)),
-    number("p99", |deaths| figure::shown(FIGURES, "last_p99", deaths)),
-    number("max", |deaths| figure::shown(FIGURES, "last_max", deaths)),
+    number("seen dead by p50", |deaths| figure::render(FIGURES, "p50", deaths)),
+    number("p99", |deaths| figure::render(FIGURES, "p99", deaths)),
+    number("max", |deaths| figure::render(FIGURES, "max", deaths)),
+    number("by the last p50", |deaths| figure::render(FIGURES, "last_p50", deaths)),
+    number("p99", |deaths| figure::render(FIGURES, "last_p99", deaths)),
+    number("max", |deaths| figure::render(FIGURES, "last_max", deaths)),
     number("gone by max", |deaths| or_dash(deaths.gone.map(|gone| duration_us(gone.max_us)))),
 ];
 
@@ -138,7 +138,7 @@ pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
         eprintln!("from the signal until the other nodes declare it dead: each of them, and the last;");
         eprintln!("gone is when the system had cleaned up a killed process and closed its port");
     }
-    judge(&report.deaths, &args.threshold)
+    check_thresholds(&report.deaths, &args.threshold)
 }
 
 /// A cluster in which each gateway is a process.
@@ -152,7 +152,7 @@ impl Cluster {
         let plan = PoolPlan {
             nodes,
             regions: 1,
-            place: Hosting::Processes(nodes),
+            hosting: Hosting::Processes(nodes),
             voters: nodes.min(VOTERS_MAX),
             checkpoint_ms: 5000,
             top_checkpoint_ms: None,
@@ -201,7 +201,9 @@ impl Cluster {
         let mut back = BTreeMap::new();
         let alive = Mark::Alive { node: name(victim) };
         match how {
-            How::Killed => self.pool.restart(&[victim], &mut |message| back.extend(said(&message, &alive))).await?,
+            How::Killed => {
+                self.pool.restart(&[victim], &mut |message| back.extend(report_of(&message, &alive))).await?
+            }
             How::Stopped => self.pool.signal(victim, Signal::CONT)?,
         }
         self.reported_by_all(victim, &alive, back).await?;
@@ -221,7 +223,7 @@ impl Cluster {
         let listening = async {
             while all.keys().filter(|index| **index != victim).count() < others {
                 let (_, message) = self.pool.next(TIMEOUT).await?;
-                if let Some((index, at_us)) = said(&message, what) {
+                if let Some((index, at_us)) = report_of(&message, what) {
                     all.entry(index).or_insert(at_us);
                 }
             }
@@ -256,9 +258,9 @@ struct Death {
 type ReportTimes = BTreeMap<usize, u64>;
 
 /// Number of the gateway and time, if `message` reports `what`.
-fn said(message: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
+fn report_of(message: &WorkerMessage, what: &Mark) -> Option<(usize, u64)> {
     match message {
-        WorkerMessage::Marked { place, at_us, mark } if mark == what => Some((*place, *at_us)),
+        WorkerMessage::Marked { node_index, at_us, mark } if mark == what => Some((*node_index, *at_us)),
         _ => None,
     }
 }
@@ -296,12 +298,12 @@ impl Deaths {
     }
 }
 
-fn judge(figures: &[Deaths], thresholds: &[Threshold]) -> Result<(), CliError> {
+fn check_thresholds(figures: &[Deaths], thresholds: &[Threshold]) -> Result<(), CliError> {
     let mut missed = Vec::new();
     for threshold in thresholds {
         let about = figures.iter().filter(|of| figure::value(FIGURES, threshold.metric(), *of).is_some());
         let setting = |of: &Deaths| format!("{} gateways, one {}", of.nodes, of.how.as_str());
-        let measured = about.map(|of| Measured { setting: setting(of), of, complaint: None });
+        let measured = about.map(|of| Measured { setting: setting(of), of, invalid_reason: None });
         missed.extend(figure::missed(std::slice::from_ref(threshold), FIGURES, &measured.collect::<Vec<_>>()));
     }
     verdict(&missed)
@@ -319,13 +321,13 @@ mod tests {
     #[test]
     fn a_threshold_is_about_all_deaths_or_about_one_kind() {
         let figures = [figure(How::Killed, 4_000, 9_000), figure(How::Stopped, 3_000_000, 4_000_000)];
-        let missed = |text: &str| judge(&figures, &[text.parse().unwrap()]).err().map(|error| error.message);
+        let missed = |text: &str| check_thresholds(&figures, &[text.parse().unwrap()]).err().map(|error| error.message);
         assert_eq!(missed("killed_p99<5ms"), None);
         assert!(missed("killed_last_p99<5ms").unwrap().contains("one killed: killed_last_p99 is 9"));
         assert_eq!(missed("stopped_last_max<6s"), None);
         let all = missed("p99<2s").unwrap();
         assert!(all.contains("stopped") && !all.contains("one killed"), "{all}");
-        let killed = judge(&figures[..1], &["stopped_p50<6s".parse().unwrap()]).unwrap_err().message;
+        let killed = check_thresholds(&figures[..1], &["stopped_p50<6s".parse().unwrap()]).unwrap_err().message;
         assert!(killed.contains("not measured"), "{killed}");
         assert!(FIGURES.iter().all(|f| figures.iter().any(|of| figure::value(FIGURES, f.name, of).is_some())));
     }

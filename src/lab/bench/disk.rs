@@ -73,7 +73,7 @@ const COLUMNS: &[Column<Writes>] = &[
     number("minutes", |writes| writes.minutes.to_string()),
     number("bytes", |writes| writes.bytes.to_string()),
     number("by the process", |writes| writes.process_bytes.to_string()),
-    number("MB a day", |writes| figure::shown(FIGURES, "mb_a_day", writes)),
+    number("MB a day", |writes| figure::render(FIGURES, "mb_a_day", writes)),
 ];
 
 /// The start is not counted: it makes the store.
@@ -113,7 +113,7 @@ pub async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     let report = Report { schema: "sensorctl/bench-disk/v1", host: Host::here(), writes };
     output::print(cx.format, &report, &[writes], COLUMNS)?;
     let setting = format!("{} sensors", writes.sensors);
-    figure::judge(&args.threshold, FIGURES, &[Measured { setting, of: &writes, complaint: None }])
+    figure::check_thresholds(&args.threshold, FIGURES, &[Measured { setting, of: &writes, invalid_reason: None }])
 }
 
 /// The bytes written so far to the block device of a folder: see `Documentation/block/stat.rst` of Linux.

@@ -30,11 +30,13 @@ pub enum Mark {
     /// The gateway proposes a global document.
     Proposed { index: u64 },
     /// The gateway has received the proposal and begins to write the document.
-    Heard { index: u64 },
+    #[serde(rename = "heard")]
+    Received { index: u64 },
     /// The gateway has written the document, and acknowledges it to its region's relay.
     Wrote { index: u64 },
     /// The gateway is a relay, and passes on that voters of its region have written the document.
-    PassedOn { index: u64, region: String },
+    #[serde(rename = "passed_on")]
+    Relayed { index: u64, region: String },
     /// The gateway that proposed has received the answers of this region.
     Returned { index: u64, region: String },
     /// The gateway that proposed has answers from a quorum.
@@ -86,7 +88,9 @@ impl Mark {
             Notice::Proposed { group: GroupId::Top, position, .. } => {
                 Some(Self::Proposed { index: position.index.get() })
             }
-            Notice::Accepted { group: GroupId::Top, position, .. } => Some(Self::Heard { index: position.index.get() }),
+            Notice::Accepted { group: GroupId::Top, position, .. } => {
+                Some(Self::Received { index: position.index.get() })
+            }
             Notice::Committed { group: GroupId::Top, position, .. } => {
                 Some(Self::Counted { index: position.index.get() })
             }
@@ -106,7 +110,7 @@ impl Mark {
         if answer.answers.iter().all(own) {
             Some(Self::Wrote { index })
         } else {
-            Some(Self::PassedOn { index, region: answer.region.to_string() })
+            Some(Self::Relayed { index, region: answer.region.to_string() })
         }
     }
 

@@ -111,9 +111,9 @@ impl Percentiles {
     }
 
     /// The median of each percentile over the repetitions; zeros if there are none.
-    pub fn median(of: &[Self]) -> Self {
+    pub fn median(repetitions: &[Self]) -> Self {
         let median = |pick: fn(&Self) -> u64| {
-            let mut values: Vec<u64> = of.iter().map(pick).collect();
+            let mut values: Vec<u64> = repetitions.iter().map(pick).collect();
             values.sort_unstable();
             values.get(values.len() / 2).copied().unwrap_or(0)
         };

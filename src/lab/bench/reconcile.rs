@@ -241,7 +241,7 @@ impl Pair {
                     match effect {
                         Effect::Send { link, message, notify } => {
                             any = true;
-                            crossed |= self.carry(n, link, &message, run);
+                            crossed |= self.deliver(n, link, &message, run);
                             if notify {
                                 self.nodes[n].handle(Event::LinkReady { link }, self.now, &mut self.fx[n]);
                             }
@@ -262,7 +262,7 @@ impl Pair {
     }
 
     /// Delivers a message, and counts it if it belongs to a repair.
-    fn carry(&mut self, from: usize, link: LinkId, message: &Message, run: &mut Run) -> bool {
+    fn deliver(&mut self, from: usize, link: LinkId, message: &Message, run: &mut Run) -> bool {
         if link != LinkId(self.link) {
             return false;
         }
@@ -281,7 +281,7 @@ impl Pair {
                 run.entry_bytes += frame;
                 run.entries_sent += entries.len() as u64;
                 run.in_vain +=
-                    entries.iter().filter(|keyed| is_held(self.nodes[1 - from].replica(), keyed)).count() as u64;
+                    entries.iter().filter(|keyed| is_stored(self.nodes[1 - from].replica(), keyed)).count() as u64;
             }
             _ => run.digest_bytes += if counted { frame } else { 0 },
         }
@@ -295,7 +295,7 @@ impl Pair {
     }
 }
 
-fn is_held(replica: &Replica, keyed: &KeyedEntry) -> bool {
+fn is_stored(replica: &Replica, keyed: &KeyedEntry) -> bool {
     let (key, entry) = keyed.clone().into_parts();
     replica.get(&key).is_some_and(|stored| !entry.supersedes(stored))
 }

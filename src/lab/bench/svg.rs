@@ -64,7 +64,7 @@ impl Axis {
     }
 
     /// Place of a value on the axis, from 0 to 1.
-    pub fn place(&self, value: f64) -> f64 {
+    pub fn fraction(&self, value: f64) -> f64 {
         let position = if self.log {
             (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
         } else {
@@ -115,7 +115,8 @@ pub fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
     let mut svg = open(HEIGHT);
     axes(&mut svg, x, y, true);
     for line in lines.iter().filter(|line| !line.points.is_empty()) {
-        let points: Vec<(f64, f64)> = line.points.iter().map(|p| (at_x(x.place(p.0)), at_y(y.place(p.1)))).collect();
+        let points: Vec<(f64, f64)> =
+            line.points.iter().map(|p| (at_x(x.fraction(p.0)), at_y(y.fraction(p.1)))).collect();
         let path: Vec<String> = points.iter().map(|(px, py)| format!("{px:.1},{py:.1}")).collect();
         let dash = if line.dashed { " stroke-dasharray=\"5 4\"" } else { "" };
         let _ = write!(
@@ -150,8 +151,8 @@ pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[
         let middle = MARGIN.0 + slot * (i as f64 + 0.5);
         let mut base = 0.0;
         for (style, value) in stack.iter().filter(|(_, value)| *value > 0.0) {
-            let low = at_y(y.place(base));
-            let high = at_y(y.place(base + value));
+            let low = at_y(y.fraction(base));
+            let high = at_y(y.fraction(base + value));
             base += value;
             let title = legend.iter().find(|(_, s)| s == style).map_or("", |(name, _)| name);
             let _ = write!(
@@ -165,7 +166,7 @@ pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[
         let _ = write!(
             svg,
             "<text x=\"{middle:.1}\" y=\"{:.1}\" text-anchor=\"middle\" dy=\"-5\">{}</text>",
-            at_y(y.place(base)),
+            at_y(y.fraction(base)),
             escape(&(y.label)(base))
         );
         let _ = write!(
@@ -269,7 +270,7 @@ fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
     let right = at_x(1.0);
     let bottom = at_y(0.0);
     for tick in y.ticks() {
-        let py = at_y(y.place(tick));
+        let py = at_y(y.fraction(tick));
         let _ = write!(svg, "<line class=\"grid\" x1=\"{left}\" x2=\"{right}\" y1=\"{py:.1}\" y2=\"{py:.1}\"/>");
         let _ = write!(
             svg,
@@ -280,7 +281,7 @@ fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
     }
     if x_ticks {
         for tick in x.ticks().into_iter() {
-            let px = at_x(x.place(tick));
+            let px = at_x(x.fraction(tick));
             let _ = write!(
                 svg,
                 "<line class=\"grid\" x1=\"{px:.1}\" x2=\"{px:.1}\" y1=\"{}\" y2=\"{bottom}\"/>",
@@ -355,9 +356,9 @@ mod tests {
     #[test]
     fn values_are_placed_in_proportion() {
         let axis = Axis::fixed(0.0, 4.0, "x", plain);
-        assert_eq!((axis.place(1.0), axis.place(9.0)), (0.25, 1.0));
+        assert_eq!((axis.fraction(1.0), axis.fraction(9.0)), (0.25, 1.0));
         let log = Axis { lo: 1.0, hi: 100.0, log: true, label: plain, title: "y", marks: None };
-        assert_eq!(log.place(10.0), 0.5);
+        assert_eq!(log.fraction(10.0), 0.5);
     }
 
     #[test]

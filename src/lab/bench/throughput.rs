@@ -9,7 +9,9 @@ use serde::Serialize;
 
 use crate::bench::bar;
 use crate::bench::host::Host;
-use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, Order, WorkerMessage, flood_share};
+use crate::bench::pool::orders::{
+    FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, WorkerCommand, WorkerMessage, flood_share,
+};
 use crate::bench::pool::plan::Traffic;
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::figure;
@@ -134,11 +136,11 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
             Line::Hot(_) => "one key".to_owned(),
         }),
         output::number("updates a second", |line| match line {
-            Line::Floods(report) => figure::shown(FIGURES, "rate", report),
+            Line::Floods(report) => figure::render(FIGURES, "rate", report),
             Line::Hot(report) => or_dash(report.hot_updates_per_s.map(|rate| format!("{rate:.0}"))),
         }),
         output::number("accepted", |line| match line {
-            Line::Floods(report) => figure::shown(FIGURES, "accepted", report),
+            Line::Floods(report) => figure::render(FIGURES, "accepted", report),
             Line::Hot(_) => NONE.to_owned(),
         }),
         output::number("cpu per update", |line| {
@@ -166,7 +168,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
         }),
         output::number("last value on all", |line| match line {
             Line::Floods(_) => NONE.to_owned(),
-            Line::Hot(report) => figure::shown(FIGURES, "hot", report),
+            Line::Hot(report) => figure::render(FIGURES, "hot", report),
         }),
     ]
 }
@@ -177,7 +179,7 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     let plan = PoolPlan {
         nodes,
         regions: 1,
-        place: Hosting::Processes(nodes),
+        hosting: Hosting::Processes(nodes),
         voters: nodes.min(3),
         checkpoint_ms: 5000,
         top_checkpoint_ms: None,
@@ -190,7 +192,7 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     let host = Host::here();
     let steps = args.repetitions * if args.hot_ms > 0 { 2 } else { 1 };
     let progress = bar(u64::from(steps) + 1, "starting");
-    let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, heated: 0, seen: BTreeMap::new() };
+    let mut bench = Bench { pool: WorkerPool::start(plan).await?, before: 0, hot_written: 0, seen: BTreeMap::new() };
     let measured = bench.measure(&args, &progress).await;
     bench.pool.stop().await;
     let (floods, hot) = measured?;
@@ -220,7 +222,11 @@ pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
             args.repetitions, args.nodes, report.host.cores
         );
     }
-    figure::judge(&args.threshold, FIGURES, &[Measured { setting: String::new(), of: &report, complaint: None }])
+    figure::check_thresholds(
+        &args.threshold,
+        FIGURES,
+        &[Measured { setting: String::new(), of: &report, invalid_reason: None }],
+    )
 }
 
 struct Bench {
@@ -228,7 +234,7 @@ struct Bench {
     /// Number of floods so far.
     before: u64,
     /// Number of updates of the hot key so far, and for each gateway the number that it has received.
-    heated: u64,
+    hot_written: u64,
     seen: BTreeMap<usize, u64>,
 }
 
@@ -244,7 +250,7 @@ impl Bench {
         let times = if args.hot_ms > 0 { args.repetitions } else { 0 };
         for i in 1..=times {
             bar.set_message(format!("hot key, {i} of {times}"));
-            hot.push(self.heat(args).await?);
+            hot.push(self.write_hot_key(args).await?);
             bar.inc(1);
         }
         bar.set_message("flood, warming up");
@@ -264,36 +270,36 @@ impl Bench {
         let payload = args.payload as usize;
         let flood = Flood { writer: 0, keys: args.keys, before: self.before, batch, payload };
         self.before += 1;
-        self.pool.order_all(&Order::Flood { flood }).await?;
+        self.pool.send_all(&WorkerCommand::Flood { flood }).await?;
         let shares = self.pool.answers(FLOOD_TIMEOUT, flood_share).await?;
         Ok(Flooded::of(flood, &shares))
     }
 
-    async fn heat(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
-        let first = self.heated + 1;
-        self.pool.order_all(&Order::Heat { writer: 0, millis: args.hot_ms, first }).await?;
-        let heated = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
-            WorkerMessage::Heated { heat } => Some(heat),
+    async fn write_hot_key(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
+        let first = self.hot_written + 1;
+        self.pool.send_all(&WorkerCommand::WriteHotKey { writer: 0, millis: args.hot_ms, first }).await?;
+        let hot_written = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
+            WorkerMessage::HotKeyWritten { hot_writes } => Some(hot_writes),
             _ => None,
         });
-        let heat = heated.await?.into_iter().flatten().next();
-        let heat = heat.ok_or_else(|| CliError::failed("no worker runs the writer node"))?;
-        self.heated += heat.written;
-        self.pool.order_all(&Order::Cool { value: self.heated }).await?;
-        let cooled = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
-            WorkerMessage::Cooled { heard } => Some(heard),
+        let hot_writes = hot_written.await?.into_iter().flatten().next();
+        let hot_writes = hot_writes.ok_or_else(|| CliError::failed("no worker runs the writer node"))?;
+        self.hot_written += hot_writes.written;
+        self.pool.send_all(&WorkerCommand::AwaitHotKey { value: self.hot_written }).await?;
+        let arrived = self.pool.answers(FLOOD_TIMEOUT, |message| match message {
+            WorkerMessage::HotKeyArrived { states } => Some(states),
             _ => None,
         });
-        let heard: BTreeMap<usize, HotKeyState> = cooled.await?.into_iter().flatten().collect();
-        let elsewhere = heard.iter().filter(|(index, _)| **index != 0);
-        let seen = |(index, heard): (&usize, &HotKeyState)| heard.changes - self.seen.get(index).copied().unwrap_or(0);
+        let states: BTreeMap<usize, HotKeyState> = arrived.await?.into_iter().flatten().collect();
+        let elsewhere = states.iter().filter(|(index, _)| **index != 0);
+        let seen = |(index, state): (&usize, &HotKeyState)| state.changes - self.seen.get(index).copied().unwrap_or(0);
         let seen: u64 = elsewhere.map(seen).sum();
-        self.seen = heard.iter().map(|(index, heard)| (*index, heard.changes)).collect();
-        let held_us = heard.values().map(|heard| heard.at_us).max().unwrap_or(heat.stopped_us);
+        self.seen = states.iter().map(|(index, state)| (*index, state.changes)).collect();
+        let held_us = states.values().map(|state| state.at_us).max().unwrap_or(hot_writes.stopped_us);
         Ok(Hot {
-            updates_per_s: per_second(heat.written, heat.took_us),
-            seen_elsewhere: seen as f64 / (heat.written * (heard.len() as u64 - 1).max(1)) as f64,
-            to_all_us: held_us.saturating_sub(heat.stopped_us),
+            updates_per_s: per_second(hot_writes.written, hot_writes.took_us),
+            seen_elsewhere: seen as f64 / (hot_writes.written * (states.len() as u64 - 1).max(1)) as f64,
+            to_all_us: held_us.saturating_sub(hot_writes.stopped_us),
         })
     }
 }

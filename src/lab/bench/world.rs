@@ -75,7 +75,7 @@ pub fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPla
     PoolPlan {
         nodes: all,
         regions: regions as usize,
-        place: Hosting::Processes(all),
+        hosting: Hosting::Processes(all),
         voters: nodes as usize,
         checkpoint_ms: 5000,
         top_checkpoint_ms,

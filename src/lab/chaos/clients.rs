@@ -66,7 +66,7 @@ impl Recorder {
 /// The running clients.
 pub struct Clients {
     tasks: JoinSet<()>,
-    enough: CancellationToken,
+    stop_token: CancellationToken,
     nodes: Vec<LocalNode>,
     recorder: Recorder,
     /// See [`Worker::first`].
@@ -79,23 +79,23 @@ impl Clients {
     /// that the clients' keys hold.
     pub fn start(nodes: &[LocalNode], readers: usize, first: u64, recorder: &Recorder, rng: &mut Rng) -> Self {
         let mut tasks = JoinSet::new();
-        let enough = CancellationToken::new();
+        let stop_token = CancellationToken::new();
         let begin = |rng: Rng| Worker { rng, recorder: recorder.clone(), http: Client::new(no_target()), first };
         for node in nodes {
             for level in Level::ALL {
-                tasks.spawn(stopped(enough.clone(), begin(rng.fork()).write(node.clone(), level)));
+                tasks.spawn(stopped(stop_token.clone(), begin(rng.fork()).write(node.clone(), level)));
             }
-            tasks.spawn(stopped(enough.clone(), begin(rng.fork()).query(node.clone())));
+            tasks.spawn(stopped(stop_token.clone(), begin(rng.fork()).query(node.clone())));
         }
         for _ in 0..readers {
-            tasks.spawn(stopped(enough.clone(), begin(rng.fork()).read(nodes.to_vec())));
+            tasks.spawn(stopped(stop_token.clone(), begin(rng.fork()).read(nodes.to_vec())));
         }
-        Self { tasks, enough, nodes: nodes.to_vec(), recorder: recorder.clone(), first }
+        Self { tasks, stop_token, nodes: nodes.to_vec(), recorder: recorder.clone(), first }
     }
 
     /// Stops all clients. Operations that are not answered yet are recorded as unanswered.
     pub async fn stop(mut self) -> Self {
-        self.enough.cancel();
+        self.stop_token.cancel();
         while self.tasks.join_next().await.is_some() {}
         self
     }
@@ -110,7 +110,7 @@ impl Clients {
         let http = Client::new(no_target());
         let worker = Worker { rng: Rng::new(0), recorder, http, first: self.first };
         for node in &self.nodes {
-            worker.held(node).await?;
+            worker.read_latest_values(node).await?;
             let rows = worker.ledger(node, 10_000).await?;
             if let Some(newest) = rows.first() {
                 worker.body(node, newest.index).await?;
@@ -133,7 +133,7 @@ impl Clients {
             };
             let mut seen = Vec::new();
             for node in &self.nodes {
-                seen.push(op(&node.id, Action::Past { values: past(&http.at(&node.api)).await? }));
+                seen.push(op(&node.id, Action::Past { values: history_values(&http.at(&node.api)).await? }));
             }
             seen.extend(database.map(|database| op(&database.addr, Action::Delivered { values: database.values() })));
             let mut history = self.recorder.history();
@@ -148,7 +148,7 @@ impl Clients {
 }
 
 /// All values of the clients that a gateway finds in the history.
-async fn past(client: &Client) -> Result<Vec<(String, String, u64)>, CliError> {
+async fn history_values(client: &Client) -> Result<Vec<(String, String, u64)>, CliError> {
     let mut values = Vec::new();
     let mut next = Some("2020-01-01T00:00:00Z".to_owned());
     while let Some(since) = next {
@@ -160,9 +160,9 @@ async fn past(client: &Client) -> Result<Vec<(String, String, u64)>, CliError> {
     Ok(values)
 }
 
-async fn stopped(enough: CancellationToken, asking: impl Future<Output = ()>) {
+async fn stopped(stop_token: CancellationToken, requests: impl Future<Output = ()>) {
     // A write that is cut short here counts as unanswered, since it may have worked.
-    enough.run_until_cancelled(asking).await;
+    stop_token.run_until_cancelled(requests).await;
 }
 
 /// No gateway: each request names its own.
@@ -185,7 +185,7 @@ fn values(readings: &Readings) -> Vec<(String, String, u64)> {
     rows.filter_map(|row| Some((row.node.clone(), row.channel.clone(), row.value? as u64))).collect()
 }
 
-fn place(row: &CheckpointRow) -> SeenCheckpoint {
+fn seen_checkpoint(row: &CheckpointRow) -> SeenCheckpoint {
     SeenCheckpoint { index: row.index, hash: row.hash.clone(), parent: row.parent.clone() }
 }
 
@@ -245,7 +245,7 @@ impl Worker {
             let invoked_us = machine_micros();
             let path = "/v1/checkpoints/latest?linearizable=true";
             if let Ok(latest) = self.to(&node).command::<Latest>(Method::GET, path, None::<&()>, TIMEOUT).await {
-                let found = latest.checkpoint.as_ref().map(place);
+                let found = latest.checkpoint.as_ref().map(seen_checkpoint);
                 let index = found.as_ref().map(|position| position.index);
                 let answered_us = Some(machine_micros());
                 self.recorder.op(Op {
@@ -279,7 +279,7 @@ impl Worker {
         let invoked_us = machine_micros();
         let path = format!("/v1/checkpoints?limit={limit}");
         let response: Checkpoints = self.to(node).get(&path, TIMEOUT).await?;
-        let rows: Vec<SeenCheckpoint> = response.checkpoints.iter().map(place).collect();
+        let rows: Vec<SeenCheckpoint> = response.checkpoints.iter().map(seen_checkpoint).collect();
         let what = Action::Ledger { rows: rows.clone() };
         self.recorder.op(Op { node: node.id.clone(), invoked_us, answered_us: Some(machine_micros()), what });
         Ok(rows)
@@ -294,7 +294,7 @@ impl Worker {
         Ok(())
     }
 
-    async fn held(&self, node: &LocalNode) -> Result<(), CliError> {
+    async fn read_latest_values(&self, node: &LocalNode) -> Result<(), CliError> {
         let invoked_us = machine_micros();
         let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
         let response: Readings = self.to(node).get(&path, TIMEOUT).await?;

@@ -49,7 +49,7 @@ pub enum Fault {
 
 impl Fault {
     /// The non-destructive faults.
-    pub const USUAL: [Self; 10] = [
+    pub const DEFAULT: [Self; 10] = [
         Self::Kill,
         Self::Storm,
         Self::Pause,
@@ -99,7 +99,7 @@ pub struct Injector {
     /// Cut paths: the network namespace that packets leave from, and the host that they go to.
     cuts: BTreeSet<(String, String)>,
     /// Gateways that run with a wrong clock now.
-    odd: BTreeSet<String>,
+    skewed: BTreeSet<String>,
     children: Vec<Child>,
 }
 
@@ -107,12 +107,12 @@ impl Injector {
     pub fn new(cluster: &LocalCluster, database: Option<Database>, recorder: Recorder, rng: Rng) -> Self {
         let done = BTreeMap::new();
         let cuts = BTreeSet::new();
-        let odd = BTreeSet::new();
-        Self { nodes: cluster.nodes.clone(), database, recorder, rng, done, cuts, odd, children: Vec::new() }
+        let skewed = BTreeSet::new();
+        Self { nodes: cluster.nodes.clone(), database, recorder, rng, done, cuts, skewed, children: Vec::new() }
     }
 
     /// Why this fault cannot be caused here; `None` if it can.
-    pub fn obstacle(&self, fault: Fault) -> Option<String> {
+    pub fn unavailable_reason(&self, fault: Fault) -> Option<String> {
         match fault {
             Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock | Fault::StopAll => None,
             Fault::Outage => self.database.is_none().then(|| "there is no --database".to_owned()),
@@ -150,7 +150,7 @@ impl Injector {
     ///
     /// # Errors
     /// If that fails, for instance because a process does not start again.
-    pub async fn strike(&mut self, fault: Fault) -> Result<(), CliError> {
+    pub async fn inject(&mut self, fault: Fault) -> Result<(), CliError> {
         let fault = if fault == Fault::Wipe && self.done.contains_key(fault.as_str()) { Fault::Kill } else { fault };
         *self.done.entry(fault.as_str()).or_default() += 1;
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
@@ -183,11 +183,11 @@ impl Injector {
                 let offsets = [-3_600_000, -20_000, -2000, 2000, 20_000, 3_600_000];
                 let offset = *self.rng.pick(&offsets).expect("the list is not empty");
                 self.kill(&[&victim]).await?;
-                self.odd.insert(victim.id.clone());
+                self.skewed.insert(victim.id.clone());
                 self.start(&victim, &[format!("node.clock_offset={offset}ms")]).await?;
                 self.linger(3000, 8000).await;
                 self.kill(&[&victim]).await?;
-                self.odd.clear();
+                self.skewed.clear();
                 self.start(&victim, &[]).await
             }
             Fault::Disk => self.fill().await,
@@ -221,7 +221,7 @@ impl Injector {
                 self.recorder.fault(fault.as_str(), &few.iter().collect::<Vec<_>>(), false);
                 self.cut(links)?;
                 self.linger(1000, 8000).await;
-                self.mend()
+                self.restore_network()
             }
             Fault::OneWay => {
                 let mut order = self.nodes.clone();
@@ -229,7 +229,7 @@ impl Injector {
                 self.recorder.fault(fault.as_str(), &[&order[0], &order[1]], false);
                 self.cut([(&order[0], &order[1])].into_iter())?;
                 self.linger(1000, 8000).await;
-                self.mend()
+                self.restore_network()
             }
         }
     }
@@ -239,14 +239,14 @@ impl Injector {
     /// # Errors
     /// If a gateway does not start.
     pub async fn heal(&mut self) -> Result<(), CliError> {
-        self.mend()?;
+        self.restore_network()?;
         self.database.iter().for_each(|database| database.set_down(false));
         for node in &self.nodes {
             process::signal(node, Signal::CONT);
             let _ = fs::remove_file(node.dir.join("data").join(BALLAST));
         }
-        let odd: Vec<&LocalNode> = self.nodes.iter().filter(|node| self.odd.contains(&node.id)).collect();
-        process::stop(&odd).await;
+        let skewed: Vec<&LocalNode> = self.nodes.iter().filter(|node| self.skewed.contains(&node.id)).collect();
+        process::stop(&skewed).await;
         self.start_missing().await
     }
 
@@ -311,7 +311,7 @@ impl Injector {
         Ok(())
     }
 
-    fn mend(&mut self) -> Result<(), CliError> {
+    fn restore_network(&mut self) -> Result<(), CliError> {
         self.recorder.fault("heal", &[], false);
         while let Some((namespace, host)) = self.cuts.pop_first() {
             ip(&namespace, "del", &host)?;

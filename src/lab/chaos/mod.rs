@@ -100,7 +100,7 @@ pub fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
         let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());
         return found.report(cx, &history, Some(file));
     }
-    let cluster = cx.home.cluster(&cx.home.meant(args.name.as_deref())?)?;
+    let cluster = cx.home.cluster(&cx.home.selected_cluster(args.name.as_deref())?)?;
     if cluster.in_process {
         return Err(CliError::usage(
             "all gateways of this cluster run in one process, so no single one can be stopped",
@@ -137,7 +137,7 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
     let begun = machine_micros();
     let bar = Bar::new(args.duration);
     let struck = tokio::select! {
-        struck = strike(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => struck,
+        struck = inject(&mut injector, &faults, args.duration, &mut rng, &bar, &recorder) => struck,
         () = signals::terminated() => Err(CliError::silent(Kind::Interrupted)),
     };
     bar.print_note("ending all faults", &recorder);
@@ -158,11 +158,11 @@ async fn run_faults(args: &ChaosArgs, cluster: &LocalCluster) -> Result<(ChaosRe
 
 /// The faults to cause, and those that cannot be caused here, with the reason.
 fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap<&'static str, String>), CliError> {
-    let requested = if args.faults.is_empty() { Fault::USUAL.to_vec() } else { args.faults.clone() };
+    let requested = if args.faults.is_empty() { Fault::DEFAULT.to_vec() } else { args.faults.clone() };
     let mut skipped = BTreeMap::new();
     let mut faults = Vec::new();
     for fault in requested {
-        match injector.obstacle(fault) {
+        match injector.unavailable_reason(fault) {
             None => faults.push(fault),
             Some(why) => {
                 skipped.insert(fault.as_str(), why);
@@ -178,7 +178,7 @@ fn choose(args: &ChaosArgs, injector: &Injector) -> Result<(Vec<Fault>, BTreeMap
 }
 
 /// Causes one fault after another, with a pause in between.
-async fn strike(
+async fn inject(
     injector: &mut Injector,
     faults: &[Fault],
     duration: Duration,
@@ -197,7 +197,7 @@ async fn strike(
         }
         let fault = due.pop().or_else(|| rng.pick(faults).copied()).expect("there are faults");
         bar.print_note(fault.as_str(), recorder);
-        injector.strike(fault).await?;
+        injector.inject(fault).await?;
         bar.print_note("no fault", recorder);
     }
 }

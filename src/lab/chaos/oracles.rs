@@ -47,7 +47,7 @@ const SETTLED_US: u64 = 10_000_000;
 
 /// Number of different checkpoints that clients saw.
 pub fn checkpoints(history: &History) -> u64 {
-    places(history).map(|(_, position)| position.index).collect::<BTreeSet<_>>().len() as u64
+    seen_checkpoints(history).map(|(_, position)| position.index).collect::<BTreeSet<_>>().len() as u64
 }
 
 type Oracle = fn(&History) -> Vec<String>;
@@ -76,7 +76,7 @@ fn answered(history: &History) -> impl Iterator<Item = (&Op, u64)> {
 }
 
 /// Every checkpoint that any client saw.
-fn places(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
+fn seen_checkpoints(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
     answered(history).flat_map(|(op, _)| {
         let rows: &[SeenCheckpoint] = match &op.what {
             Action::Latest { found } => found.as_slice(),
@@ -95,7 +95,7 @@ fn places(history: &History) -> impl Iterator<Item = (&Op, &SeenCheckpoint)> {
 fn one_chain(history: &History) -> Vec<String> {
     let mut chain: BTreeMap<u64, (&SeenCheckpoint, &Op)> = BTreeMap::new();
     let mut broken = Vec::new();
-    for (op, position) in places(history) {
+    for (op, position) in seen_checkpoints(history) {
         let (first, seen) = chain.entry(position.index).or_insert((position, op));
         if *first != position {
             broken.push(format!(
@@ -160,7 +160,7 @@ impl HighestReported {
 }
 
 /// The newest committed index in an answer.
-fn shows(op: &Op) -> Option<u64> {
+fn newest_index(op: &Op) -> Option<u64> {
     match &op.what {
         Action::Latest { found } => found.as_ref().map(|position| position.index),
         Action::Ledger { rows } => rows.first().map(|position| position.index),
@@ -172,7 +172,7 @@ fn shows(op: &Op) -> Option<u64> {
 /// Both rules of the module header.
 fn linearizable(history: &History) -> Vec<String> {
     let mut broken = Vec::new();
-    let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, shows(op)?))));
+    let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, newest_index(op)?))));
     for (op, at) in answered(history) {
         let Action::Latest { found } = &op.what else { continue };
         let index = found.as_ref().map(|position| position.index);
@@ -187,7 +187,7 @@ fn linearizable(history: &History) -> Vec<String> {
     }
     let begun = earliest_commits(history);
     for (op, at) in answered(history) {
-        let Some(index) = shows(op) else { continue };
+        let Some(index) = newest_index(op) else { continue };
         let latest = begun.range(..=index).next_back().map(|(_, invoked)| *invoked);
         if let Some(invoked) = latest.filter(|invoked| *invoked > at) {
             broken.push(format!(
@@ -263,7 +263,7 @@ fn acknowledged(history: &History) -> Vec<String> {
     let ended =
         answered(history).filter(|(op, _)| matches!(op.what, Action::Held { .. })).map(|(op, _)| op.invoked_us).min();
     for (op, at) in answered(history) {
-        let (values, whole) = match &op.what {
+        let (values, is_complete) = match &op.what {
             Action::Held { values } => (values, true),
             // Only a body that was read at the end must hold all acknowledged values.
             Action::Body { index, values } if Some(*index) == newest => {
@@ -271,7 +271,7 @@ fn acknowledged(history: &History) -> Vec<String> {
             }
             _ => continue,
         };
-        if !whole {
+        if !is_complete {
             continue;
         }
         let stored: BTreeMap<(&str, &str), u64> =
@@ -291,21 +291,21 @@ fn acknowledged(history: &History) -> Vec<String> {
 
 /// In the end, the history of every gateway and the database have every acknowledged value.
 pub fn kept(history: &History) -> Vec<String> {
-    let lasting = lasting(history);
+    let must_survive = must_survive(history);
     let mut broken = Vec::new();
     for (op, _) in answered(history) {
-        let (whose, values) = match &op.what {
+        let (location, values) = match &op.what {
             Action::Past { values } => ("the history of", values),
             Action::Delivered { values } => ("the database at", values),
             _ => continue,
         };
         let has: BTreeSet<_> =
             values.iter().map(|(node, channel, value)| (node.as_str(), channel.as_str(), *value)).collect();
-        let mut lacking = lasting.iter().filter(|written| !has.contains(*written));
+        let mut lacking = must_survive.iter().filter(|written| !has.contains(*written));
         if let Some((node, channel, value)) = lacking.next() {
             let more = lacking.count();
             broken.push(format!(
-                "{whose} {} lacks {value} of {node}:{channel}, and {more} more acknowledged values",
+                "{location} {} lacks {value} of {node}:{channel}, and {more} more acknowledged values",
                 op.node
             ));
         }
@@ -316,7 +316,7 @@ pub fn kept(history: &History) -> Vec<String> {
 /// The largest acknowledged value of each key that must have survived all faults.
 fn promised(history: &History) -> BTreeMap<Key, u64> {
     let mut promised: BTreeMap<Key, u64> = BTreeMap::new();
-    for (node, channel, value) in lasting(history) {
+    for (node, channel, value) in must_survive(history) {
         let known = promised.entry((node.to_owned(), channel.to_owned())).or_default();
         *known = (*known).max(value);
     }
@@ -324,10 +324,10 @@ fn promised(history: &History) -> BTreeMap<Key, u64> {
 }
 
 /// The acknowledged values that must have survived all faults, with their gateway and channel.
-fn lasting(history: &History) -> Vec<(&str, &str, u64)> {
+fn must_survive(history: &History) -> Vec<(&str, &str, u64)> {
     // The gateways that such faults hit between the start of a write and some time after its answer.
-    let hit = |op: &Op, until: u64, is_meant: fn(&FaultEvent) -> bool| {
-        let near = history.faults.iter().filter(|it| is_meant(it) && (op.invoked_us..until).contains(&it.at_us));
+    let hit = |op: &Op, until: u64, is_selected: fn(&FaultEvent) -> bool| {
+        let near = history.faults.iter().filter(|it| is_selected(it) && (op.invoked_us..until).contains(&it.at_us));
         near.flat_map(|fault| &fault.nodes).collect::<BTreeSet<_>>()
     };
     let survives = |op: &Op, at: u64, ack: Level| match ack {
@@ -355,7 +355,7 @@ mod tests {
         Op { node: node.into(), invoked_us, answered_us: Some(answered_us), what }
     }
 
-    fn place(index: u64, hash: &str, parent: &str) -> SeenCheckpoint {
+    fn seen_checkpoint(index: u64, hash: &str, parent: &str) -> SeenCheckpoint {
         SeenCheckpoint { index, hash: hash.into(), parent: (!parent.is_empty()).then(|| parent.into()) }
     }
 
@@ -364,7 +364,12 @@ mod tests {
     }
 
     fn read(invoked: u64, answered: u64, index: u64) -> Op {
-        op("a", invoked, answered, Action::Latest { found: Some(place(index, &format!("h{index}"), &parent(index))) })
+        op(
+            "a",
+            invoked,
+            answered,
+            Action::Latest { found: Some(seen_checkpoint(index, &format!("h{index}"), &parent(index))) },
+        )
     }
 
     fn parent(index: u64) -> String {
@@ -375,11 +380,11 @@ mod tests {
         op(node, invoked, answered, Action::Body { index, values: vec![("a".into(), "t".into(), value)] })
     }
 
-    fn held(value: u64) -> Op {
+    fn final_value(value: u64) -> Op {
         op("b", 900, 901, Action::Held { values: vec![("a".into(), "t".into(), value)] })
     }
 
-    fn seen(ops: Vec<Op>) -> Vec<&'static str> {
+    fn violations(ops: Vec<Op>) -> Vec<&'static str> {
         check(&History { ops, faults: Vec::new() }).into_iter().map(|violation| violation.oracle).collect()
     }
 
@@ -390,26 +395,36 @@ mod tests {
             read(5, 20, 2),
             read(6, 8, 1),
             body("b", 9, 10, 1, 1),
-            op("b", 21, 22, Action::Ledger { rows: vec![place(2, "h2", "h1"), place(1, "h1", "h0")] }),
-            held(1),
+            op(
+                "b",
+                21,
+                22,
+                Action::Ledger { rows: vec![seen_checkpoint(2, "h2", "h1"), seen_checkpoint(1, "h1", "h0")] },
+            ),
+            final_value(1),
         ];
-        assert_eq!(seen(overlapping), Vec::<&str>::new());
+        assert_eq!(violations(overlapping), Vec::<&str>::new());
     }
 
     #[test]
-    fn a_fork_and_a_wrong_parent_are_seen() {
-        let other = op("b", 3, 4, Action::Ledger { rows: vec![place(2, "x2", "h1")] });
-        assert_eq!(seen(vec![read(1, 2, 2), other]), ["one chain"]);
-        let orphan = op("b", 3, 4, Action::Ledger { rows: vec![place(3, "h3", "x2"), place(2, "h2", "h1")] });
-        assert_eq!(seen(vec![orphan]), ["one chain"]);
+    fn a_fork_and_a_wrong_parent_are_detected() {
+        let other = op("b", 3, 4, Action::Ledger { rows: vec![seen_checkpoint(2, "x2", "h1")] });
+        assert_eq!(violations(vec![read(1, 2, 2), other]), ["one chain"]);
+        let orphan = op(
+            "b",
+            3,
+            4,
+            Action::Ledger { rows: vec![seen_checkpoint(3, "h3", "x2"), seen_checkpoint(2, "h2", "h1")] },
+        );
+        assert_eq!(violations(vec![orphan]), ["one chain"]);
     }
 
     #[test]
-    fn a_ledger_that_shrinks_is_seen() {
-        let rows = |index| Action::Ledger { rows: vec![place(index, &format!("h{index}"), &parent(index))] };
-        assert_eq!(seen(vec![op("b", 1, 2, rows(4)), op("b", 3, 4, rows(3))]), ["no rollback"]);
+    fn a_ledger_that_shrinks_is_detected() {
+        let rows = |index| Action::Ledger { rows: vec![seen_checkpoint(index, &format!("h{index}"), &parent(index))] };
+        assert_eq!(violations(vec![op("b", 1, 2, rows(4)), op("b", 3, 4, rows(3))]), ["no rollback"]);
         assert_eq!(
-            seen(vec![op("b", 1, 2, rows(4)), op("c", 3, 4, rows(3))]),
+            violations(vec![op("b", 1, 2, rows(4)), op("c", 3, 4, rows(3))]),
             Vec::<&str>::new(),
             "another gateway may lag behind"
         );
@@ -417,30 +432,30 @@ mod tests {
 
     #[test]
     fn a_read_behind_what_was_shown_before_is_not_linearizable() {
-        assert_eq!(seen(vec![read(1, 2, 4), read(3, 5, 3)]), ["linearizable"]);
-        assert_eq!(seen(vec![read(1, 4, 4), read(3, 5, 3)]), Vec::<&str>::new(), "they overlap");
-        let local = op("b", 1, 2, Action::Ledger { rows: vec![place(4, "h4", "h3")] });
-        assert_eq!(seen(vec![local, read(3, 5, 3)]), ["linearizable"]);
+        assert_eq!(violations(vec![read(1, 2, 4), read(3, 5, 3)]), ["linearizable"]);
+        assert_eq!(violations(vec![read(1, 4, 4), read(3, 5, 3)]), Vec::<&str>::new(), "they overlap");
+        let local = op("b", 1, 2, Action::Ledger { rows: vec![seen_checkpoint(4, "h4", "h3")] });
+        assert_eq!(violations(vec![local, read(3, 5, 3)]), ["linearizable"]);
     }
 
     #[test]
     fn a_checkpoint_shown_before_what_it_holds_was_written_is_not_linearizable() {
-        let late = vec![read(1, 2, 3), put(5, 6, 1, Level::Disk), body("b", 7, 8, 2, 1), held(1)];
-        assert_eq!(seen(late), ["linearizable"]);
+        let late = vec![read(1, 2, 3), put(5, 6, 1, Level::Disk), body("b", 7, 8, 2, 1), final_value(1)];
+        assert_eq!(violations(late), ["linearizable"]);
     }
 
     #[test]
-    fn a_value_that_no_client_wrote_is_seen() {
-        assert_eq!(seen(vec![put(1, 2, 1, Level::Memory), held(2)]), ["no invention"]);
+    fn a_value_that_no_client_wrote_is_detected() {
+        assert_eq!(violations(vec![put(1, 2, 1, Level::Memory), final_value(2)]), ["no invention"]);
     }
 
     #[test]
-    fn a_lost_acknowledged_write_is_seen_unless_it_promised_less() {
-        let lost = |ack| vec![put(1, 2, 1, Level::Disk), put(3, 4, 2, ack), held(1)];
-        assert_eq!(seen(lost(Level::Disk)), ["acknowledged"]);
-        assert_eq!(seen(lost(Level::Checkpoint)), ["acknowledged"]);
-        assert_eq!(seen(lost(Level::Peers)), ["acknowledged"]);
-        assert_eq!(seen(lost(Level::Memory)), Vec::<&str>::new());
+    fn a_lost_acknowledged_write_is_detected_unless_it_promised_less() {
+        let lost = |ack| vec![put(1, 2, 1, Level::Disk), put(3, 4, 2, ack), final_value(1)];
+        assert_eq!(violations(lost(Level::Disk)), ["acknowledged"]);
+        assert_eq!(violations(lost(Level::Checkpoint)), ["acknowledged"]);
+        assert_eq!(violations(lost(Level::Peers)), ["acknowledged"]);
+        assert_eq!(violations(lost(Level::Memory)), Vec::<&str>::new());
         let all =
             FaultEvent { at_us: 5, fault: "storm".into(), nodes: ["a", "b", "c"].map(Into::into).into(), crash: true };
         let two = FaultEvent { nodes: vec!["a".into(), "b".into()], ..all.clone() };
@@ -453,20 +468,20 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_value_that_the_history_or_the_database_lacks_is_seen() {
+    fn an_acknowledged_value_that_the_history_or_the_database_lacks_is_detected() {
         let written = [put(1, 2, 1, Level::Disk), put(3, 4, 2, Level::Disk)];
         let Action::Put { channel, .. } = &written[0].what else { unreachable!("it is a put") };
         let values = |all: &[u64]| all.iter().map(|value| (written[0].node.clone(), channel.clone(), *value)).collect();
-        let ended = |what| [&written[..], &[Op { what, ..held(2) }]].concat();
-        assert_eq!(seen(ended(Action::Past { values: values(&[2]) })), ["kept"]);
-        assert_eq!(seen(ended(Action::Delivered { values: values(&[1]) })), ["kept"]);
-        assert_eq!(seen(ended(Action::Past { values: values(&[1, 2]) })), Vec::<&str>::new());
+        let ended = |what| [&written[..], &[Op { what, ..final_value(2) }]].concat();
+        assert_eq!(violations(ended(Action::Past { values: values(&[2]) })), ["kept"]);
+        assert_eq!(violations(ended(Action::Delivered { values: values(&[1]) })), ["kept"]);
+        assert_eq!(violations(ended(Action::Past { values: values(&[1, 2]) })), Vec::<&str>::new());
     }
 
     #[test]
     fn a_history_read_back_is_the_same() {
         let faults = vec![FaultEvent { at_us: 1, fault: "kill".into(), nodes: vec!["a".into()], crash: true }];
-        let history = History { ops: vec![put(1, 2, 1, Level::Disk), read(3, 4, 1), held(1)], faults };
+        let history = History { ops: vec![put(1, 2, 1, Level::Disk), read(3, 4, 1), final_value(1)], faults };
         let file = tempfile::NamedTempFile::new().unwrap();
         history.save(file.path()).unwrap();
         assert_eq!(History::load(file.path()).unwrap(), history);

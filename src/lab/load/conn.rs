@@ -71,11 +71,11 @@ impl Conn {
     }
 
     async fn sender(&mut self) -> Result<&mut SendRequest<Body>, RequestError> {
-        let stands = match &mut self.sender {
+        let is_open = match &mut self.sender {
             Some(sender) => sender.ready().await.is_ok(),
             None => false,
         };
-        if !stands {
+        if !is_open {
             let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.addr)).await;
             let stream = stream.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?;
             let _ = stream.set_nodelay(true);
@@ -161,9 +161,9 @@ impl Conn {
     /// [`RequestError`] if there is none within `limit`.
     pub async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
         let mut events = self.events(path).await?;
-        let came = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);
+        let received = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);
         self.sender = None;
-        if came? { Ok(()) } else { Err(RequestError::Connection) }
+        if received? { Ok(()) } else { Err(RequestError::Connection) }
     }
 }
 

@@ -63,7 +63,7 @@ impl Job {
 }
 
 /// Result of a run.
-pub struct Ran {
+pub struct RunResult {
     pub stats: Stats,
     /// Acknowledged writes.
     pub acked: Vec<Op>,
@@ -85,7 +85,7 @@ pub struct Live {
 /// Prefix of the channels that are written. By default, gateways do not take those directly below it for sensors.
 pub const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
-const NOTICE_US: u64 = 100_000;
+const LEAD_TIME_US: u64 = 100_000;
 /// How long the last acknowledged readings may take to reach the watchers.
 const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -93,12 +93,12 @@ const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// If a gateway cannot be watched.
-pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<Ran, CliError> {
+pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<RunResult, CliError> {
     let mut watchers = Vec::new();
     for addr in &job.watched {
         watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);
     }
-    let begun_us = machine_micros() + NOTICE_US;
+    let begun_us = machine_micros() + LEAD_TIME_US;
     let (sender, mut received) = mpsc::unbounded_channel();
     let mut queues = Vec::new();
     let mut workers = JoinSet::new();
@@ -110,7 +110,7 @@ pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<
         }
     }
     drop(sender);
-    let pacing = pace_out(job, queues, begun_us, stop.clone());
+    let pacing = dispatch_on_schedule(job, queues, begun_us, stop.clone());
     let mut stats = Stats::new(job.plan.lateness_allowed_us());
     let mut acked = Vec::new();
     while let Some(outcome) = received.recv().await {
@@ -124,7 +124,7 @@ pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<
     pacing.await.expect("the pacing thread does not panic");
     acked.sort_by_key(|op| op.first);
     let (seen, gaps) = collect(watchers, &last_of_each_channel(job, &acked), begun_us).await;
-    Ok(Ran { stats, acked, seen, gaps })
+    Ok(RunResult { stats, acked, seen, gaps })
 }
 
 type Ops = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<Op>>>;
@@ -136,11 +136,16 @@ fn async_queue() -> (mpsc::UnboundedSender<Op>, Ops) {
 }
 
 /// Hands out every operation when it is due, on its own thread.
-fn pace_out(job: &Job, queues: Vec<mpsc::UnboundedSender<Op>>, begun_us: u64, stop: Arc<AtomicBool>) -> JoinHandle<()> {
+fn dispatch_on_schedule(
+    job: &Job,
+    queues: Vec<mpsc::UnboundedSender<Op>>,
+    begun_us: u64,
+    stop: Arc<AtomicBool>,
+) -> JoinHandle<()> {
     let plan = job.plan.clone();
     let leader = job.leader;
     task::spawn_blocking(move || {
-        pace::be_punctual();
+        pace::minimize_timer_slack();
         for op in plan.ops() {
             pace::wait_until(begun_us + op.due_us);
             let read_target = if op.kind == Kind::Read { leader } else { None };

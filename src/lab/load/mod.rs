@@ -36,7 +36,7 @@ use sensorctl_runtime::task;
 use sensorctl_shell::api::model::Status;
 use sensorctl_shell::config::Span;
 
-use drive::{Job, Live, Ran};
+use drive::{Job, Live, RunResult};
 use find::Search;
 use schedule::{Mix, Plan, Ramp};
 use stats::{Convergence, Latency, histogram, record};
@@ -218,7 +218,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     let mut steps = Vec::new();
     let mut search = args.find_max.as_ref().map(|_| Search::new(args.rate));
     let mut job = job;
-    let (mut ran, mut report) = one(&args, &status, &job, &stop).await?;
+    let (mut result, mut report) = run_once(&args, &status, &job, &stop).await?;
     while let (Some(search), Some(bound)) = (&mut search, &args.find_max) {
         let why = failing(&report, bound);
         steps.push(Step {
@@ -235,19 +235,19 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
         let Some(rate) = search.next() else { break };
         job.plan.ramp = Ramp { from: rate, to: rate };
         job.base += 1 << 32;
-        (ran, report) = one(&args, &status, &job, &stop).await?;
+        (result, report) = run_once(&args, &status, &job, &stop).await?;
     }
     report.max_rate = search.map(|search| search.found());
     report.steps = steps;
     if let Some(path) = &args.hdr {
-        write_hdr(path, &ran, &job)?;
+        write_hdr(path, &result, &job)?;
     }
     show(cx, &report)?;
     remove_channels(cx, &args).await?;
     if report.interrupted {
         return Err(CliError::silent(ErrorKind::Interrupted));
     }
-    judge(&args, &report)
+    check_thresholds(&args, &report)
 }
 
 /// Forgets the channels that the run has written. The measurement counts even if that is refused.
@@ -322,7 +322,7 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let ramp = args.ramp.unwrap_or(Ramp { from: args.rate, to: args.rate });
     let plan = Plan {
         ramp,
-        takes: args.duration,
+        duration: args.duration,
         batch: args.batch as usize,
         mix: args.mix.clone(),
         targets: targets.len(),
@@ -350,31 +350,36 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
 }
 
 /// Does one run, with a progress bar.
-async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>) -> Result<(Ran, Report), CliError> {
+async fn run_once(
+    args: &LoadArgs,
+    status: &Status,
+    job: &Job,
+    stop: &Arc<AtomicBool>,
+) -> Result<(RunResult, Report), CliError> {
     let live = Arc::new(Live::default());
-    let scheduled = job.plan.ramp.readings(job.plan.takes);
+    let scheduled = job.plan.ramp.readings(job.plan.duration);
     let style = ProgressStyle::with_template("{bar:24} {percent}% {eta} to go | {msg}").expect("a good template");
     let bar = ProgressBar::new(scheduled).with_style(style);
     let watching = task::spawn(animate(bar.clone(), live.clone()));
-    let ran = drive::run(job, &live, stop).await;
+    let result = drive::run(job, &live, stop).await;
     watching.abort();
     bar.finish_and_clear();
-    let ran = ran?;
-    let seconds = (ran.stats.last_us as f64 / 1e6).max(1e-3).max(if stop.load(Ordering::Relaxed) {
+    let result = result?;
+    let seconds = (result.stats.last_us as f64 / 1e6).max(1e-3).max(if stop.load(Ordering::Relaxed) {
         0.0
     } else {
-        job.plan.takes.as_secs_f64()
+        job.plan.duration.as_secs_f64()
     });
     let convergence = (!job.watched.is_empty())
-        .then(|| stats::convergence(&ran.acked, &ran.seen, ran.gaps, |op, number| job.key(op, number)).0);
-    let stats = &ran.stats;
+        .then(|| stats::convergence(&result.acked, &result.seen, result.gaps, |op, number| job.key(op, number)).0);
+    let stats = &result.stats;
     let report = Report {
         schema: "sensorctl/load/v1",
         cluster: status.cluster.name.clone(),
         targets: job.targets.clone(),
         unwatched: if job.watched.is_empty() { Vec::new() } else { job.unwatched.clone() },
         seed: job.plan.seed,
-        duration_ms: job.plan.takes.as_millis() as u64,
+        duration_ms: job.plan.duration.as_millis() as u64,
         batch: args.batch,
         payload: job.payload,
         ack: args.ack.clone(),
@@ -395,7 +400,7 @@ async fn one(args: &LoadArgs, status: &Status, job: &Job, stop: &Arc<AtomicBool>
         max_rate: None,
         steps: Vec::new(),
     };
-    Ok((ran, report))
+    Ok((result, report))
 }
 
 /// Shows rate and latency of the last half second behind the progress bar.
@@ -433,7 +438,7 @@ impl Report {
     }
 
     /// Why the figures do not hold for the rate that was asked for; `None` if they do.
-    fn complaint(&self) -> Option<String> {
+    fn invalid_reason(&self) -> Option<String> {
         let why =
             || format!("the rate was not reached: {} of {} requests were sent late", self.missed_sends, self.requests);
         (!self.kept_schedule).then(why)
@@ -445,17 +450,17 @@ fn failing(report: &Report, bound: &Threshold) -> Option<String> {
     if report.failed() > 0 {
         return Some(format!("{} requests failed", report.failed()));
     }
-    if let Some(why) = report.complaint() {
+    if let Some(why) = report.invalid_reason() {
         return Some(why);
     }
     let name = bound.metric();
     let is_kept = figure::value(FIGURES, name, report).is_some_and(|value| bound.is_met_by(value));
-    (!is_kept).then(|| format!("{name} is {}, not {bound}", figure::shown(FIGURES, name, report)))
+    (!is_kept).then(|| format!("{name} is {}, not {bound}", figure::render(FIGURES, name, report)))
 }
 
-fn judge(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
-    let measured = Measured { setting: String::new(), of: report, complaint: report.complaint() };
-    figure::judge(&args.threshold, FIGURES, &[measured])?;
+fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
+    let measured = Measured { setting: String::new(), of: report, invalid_reason: report.invalid_reason() };
+    figure::check_thresholds(&args.threshold, FIGURES, &[measured])?;
     if !report.unwatched.is_empty() {
         eprintln!(
             "not watched, since they are offline or their API cannot be reached from here: {}",
@@ -470,7 +475,7 @@ fn judge(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
 }
 
 fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
-    output::print_with(cx.format, report, std::slice::from_ref(report), |wide| shown(report, wide))?;
+    output::print_with(cx.format, report, std::slice::from_ref(report), |wide| render(report, wide))?;
     if !cx.format.is_for_people() {
         return Ok(());
     }
@@ -480,7 +485,7 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
         "\n{} of {} sent at {}, {:.0}/s succeeded; {errors}; {} requests were sent late",
         report.sent, report.scheduled, report.target_rate, report.rate, report.missed_sends
     );
-    if let Some(why) = report.complaint() {
+    if let Some(why) = report.invalid_reason() {
         eprintln!("{why}. The figures are those of a lower rate");
     }
     if let Some(c) = report.convergence.as_ref().filter(|c| c.unseen > 0 || c.gaps > 0) {
@@ -499,7 +504,7 @@ fn show(cx: &Context, report: &Report) -> Result<(), CliError> {
     Ok(())
 }
 
-fn shown(report: &Report, wide: bool) -> String {
+fn render(report: &Report, wide: bool) -> String {
     let mut lines: Vec<Line<'_>> = vec![
         ("answered, since it was due".to_owned(), &report.latency),
         ("answered, since it was sent".to_owned(), &report.latency_uncorrected),
@@ -523,7 +528,7 @@ fn shown(report: &Report, wide: bool) -> String {
 }
 
 /// Writes three histograms to a file: corrected latency, uncorrected latency, and time until all gateways were reached.
-fn write_hdr(path: &std::path::Path, ran: &Ran, job: &Job) -> Result<(), CliError> {
+fn write_hdr(path: &std::path::Path, result: &RunResult, job: &Job) -> Result<(), CliError> {
     let wrong = |error: &dyn std::error::Error| CliError::because(path.display().to_string(), error);
     let mut file = std::fs::File::create(path).map_err(|error| wrong(&error))?;
     let mut serializer = V2DeflateSerializer::new();
@@ -531,12 +536,12 @@ fn write_hdr(path: &std::path::Path, ran: &Ran, job: &Job) -> Result<(), CliErro
         .add_comment("times in us, by sensorctl load")
         .begin_log_with(&mut file, &mut serializer)
         .map_err(|error| wrong(&error))?;
-    let (_, to_all) = stats::convergence(&ran.acked, &ran.seen, ran.gaps, |op, number| job.key(op, number));
+    let (_, to_all) = stats::convergence(&result.acked, &result.seen, result.gaps, |op, number| job.key(op, number));
     let histograms: [(&str, &Histogram<u64>); 3] =
-        [("corrected", &ran.stats.corrected), ("uncorrected", &ran.stats.uncorrected), ("convergence", &to_all)];
+        [("corrected", &result.stats.corrected), ("uncorrected", &result.stats.uncorrected), ("convergence", &to_all)];
     for (tag, times) in histograms {
         let tag = Tag::new(tag).expect("a tag without commas or spaces");
-        log.write_histogram(times, Duration::ZERO, job.plan.takes, Some(tag))
+        log.write_histogram(times, Duration::ZERO, job.plan.duration, Some(tag))
             .map_err(|error| CliError::failed(format!("{}: {error:?}", path.display())))?;
     }
     Ok(())

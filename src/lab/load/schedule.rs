@@ -66,8 +66,8 @@ impl Ramp {
     }
 
     /// Number of readings in a run of this length.
-    pub fn readings(&self, takes: Duration) -> u64 {
-        ((self.from + self.to) / 2.0 * takes.as_secs_f64()).round() as u64
+    pub fn readings(&self, duration: Duration) -> u64 {
+        ((self.from + self.to) / 2.0 * duration.as_secs_f64()).round() as u64
     }
 }
 
@@ -154,7 +154,7 @@ pub struct Plan {
     /// Readings per second.
     pub ramp: Ramp,
     /// Length of the run.
-    pub takes: Duration,
+    pub duration: Duration,
     /// Number of readings in one request.
     pub batch: usize,
     /// Kinds of operations.
@@ -170,8 +170,8 @@ impl Plan {
     pub fn ops(&self) -> impl Iterator<Item = Op> {
         let plan = self.clone();
         let mut rng = Rng::new(self.seed);
-        let total_s = self.takes.as_secs_f64();
-        let all = self.ramp.readings(self.takes);
+        let total_s = self.duration.as_secs_f64();
+        let all = self.ramp.readings(self.duration);
         let mut shares = 0u64;
         let mut first = 0u64;
         std::iter::from_fn(move || {
@@ -202,7 +202,7 @@ mod tests {
 
     fn plan(ramp: &str, mix: &str, batch: usize) -> Plan {
         let (ramp, mix) = (ramp.parse().unwrap(), mix.parse().unwrap());
-        Plan { ramp, takes: Duration::from_secs(10), batch, mix, targets: 3, seed: 1 }
+        Plan { ramp, duration: Duration::from_secs(10), batch, mix, targets: 3, seed: 1 }
     }
 
     #[test]

@@ -216,14 +216,14 @@ struct FailedSeed {
 
 pub fn run(cx: &Context, args: SimArgs) -> Result<(), CliError> {
     match args.command {
-        SimCommand::Run(args) => one(cx, &args),
+        SimCommand::Run(args) => run_seed(cx, &args),
         SimCommand::Sweep(args) => sweep::run(cx, &args),
         SimCommand::Model(args) => model::run(cx, &args),
         SimCommand::List => list(cx),
     }
 }
 
-fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
+fn run_seed(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
     let scenario = scenarios::find(&args.scenario)?;
     let mut without = Vec::new();
     for name in &args.without {
@@ -247,7 +247,7 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
         // Trace and progress would overwrite each other on the terminal.
         let bar = if args.trace { ProgressBar::hidden() } else { ProgressBar::new_spinner() }.with_style(style);
         let report = run_watched(&plan, trace, &mut |at| {
-            bar.set_message(format!("{}, {} steps", how_far(at), at.steps));
+            bar.set_message(format!("{}, {} steps", progress_text(at), at.steps));
             bar.tick();
         });
         bar.finish_and_clear();
@@ -274,7 +274,7 @@ fn one(cx: &Context, args: &RunArgs) -> Result<(), CliError> {
 }
 
 /// Progress in words.
-fn how_far(at: Progress) -> String {
+fn progress_text(at: Progress) -> String {
     format!("{} s of virtual time, {}", at.virtual_us / 1_000_000, at.phase)
 }
 
@@ -292,7 +292,7 @@ fn replay(scenario: &str, seed: u64, cut: &Cut) -> String {
 
 impl SweepReport {
     fn of(scenario: &Scenario, reports: &[RunReport], took_us: u64, replay: impl Fn(u64) -> String) -> Self {
-        let sum = |of: fn(&RunReport) -> u64| reports.iter().map(of).sum::<u64>();
+        let sum = |field: fn(&RunReport) -> u64| reports.iter().map(field).sum::<u64>();
         let steps = sum(|report| report.steps);
         let broken = |report: &RunReport| {
             let violation = report.violation.clone()?;

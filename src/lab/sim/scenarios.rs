@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn mistakes_are_reported() {
         assert!(find("nope").unwrap_err().hint.unwrap().contains("mixed"));
         assert!(parse("x", "voters = 0").unwrap_err().message.contains("voters is 0"));
         assert!(parse("x", "[faults]\nquake = 1.0").unwrap_err().message.contains("quake"));

@@ -8,7 +8,7 @@ use clap_complete::engine::ArgValueCandidates;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 
-use crate::sim::{SweepReport, how_far, replay, scenarios};
+use crate::sim::{SweepReport, progress_text, replay, scenarios};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -100,7 +100,7 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepRepor
                     let plan = Plan::draw(scenario, seed, &Cut::default());
                     // A seed that takes long shows its number and its progress.
                     let report = run_watched(&plan, Trace::default(), &mut |at| {
-                        bar.set_message(message(&broken, Some(format!("seed {seed}: {}", how_far(at)))));
+                        bar.set_message(message(&broken, Some(format!("seed {seed}: {}", progress_text(at)))));
                     });
                     if seed.is_multiple_of(COMPARED) && simulate(&plan, Trace::default()) != report {
                         *differs.lock().expect("the lock is not poisoned") = Some(seed);

@@ -101,10 +101,10 @@ impl Identity {
         if let Some(stored) = Self::read_from(path.clone())? {
             return Ok(stored);
         }
-        let made = Self::in_memory();
-        let written = write(dir, &path, made.pem().as_bytes());
+        let created = Self::in_memory();
+        let written = write(dir, &path, created.pem().as_bytes());
         written.map_err(|source| IdentityError::Io { path, done: "written", source })?;
-        Ok(made)
+        Ok(created)
     }
 
     fn read_from(path: PathBuf) -> Result<Option<Self>, IdentityError> {
@@ -127,9 +127,9 @@ impl Identity {
     /// # Panics
     /// If the operating system has no randomness to give.
     pub fn in_memory() -> Self {
-        let made = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new());
-        let made = made.expect("the operating system gives random bytes");
-        Self::from_pkcs8(made.as_ref().to_vec().into()).expect("a generated key is valid")
+        let created = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new());
+        let created = created.expect("the operating system gives random bytes");
+        Self::from_pkcs8(created.as_ref().to_vec().into()).expect("a generated key is valid")
     }
 
     fn from_pem(text: &[u8]) -> Result<Self, KeyError> {
@@ -210,24 +210,24 @@ mod tests {
     fn a_gateway_keeps_its_key_and_nobody_else_reads_it() {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("new/gw-1");
-        let made = Identity::open(&home).unwrap();
+        let created = Identity::open(&home).unwrap();
         let mode = fs::metadata(home.join(IDENTITY_FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(Identity::open(&home).unwrap().key(), made.key());
+        assert_eq!(Identity::open(&home).unwrap().key(), created.key());
         assert_eq!(fs::read_dir(&home).unwrap().count(), 1, "nothing else is left");
-        assert_ne!(Identity::in_memory().key(), made.key());
+        assert_ne!(Identity::in_memory().key(), created.key());
     }
 
     #[test]
-    fn what_an_interrupted_start_has_left_is_in_nobodys_way() {
+    fn leftovers_of_an_interrupted_start_are_ignored() {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("identity.pem.new"), "half").unwrap();
-        let made = Identity::open(dir.path()).unwrap();
-        assert_eq!(Identity::open(dir.path()).unwrap().key(), made.key());
+        let created = Identity::open(dir.path()).unwrap();
+        assert_eq!(Identity::open(dir.path()).unwrap().key(), created.key());
     }
 
     #[test]
-    fn a_damaged_file_is_left_as_it_is_and_the_error_names_the_way_out() {
+    fn a_damaged_key_file_is_kept_and_the_error_suggests_a_fix() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(IDENTITY_FILE);
         let whole = Identity::in_memory().pem();
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn the_secret_is_in_no_log() {
         let identity = Identity::in_memory();
-        let shown = format!("{identity:?}");
-        assert_eq!(shown, format!("Identity {{ key: {:?}, .. }}", identity.key()));
+        let debug_text = format!("{identity:?}");
+        assert_eq!(debug_text, format!("Identity {{ key: {:?}, .. }}", identity.key()));
     }
 }

@@ -58,7 +58,7 @@ mod tests {
     use sensorctl_core::time::Wall;
 
     #[test]
-    fn a_roster_is_read_as_it_was_written_and_a_damaged_one_is_no_empty_one() {
+    fn a_roster_round_trips_and_a_damaged_one_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
         assert_eq!(read(&data).unwrap(), Roster::default());

@@ -244,15 +244,15 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_back_from_its_text_however_that_was_pasted() {
-        let made = token(&["10.0.0.7:7401", "[fd00::7]:7401", "gw-1.example:7401", "10.0.0.8:7401"]);
-        let text = made.to_string();
-        assert_eq!(made.addrs().len(), 3);
+    fn a_token_round_trips_however_it_was_pasted() {
+        let created = token(&["10.0.0.7:7401", "[fd00::7]:7401", "gw-1.example:7401", "10.0.0.8:7401"]);
+        let text = created.to_string();
+        assert_eq!(created.addrs().len(), 3);
         let (first, rest) = text.split_at(40);
         for pasted in [text.clone(), format!("  {text}\n"), format!("{first}\r\n{rest}"), text.to_uppercase()] {
-            assert_eq!(pasted.parse::<Token>().as_ref(), Ok(&made), "{pasted}");
+            assert_eq!(pasted.parse::<Token>().as_ref(), Ok(&created), "{pasted}");
         }
-        assert!(made.is_of(&Hash::of(b"key")) && !made.is_of(&Hash::of(b"another")));
+        assert!(created.is_of(&Hash::of(b"key")) && !created.is_of(&Hash::of(b"another")));
         assert_eq!(token(&["10.0.0.7:7401"]).to_string().len(), 77);
     }
 
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn the_secret_is_in_no_log() {
-        let made = token(&["gw-1:7401"]);
-        assert_eq!(format!("{made:?}"), r#"Token { kind: Gateway, addrs: ["gw-1:7401"], .. }"#);
+        let created = token(&["gw-1:7401"]);
+        assert_eq!(format!("{created:?}"), r#"Token { kind: Gateway, addrs: ["gw-1:7401"], .. }"#);
     }
 
     proptest! {

@@ -13,7 +13,7 @@ use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::time::{Mono, Wall};
 
 /// Lists pruned payload files, one number per line, to distinguish them from lost ones.
-const THINNED: &str = "thinned";
+const PRUNED: &str = "thinned";
 
 /// A block that is lost here.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,13 +66,13 @@ impl History {
 
 /// The files of payloads that were deleted on purpose; `None` if the history is of a version that did not note them.
 pub(super) fn thinned(folder: &Folder) -> Option<BTreeSet<u32>> {
-    let text = folder.read(THINNED).ok()?;
+    let text = folder.read(PRUNED).ok()?;
     Some(String::from_utf8_lossy(&text).lines().filter_map(|line| line.parse().ok()).collect())
 }
 
 /// Notes that these files of payloads are deleted on purpose.
-pub(super) fn note_thinned(folder: &Folder, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
+pub(super) fn record_pruned(folder: &Folder, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
     let lines: String = numbers.into_iter().map(|number| format!("{number}\n")).collect();
-    let end = folder.read(THINNED).map_or(0, |text| text.len());
-    folder.write_at(THINNED, end as u64, lines.as_bytes())
+    let end = folder.read(PRUNED).map_or(0, |text| text.len());
+    folder.write_at(PRUNED, end as u64, lines.as_bytes())
 }

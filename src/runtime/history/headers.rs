@@ -12,7 +12,7 @@ const SUM_DIGITS: usize = 16;
 
 /// A byte range in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spot {
+pub(super) struct Extent {
     pub at: u64,
     pub length: u32,
 }
@@ -49,9 +49,9 @@ impl Line {
     }
 
     /// The payload's location, if there is one.
-    pub fn spot(&self) -> Option<(u32, Spot)> {
+    pub fn extent(&self) -> Option<(u32, Extent)> {
         let length = u32::try_from(self.block.header.len).ok()?;
-        self.payload.map(|(segment, at)| (segment, Spot { at, length }))
+        self.payload.map(|(segment, at)| (segment, Extent { at, length }))
     }
 }
 
@@ -59,20 +59,20 @@ impl Line {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
     /// Total length of the valid lines.
-    pub sound: u64,
+    pub valid_bytes: u64,
     /// Number of damaged lines. A torn last line does not count, since it was never acknowledged.
     pub damaged: usize,
 }
 
 /// Visits each valid line, with its location after invalid lines are removed.
-pub(super) fn read(file: &[u8], mut each: impl FnMut(Spot, Line)) -> State {
+pub(super) fn read(file: &[u8], mut each: impl FnMut(Extent, Line)) -> State {
     let mut state = State::default();
     let mut lines = file.split_inclusive(|byte| *byte == b'\n').peekable();
     while let Some(bytes) = lines.next() {
         match Line::read(bytes) {
             Some(line) => {
-                each(Spot { at: state.sound, length: bytes.len() as u32 }, line);
-                state.sound += bytes.len() as u64;
+                each(Extent { at: state.valid_bytes, length: bytes.len() as u32 }, line);
+                state.valid_bytes += bytes.len() as u64;
             }
             None => state.damaged += usize::from(lines.peek().is_some()),
         }
@@ -81,6 +81,6 @@ pub(super) fn read(file: &[u8], mut each: impl FnMut(Spot, Line)) -> State {
 }
 
 /// The file without its invalid lines.
-pub(super) fn sound(file: &[u8]) -> Vec<u8> {
+pub(super) fn valid_lines(file: &[u8]) -> Vec<u8> {
     file.split_inclusive(|byte| *byte == b'\n').filter(|line| Line::read(line).is_some()).flatten().copied().collect()
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::damage::Damage;
-use crate::history::headers::{Line, Spot};
+use crate::history::headers::{Extent, Line};
 use crate::history::written::Written;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Hash, NodeId, Voter};
@@ -17,9 +17,9 @@ pub(super) struct Entry {
     pub key: (u32, u64),
     id: Hash,
     /// Its line in the file of headers.
-    pub line: Spot,
+    pub line: Extent,
     /// File and location of its payload, while that is stored.
-    pub payload: Option<(u32, Spot)>,
+    pub payload: Option<(u32, Extent)>,
     /// Payload checksum, set once the hash is verified. Hashing would dominate the time of a short query.
     pub sum: Option<u64>,
     pub from: Wall,
@@ -35,11 +35,11 @@ impl Entry {
         self.kind == kind && self.payload.is_none()
     }
 
-    pub fn new(line: &Line, spot: Spot) -> Self {
+    pub fn new(line: &Line, extent: Extent) -> Self {
         let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
         let is_current = kind == Kind::Raw || line.has_tallies;
-        let payload = line.spot();
-        let line = spot;
+        let payload = line.extent();
+        let line = extent;
         Self { key: (0, number), id: header.id(), line, payload, sum: None, from, to, kind, is_current, count }
     }
 }
@@ -95,19 +95,19 @@ impl Index {
     }
 
     /// Adds a block. Its payload counts only if the payload file exists.
-    pub fn insert(&mut self, line: &Line, spot: Spot) {
+    pub fn insert(&mut self, line: &Line, extent: Extent) {
         let header = &line.block.header;
-        let mut entry = Entry::new(line, spot);
-        entry.payload = entry.payload.filter(|(number, spot)| {
+        let mut entry = Entry::new(line, extent);
+        entry.payload = entry.payload.filter(|(number, extent)| {
             let segment = self.segments.get_mut(number);
-            segment.filter(|segment| spot.at + u64::from(spot.length) <= segment.bytes).is_some_and(|segment| {
+            segment.filter(|segment| extent.at + u64::from(extent.length) <= segment.bytes).is_some_and(|segment| {
                 segment.to = segment.to.max(entry.to);
                 segment.class = Some(if line.is_retained { Class::Retained } else { Class::Of(entry.kind) });
                 true
             })
         });
-        let is_it = |chain: &Voter| (&chain.node, chain.store) == (&header.node, header.store);
-        let chain = self.chains.iter().position(is_it).unwrap_or_else(|| {
+        let is_match = |chain: &Voter| (&chain.node, chain.store) == (&header.node, header.store);
+        let chain = self.chains.iter().position(is_match).unwrap_or_else(|| {
             self.chains.push(Voter { node: header.node.clone(), store: header.store });
             self.chains.len() - 1
         });
@@ -164,15 +164,15 @@ impl Index {
 
     /// The blocks of a chain that determine which rollups are due. Rollups of a released version are recomputed while
     /// their samples are stored; deleted rollups are not.
-    pub fn current_marks(&self, of: &Voter) -> Vec<Mark> {
+    pub fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
         let lacks_samples =
-            |rows: &Entry| self.overlapping(rows.from, rows.to, Some(of)).any(|(_, it)| it.is_gone(Kind::Raw));
+            |rows: &Entry| self.overlapping(rows.from, rows.to, Some(owner)).any(|(_, it)| it.is_gone(Kind::Raw));
         let counts = |entry: &Entry| match entry.kind {
             Kind::Raw => entry.payload.is_some(),
             Kind::Minute => entry.is_current && entry.payload.is_some() || lacks_samples(entry),
             Kind::Hour => true,
         };
-        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
+        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let counting = all.filter(|(_, entry)| counts(entry));
         counting
             .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
@@ -219,12 +219,17 @@ impl Index {
         true
     }
 
-    /// All blocks that overlap `from..to`, with their chain and number, unordered. `of` restricts them to one chain.
-    pub fn overlapping(&self, from: Wall, to: Wall, of: Option<&Voter>) -> impl Iterator<Item = ((u32, u64), Entry)> {
-        let of = of.map(|of| self.chains.iter().position(|chain| chain == of));
-        let is_meant = move |chain: u32| of.is_none_or(|of| of == Some(chain as usize));
+    /// All blocks that overlap `from..to`, with their chain and number, unordered. `owner` restricts them to one chain.
+    pub fn overlapping(
+        &self,
+        from: Wall,
+        to: Wall,
+        owner: Option<&Voter>,
+    ) -> impl Iterator<Item = ((u32, u64), Entry)> {
+        let owner = owner.map(|owner| self.chains.iter().position(|chain| chain == owner));
+        let is_selected = move |chain: u32| owner.is_none_or(|owner| owner == Some(chain as usize));
         let all = [0, 1].into_iter().flat_map(move |class| self.in_order(class, from, to));
-        all.filter(move |entry| is_meant(entry.key.0)).map(|entry| (entry.key, *entry))
+        all.filter(move |entry| is_selected(entry.key.0)).map(|entry| (entry.key, *entry))
     }
 
     fn in_order(&self, length: usize, from: Wall, to: Wall) -> impl Iterator<Item = &Entry> {
@@ -240,16 +245,16 @@ impl Index {
     }
 
     /// The blocks with samples from one time until before another, by their numbers.
-    pub fn between(&self, from: Wall, to: Wall, of: Option<&Voter>) -> Vec<Entry> {
+    pub fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
         let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
-        let mut found: Vec<_> = self.overlapping(from, to, of).filter(|(_, entry)| raw(entry)).collect();
+        let mut found: Vec<_> = self.overlapping(from, to, owner).filter(|(_, entry)| raw(entry)).collect();
         found.sort_by_key(|((chain, number), _)| (*number, *chain));
         found.into_iter().map(|(_, entry)| entry).collect()
     }
 
     /// The blocks of a chain whose payloads are stored.
-    pub fn marks(&self, of: &Voter) -> Vec<Mark> {
-        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(of));
+    pub fn marks(&self, owner: &Voter) -> Vec<Mark> {
+        let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let existing = all.filter(|(_, entry)| entry.payload.is_some());
         existing
             .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })

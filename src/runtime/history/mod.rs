@@ -107,10 +107,10 @@ impl History {
     /// The cause and a hint. Some items may have been stored; storing them again does no harm.
     pub fn keep(&self, items: &[Keep]) -> Result<(), String> {
         let mut tails = self.0.tails.lock().expect("the lock is not poisoned");
-        self.write_down(&mut tails, items).map_err(|error| self.hint(&error))
+        self.persist(&mut tails, items).map_err(|error| self.hint(&error))
     }
 
-    fn write_down(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
+    fn persist(&self, tails: &mut Tails, items: &[Keep]) -> io::Result<()> {
         let mut own = Vec::new();
         let mut copies = Vec::new();
         let mut has_released = false;

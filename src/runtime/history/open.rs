@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use tracing::warn;
 
 use crate::history::folder::Folder;
-use crate::history::headers::Spot;
+use crate::history::headers::Extent;
 use crate::history::index::{Entry, Index};
 use crate::history::tail::Tail;
 use crate::history::{History, INVENTORY, Inner, Tails, damage, headers};
@@ -103,40 +103,40 @@ impl Contents {
         };
         let Self { index, newest, .. } = &mut contents;
         let mut missing = Vec::new();
-        let state = headers::read(&file, |spot, line| {
-            let payload = line.spot();
+        let state = headers::read(&file, |extent, line| {
+            let payload = line.extent();
             let chain = line.block.chain();
-            index.insert(&line, spot);
+            index.insert(&line, extent);
             let without = index.get(&chain, line.block.header.number).filter(|entry| entry.payload.is_none());
             missing.extend(without.zip(payload));
             if newest.get(&chain).is_none_or(|stored| stored.header.number <= line.block.header.number) {
                 newest.insert(chain, line.block);
             }
         });
-        if state.sound < file.len() as u64 {
+        if state.valid_bytes < file.len() as u64 {
             let aside = (state.damaged > 0).then(|| free_name(|name| folder.read_at(name, 0, 0).is_err()));
-            folder.replace(headers::FILE, &headers::sound(&file), aside.as_deref())?;
+            folder.replace(headers::FILE, &headers::valid_lines(&file), aside.as_deref())?;
             if let Some(aside) = aside {
                 warn!(file = aside, blocks = state.damaged, "the history has lost blocks; the damaged file is kept");
             }
         }
-        contents.index.headers = state.sound;
+        contents.index.headers = state.valid_bytes;
         contents.tails = Tails { own: Tail::open(folder), copies: Tail::open(folder) };
         contents.verify(folder, size_max, &missing);
         Ok(contents)
     }
 
     /// Marks blocks as damaged if their payload is missing and was not pruned.
-    fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Spot))]) {
+    fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Extent))]) {
         let index = &mut self.index;
         let thinned = damage::thinned(folder).unwrap_or_else(|| {
             // Of a released version, which deletes files only when the history is full.
-            let bytes = index.bytes() + missing.iter().map(|(_, (_, spot))| u64::from(spot.length)).sum::<u64>();
+            let bytes = index.bytes() + missing.iter().map(|(_, (_, extent))| u64::from(extent.length)).sum::<u64>();
             let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
             let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };
             if !gone.is_empty() {
                 // If this fails, the next start reaches the same result.
-                let _ = damage::note_thinned(folder, gone.iter().copied());
+                let _ = damage::record_pruned(folder, gone.iter().copied());
             }
             gone
         });

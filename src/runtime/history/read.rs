@@ -4,7 +4,7 @@ use rustix::io::Errno;
 use tracing::warn;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::history::headers::{Line, Spot};
+use crate::history::headers::{Extent, Line};
 use crate::history::index::Entry;
 use crate::history::unsealed::Unsealed;
 use crate::history::{History, headers, payloads};
@@ -195,7 +195,7 @@ impl History {
     /// Reads a block. A damaged one is treated as missing and requested from peers.
     pub(super) fn load(&self, entry: Entry) -> Option<Block> {
         let folder = &self.0.folder;
-        let read = |file: &str, spot: Spot| match folder.read_at(file, spot.at, spot.length as usize) {
+        let read = |file: &str, extent: Extent| match folder.read_at(file, extent.at, extent.length as usize) {
             // A lack of file descriptors or memory says nothing about the block.
             Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) => {
                 None
@@ -207,8 +207,8 @@ impl History {
             self.on_damaged(&entry, headers::FILE);
             return None;
         };
-        if let Some((segment, spot)) = entry.payload {
-            block.payload = read(&payloads(segment), spot)?.filter(|payload| {
+        if let Some((segment, extent)) = entry.payload {
+            block.payload = read(&payloads(segment), extent)?.filter(|payload| {
                 let sum = xxh3_64(payload);
                 let is_sound = entry.sum.map_or_else(|| block.header.holds(payload), |right| right == sum);
                 if is_sound && entry.sum.is_none() {

@@ -24,7 +24,7 @@ impl History {
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
             // A file that stays is found by the next start.
-            if let Err(error) = damage::note_thinned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
+            if let Err(error) = damage::record_pruned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
             {
                 warn!(file = payloads(file), err = %error, "cannot be deleted");
             }
@@ -95,7 +95,7 @@ impl History {
     /// The bytes that retained readings will take if they go on as lately; `None` if there are none yet.
     #[doc(hidden)]
     pub fn retention_bytes(&self) -> Option<u64> {
-        let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, spot)| spot.length));
+        let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, extent)| extent.length));
         let mut retained: Vec<Entry> = self.index().retained().copied().collect();
         retained.sort_unstable_by_key(|entry| entry.to);
         let mut by_period = BTreeMap::<u64, Vec<&Entry>>::new();

@@ -11,8 +11,8 @@ impl History {
     /// The headers of a chain with these numbers, in their order. Those that cannot be read are missing.
     pub fn headers(&self, chain: &Voter, numbers: RangeInclusive<u64>) -> Vec<Header> {
         let header = |number| {
-            let spot = self.index().get(chain, number)?.line;
-            let line = self.0.folder.read_at(headers::FILE, spot.at, spot.length as usize).ok()?;
+            let extent = self.index().get(chain, number)?.line;
+            let line = self.0.folder.read_at(headers::FILE, extent.at, extent.length as usize).ok()?;
             Some(Line::read(&line)?.block.header)
         };
         numbers.filter_map(header).collect()
@@ -20,7 +20,7 @@ impl History {
 
     /// The payload of a block, whether or not it is what was sealed; `None` if it is gone.
     pub fn payload(&self, chain: &Voter, number: u64) -> Option<Vec<u8>> {
-        let (segment, spot) = self.index().get(chain, number)?.payload?;
-        self.0.folder.read_at(&payloads(segment), spot.at, spot.length as usize).ok()
+        let (segment, extent) = self.index().get(chain, number)?.payload?;
+        self.0.folder.read_at(&payloads(segment), extent.at, extent.length as usize).ok()
     }
 }

@@ -39,14 +39,14 @@ struct Stretch {
     /// Whether the rollups are complete.
     is_summed_up: bool,
     /// Whether samples are gone.
-    is_thinned: bool,
+    is_pruned: bool,
 }
 
 impl Stretch {
-    fn goes_on_with(&self, next: &Self) -> bool {
+    fn can_merge_with(&self, next: &Self) -> bool {
         let lines = |stretch: &Self| stretch.sums.iter().map(|entry| entry.line.at).collect::<Vec<_>>();
-        let is_alone = |stretch: &Self| stretch.is_thinned && !stretch.is_summed_up;
-        (self.is_summed_up, self.is_thinned) == (next.is_summed_up, next.is_thinned)
+        let is_alone = |stretch: &Self| stretch.is_pruned && !stretch.is_summed_up;
+        (self.is_summed_up, self.is_pruned) == (next.is_summed_up, next.is_pruned)
             && !is_alone(self)
             && !is_alone(next)
             && lines(self) == lines(next)
@@ -107,7 +107,7 @@ impl History {
         let time = Due { kind: Kind::Minute, ..time };
         let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
         let all = stretches(&self.index(), time, None, &nothing).into_iter();
-        all.filter(|stretch| stretch.is_thinned).map(|stretch| stretch.time).collect()
+        all.filter(|stretch| stretch.is_pruned).map(|stretch| stretch.time).collect()
     }
 
     /// The rollups of a time range, merged to `length` as early as possible, since hours need little memory.
@@ -116,7 +116,7 @@ impl History {
         let stretches = stretches(&self.index(), time, chain, question);
         for stretch in stretches {
             let mut rows = Table::new();
-            if stretch.is_summed_up || stretch.is_thinned {
+            if stretch.is_summed_up || stretch.is_pruned {
                 for entry in &stretch.sums {
                     series::fuller(&mut rows, self.rows_in(*entry, stretch.time, length, question.wanted));
                 }
@@ -127,7 +127,7 @@ impl History {
                         let minutes = Due { kind: Kind::Minute, ..stretch.time };
                         series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
                     }
-                    _ if stretch.is_thinned => self.add_late(&mut rows, &stretch, length, chain, question),
+                    _ if stretch.is_pruned => self.add_late(&mut rows, &stretch, length, chain, question),
                     _ => rows = self.of_samples(stretch.time, length, chain, question, &|_| true),
                 }
             }
@@ -267,7 +267,7 @@ fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
 struct Known {
     sums: Option<Entry>,
     newer: Vec<Entry>,
-    is_thinned: bool,
+    is_pruned: bool,
 }
 
 /// Splits a time range into stretches. Rollups cover an hour or day entirely or not at all.
@@ -292,7 +292,7 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
                 }
             } else {
                 // Minutes are made of samples, and hours of minutes.
-                known.is_thinned |=
+                known.is_pruned |=
                     matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
             }
         }
@@ -304,15 +304,15 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let time = Due { from, to, ..time };
         let sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
-        let is_thinned = known.values().any(|known| known.is_thinned);
+        let is_pruned = known.values().any(|known| known.is_pruned);
         // Two stores of one gateway may each have a part of a channel, or one a correction of the other.
         let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<BTreeSet<_>>().len() < known.len();
         let are_exact = !is_split && sums.iter().all(|entry| entry.is_current);
-        let is_summed_up = (are_exact || is_thinned)
+        let is_summed_up = (are_exact || is_pruned)
             && newer.is_empty()
             && question.recent.values().all(|samples| time.part(samples).is_empty());
-        let next = Stretch { time, sums, newer, is_summed_up, is_thinned };
-        match all.last_mut().filter(|last| last.goes_on_with(&next)) {
+        let next = Stretch { time, sums, newer, is_summed_up, is_pruned };
+        match all.last_mut().filter(|last| last.can_merge_with(&next)) {
             Some(last) => last.time.to = to,
             None => all.push(next),
         }

@@ -161,7 +161,7 @@ fn damaged_bytes_of_a_block_are_never_handed_out() {
 }
 
 #[test]
-fn a_history_that_cannot_be_read_keeps_nobody_from_starting() {
+fn an_unreadable_history_does_not_prevent_startup() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("history"), "no folder").unwrap();
     let (history, _) = open(&dir, LARGE);
@@ -184,9 +184,9 @@ fn a_full_history_loses_its_oldest_payloads_and_keeps_all_headers() {
     for history in [history, open(&dir, size_max).0] {
         let usage = history.usage();
         assert!(usage.bytes > size_max / 2, "{usage:?}");
-        let held = |number: u64| history.block(&own, number).unwrap().payload.is_some();
-        let first = (1..=200).find(|number| held(*number)).unwrap();
-        assert!(first > 1 && (first..=200).all(held));
+        let has_payload = |number: u64| history.block(&own, number).unwrap().payload.is_some();
+        let first = (1..=200).find(|number| has_payload(*number)).unwrap();
+        assert!(first > 1 && (first..=200).all(has_payload));
         assert_eq!(usage.earliest, Some(Wall::from_millis(first * HOUR)));
     }
     assert_eq!(open(&dir, size_max).1.heads[&own].number, 200);
@@ -230,7 +230,7 @@ fn samples_in(table: &Table) -> u64 {
 }
 
 #[test]
-fn sums_are_those_of_all_samples_also_of_late_ones() {
+fn rollups_include_late_samples() {
     let own = store("gw-1");
     let (history, _) = History::open(None, &own, LARGE, Depth::Disk);
     let (mut past, mut number) = (MemoryHistory::default(), 0);
@@ -267,7 +267,7 @@ fn sums_are_those_of_all_samples_also_of_late_ones() {
 }
 
 #[test]
-fn sums_outlast_the_samples_that_they_sum_up() {
+fn rollups_outlast_their_samples() {
     let (dir, own) = (tempfile::tempdir().unwrap(), store("gw-1"));
     let size_max = 400_000;
     let (history, _) = open(&dir, size_max);
@@ -330,20 +330,20 @@ fn every_kind_of_damage_is_found_and_ends_when_the_block_is_written_again() {
         Arc::new(Block { header, covers: Default::default(), payload: Some(payload) })
     };
     let blocks: Vec<_> = (1..=4).map(block).collect();
-    type Harm = fn(&mut Vec<u8>);
-    let harms: [(&str, Harm, &[u64]); 4] = [
+    type Corruption = fn(&mut Vec<u8>);
+    let corruptions: [(&str, Corruption, &[u64]); 4] = [
         ("payloads-000001", |bytes| bytes[150] ^= 1, &[2]),
         ("payloads-000001", |bytes| bytes.truncate(250), &[3, 4]),
         ("payloads-000001", Vec::clear, &[1, 2, 3, 4]),
         ("headers", |bytes| [30, bytes.len() * 3 / 8].into_iter().for_each(|at| bytes[at] ^= 1), &[2, 1]),
     ];
-    for (file, harm, lost) in harms {
+    for (file, corrupt, lost) in corruptions {
         let dir = tempfile::tempdir().unwrap();
         let open = || History::open(Some(dir.path()), &other(), SIZE_MAX, crate::storage::Depth::System).0;
         open().keep(&blocks.iter().cloned().map(Keep::Block).collect::<Vec<_>>()).unwrap();
         let path = dir.path().join("history").join(file);
         let mut bytes = std::fs::read(&path).unwrap();
-        harm(&mut bytes);
+        corrupt(&mut bytes);
         if bytes.is_empty() { std::fs::remove_file(path) } else { std::fs::write(path, bytes) }.unwrap();
         let (history, mut repaired) = (open(), Vec::new());
         assert!(std::iter::successors(history.check_next(None), |(key, _)| history.check_next(Some(*key))).count() > 1);

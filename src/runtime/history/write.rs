@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::history::headers::{Line, Spot};
+use crate::history::headers::{Extent, Line};
 use crate::history::index::Class;
 use crate::history::{History, headers, payloads};
 use sensorctl_core::keeping::Block;
@@ -34,9 +34,9 @@ impl History {
         let mut index = self.index();
         index.written.add(bytes.len() as u64);
         for (line, text) in lines.iter().zip(texts) {
-            let spot = Spot { at: index.headers, length: text.len() as u32 };
+            let extent = Extent { at: index.headers, length: text.len() as u32 };
             index.headers += text.len() as u64;
-            index.insert(line, spot);
+            index.insert(line, extent);
             index.find_hole_before(&line.block.header);
         }
         Ok(())

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn watchers_that_stand_still_share_one_budget_and_are_told_what_they_missed() {
+    fn stalled_watchers_share_one_budget_and_learn_how_much_they_missed() {
         let watchers = Watchers::default();
         let watch = |name: String| watchers.add(Box::new(move |key| key.channel.as_str() == name));
         let (mut door, mut stuck): (_, Vec<_>) =

@@ -21,11 +21,11 @@ const VALUES_CACHED: usize = 16 * 1024;
 /// Longer values are not shared, which bounds the cache's memory.
 const VALUE_BYTES_MAX: usize = 1024;
 
-static OF_PROCESS: LazyLock<Common> = LazyLock::new(Common::default);
+static OF_PROCESS: LazyLock<SharedCache> = LazyLock::new(SharedCache::default);
 
 /// The last values and results. The process and each of its nodes hold a clone.
 #[derive(Clone, Default)]
-pub(super) struct Common(Arc<Cache>);
+pub(super) struct SharedCache(Arc<Cache>);
 
 #[derive(Default)]
 struct Cache {
@@ -33,7 +33,7 @@ struct Cache {
     results: Mutex<VecDeque<(Work, Done)>>,
 }
 
-impl Common {
+impl SharedCache {
     /// The cache of this process.
     pub fn of_process() -> Self {
         OF_PROCESS.clone()
@@ -88,24 +88,24 @@ mod tests {
 
     #[test]
     fn equal_values_are_held_once_and_none_is_changed() {
-        let nodes = vec![Common::default(); NODES_MIN + 1];
+        let nodes = vec![SharedCache::default(); NODES_MIN + 1];
         let entry =
             |n| serde_json::from_str(&format!(r#"{{"origin":"a","channel":"t","stamp":[1,0],"value":{n}}}"#)).unwrap();
         let sent: Vec<KeyedEntry> = [0].into_iter().chain(0..=VALUES_CACHED).map(entry).collect();
-        let mut held = sent.clone();
-        nodes[0].share(&mut held);
-        assert!(held == sent && std::ptr::eq(held[0].value.as_str(), held[1].value.as_str()));
+        let mut stored = sent.clone();
+        nodes[0].share(&mut stored);
+        assert!(stored == sent && std::ptr::eq(stored[0].value.as_str(), stored[1].value.as_str()));
     }
 
     #[test]
     fn nodes_share_a_body_only_if_they_were_sent_the_same_bytes() {
         let (right, wrong) = (Body::of_text(b"right"), Body::of_text(b"wrong"));
-        let make = |node: &Common, sent: &Body| {
+        let make = |node: &SharedCache, sent: &Body| {
             let work = Work::Body { hash: right.hash(), from: Source::Packed(sent.packed().to_vec()) };
             let Done::Body { body, .. } = node.run(work) else { panic!("a body was asked for") };
             body
         };
-        let process = Common::default();
+        let process = SharedCache::default();
         let first = process.clone();
         assert_eq!(make(&first, &right).as_ref(), Ok(&right));
         assert!(process.results().is_empty(), "it is alone");

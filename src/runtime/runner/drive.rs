@@ -16,7 +16,7 @@ use tokio::time::Sleep;
 
 use crate::clock::{Clock, instant};
 use crate::runner::LiveRules;
-use crate::runner::perform::Performer;
+use crate::runner::perform::Executor;
 use crate::runner::{AskError, Input, StopError};
 use sensorctl_core::effect::{Effect, StopReason};
 use sensorctl_core::event::{Command, Event};
@@ -27,7 +27,7 @@ use sensorctl_core::node::Node;
 use sensorctl_core::time::{Mono, Now};
 
 /// A node whose store has failed goes on sending for this long.
-const LAST_WORDS: Duration = Duration::from_millis(300);
+const DRAIN_TIME: Duration = Duration::from_millis(300);
 /// Most readings of a short input.
 const SHORT_MAX: usize = 32;
 /// Between inputs there is room for this many effects.
@@ -38,7 +38,7 @@ pub(super) struct Driver {
     /// The rules that other tasks see, and the same without a lock.
     pub(super) rules: (LiveRules, Arc<Rules>),
     node: Node,
-    performer: Performer,
+    executor: Executor,
     queues: Queues,
     clock: Clock,
     fx: Vec<Effect>,
@@ -53,7 +53,7 @@ pub(super) struct Driver {
 ///
 /// # Errors
 /// [`AskError::Stopped`] if the node has stopped.
-pub(super) async fn give(
+pub(super) async fn submit(
     driver: &Weak<Mutex<Driver>>,
     queue: &mpsc::Sender<Input>,
     input: Input,
@@ -100,7 +100,7 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
         // The node must stop (C11). It announces the reason, which needs no disk. Messages that wait for a write are
         // never sent, since no more writes complete.
         lock().handle(Event::Ailing { reasons: vec![format!("has stopped: {error}")] });
-        let until = clock.now().mono + LAST_WORDS;
+        let until = clock.now().mono + DRAIN_TIME;
         while lock().end.is_none() && clock.now().mono < until {
             let due = lock().node.deadline().min(until);
             tokio::time::sleep_until(instant(due).into()).await;
@@ -111,11 +111,11 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
 }
 
 impl Driver {
-    pub fn new(node: Node, performer: Performer, queues: Queues, clock: Clock) -> Self {
+    pub fn new(node: Node, executor: Executor, queues: Queues, clock: Clock) -> Self {
         Self {
             rules: (LiveRules::new(node.fusion_rules().clone()), node.fusion_rules().clone()),
             node,
-            performer,
+            executor,
             queues,
             clock,
             fx: Vec::new(),
@@ -129,7 +129,7 @@ impl Driver {
     /// Handles queued inputs and due timers. Returns the node's exit, or `None` if it has more to do after yielding.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<StopReason, StopError>>> {
         self.task.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
-        if let Some(due) = self.alarm.take_rung()
+        if let Some(due) = self.alarm.take_fired()
             && let Some(by) = self.lateness.note(self.clock.now().mono.since(due))
         {
             self.handle(Event::Behind { by });
@@ -141,13 +141,13 @@ impl Driver {
                 self.handle(Event::Wake);
             } else if let Some(input) = self.queues.take(cx) {
                 self.take(input);
-            } else if self.performer.has_more() {
+            } else if self.executor.has_more() {
                 if !std::mem::take(&mut has_turn) {
                     return Poll::Ready(None);
                 }
                 self.handle(Event::Wake);
             } else if self.alarm.poll(cx, deadline).is_pending() {
-                self.give_back_room();
+                self.shrink_buffers();
                 return Poll::Pending;
             }
         }
@@ -156,17 +156,17 @@ impl Driver {
     }
 
     /// Shrinks buffers after large inputs.
-    fn give_back_room(&mut self) {
+    fn shrink_buffers(&mut self) {
         if self.fx.capacity() > EFFECTS_IDLE_CAPACITY {
             self.fx = Vec::new();
         }
-        self.performer.give_back_room();
+        self.executor.shrink_buffers();
     }
 
     /// Handles an input, and wakes the node's task if there is work before its timer fires.
     fn take_from_another_task(&mut self, input: Input) {
         self.take(input);
-        if (self.end.is_some() || self.performer.has_more() || self.node.deadline() < self.alarm.at)
+        if (self.end.is_some() || self.executor.has_more() || self.node.deadline() < self.alarm.at)
             && let Some(task) = &self.task
         {
             task.wake_by_ref();
@@ -174,18 +174,18 @@ impl Driver {
     }
 
     fn take(&mut self, input: Input) {
-        let performer = &mut self.performer;
+        let executor = &mut self.executor;
         let event = match input {
-            Input::Event(event) => performer.on_event(event),
-            Input::LinkUp { handle, dialed, key } => performer.on_link_up(handle, dialed, key),
+            Input::Event(event) => executor.on_event(event),
+            Input::LinkUp { handle, dialed, key } => executor.on_link_up(handle, dialed, key),
             Input::Stored(Ok((seq, took))) => {
-                performer.metrics().observe_fsync(took);
+                executor.metrics().observe_fsync(took);
                 Event::Persisted { seq }
             }
             Input::Stored(Err(error)) => return self.end = Some(Err(error.into())),
-            Input::Ask { command, answer } => Event::Asked { request: performer.on_ask(answer), command },
+            Input::Ask { command, answer } => Event::Asked { request: executor.on_ask(answer), command },
             Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
-            Input::Notice(notice) => return performer.log(&notice),
+            Input::Notice(notice) => return executor.log(&notice),
             Input::Stop => return self.end = Some(Ok(StopReason::Left)),
         };
         self.handle(event);
@@ -194,9 +194,9 @@ impl Driver {
     /// Handles an event, and those that its effects give at once.
     fn handle(&mut self, event: Event) {
         self.step(event, self.clock.now());
-        if self.performer.has_more() {
+        if self.executor.has_more() {
             let now = self.clock.now();
-            self.performer.take_at_once().into_iter().for_each(|event| self.step(event, now));
+            self.executor.take_at_once().into_iter().for_each(|event| self.step(event, now));
         }
     }
 
@@ -210,7 +210,7 @@ impl Driver {
             self.rules.0.set(self.rules.1.clone());
         }
         if !self.fx.is_empty() {
-            self.end = self.performer.perform(&mut self.fx, now.wall).map(|reason| match reason {
+            self.end = self.executor.perform(&mut self.fx, now.wall).map(|reason| match reason {
                 StopReason::Left => Ok(StopReason::Left),
                 StopReason::Clone(why) => Err(StopError::Clone(why)),
             });
@@ -250,7 +250,7 @@ impl Timer {
     }
 
     /// The timer's deadline, if it has fired.
-    fn take_rung(&mut self) -> Option<Mono> {
+    fn take_fired(&mut self) -> Option<Mono> {
         (self.at != Mono::NEVER && self.sleep.is_elapsed()).then(|| std::mem::replace(&mut self.at, Mono::NEVER))
     }
 

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::clock::Clock;
 use crate::history::History;
 use crate::runner::queries::Queries;
-use crate::runner::{Changes, Dials, Driver, Input, LiveRules, Watchers, give};
+use crate::runner::{Changes, Dials, Driver, Input, LiveRules, Watchers, submit};
 use crate::storage::Storage;
 use crate::telemetry::Metrics;
 use sensorctl_core::event::{Command, Event, Reply};
@@ -83,7 +83,7 @@ impl NodeHandle {
     /// [`AskError::Stopped`] if it has stopped.
     pub async fn order(&self, command: Command) -> Result<oneshot::Receiver<Reply>, AskError> {
         let (answer, answered) = oneshot::channel();
-        give(&self.driver, &self.inputs, Input::Ask { command, answer }).await?;
+        submit(&self.driver, &self.inputs, Input::Ask { command, answer }).await?;
         Ok(answered)
     }
 

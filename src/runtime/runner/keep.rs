@@ -32,19 +32,19 @@ enum Job {
 }
 
 /// Queues the node's history requests.
-pub(super) struct Keeper {
+pub(super) struct HistoryWorker {
     jobs: mpsc::UnboundedSender<Job>,
     history: Option<History>,
     inputs: mpsc::Sender<Input>,
 }
 
-impl Keeper {
+impl HistoryWorker {
     /// Starts the history task. It ends when this handle is dropped and all jobs are done.
     ///
     /// It holds on to the store, and so to the lock of the data directory, in which it writes.
     pub fn start(history: Option<History>, storage: Storage, inputs: mpsc::Sender<Input>) -> (Self, JoinHandle<()>) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
-        let keeper = Self { jobs, history: history.clone(), inputs: inputs.clone() };
+        let history_worker = Self { jobs, history: history.clone(), inputs: inputs.clone() };
         if let Some(history) = history.clone().filter(|history| !history.is_in_memory()) {
             let inputs = inputs.clone();
             task::spawn(async move {
@@ -77,7 +77,7 @@ impl Keeper {
                 }
             }
         };
-        (keeper, task::spawn(task))
+        (history_worker, task::spawn(task))
     }
 
     /// Persists these items after all earlier ones.

@@ -48,12 +48,12 @@ use sensorctl_core::view::Activity;
 pub use crate::live_rules::LiveRules;
 use changes::Watchers;
 pub use changes::{Change, Changes, Missed};
-use common::Common;
+use common::SharedCache;
 pub use dials::Dials;
-use drive::{Driver, Queues, drive, give};
+use drive::{Driver, Queues, drive, submit};
 pub use handle::{AskError, NodeHandle, answer};
-use keep::Keeper;
-use perform::Performer;
+use keep::HistoryWorker;
+use perform::Executor;
 use queries::Queries;
 pub use queries::QueryError;
 
@@ -105,7 +105,7 @@ pub trait Notify: Send + Sync {
 pub type Observer = Box<dyn FnMut(Activity<'_>) + Send>;
 
 /// Inspects the node between two events, with the node's current time.
-type Look = Box<dyn FnOnce(&Node, Now) + Send>;
+type Inspector = Box<dyn FnOnce(&Node, Now) + Send>;
 
 /// One thing in the node's queue.
 enum Input {
@@ -113,7 +113,7 @@ enum Input {
     LinkUp { handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash> },
     Stored(Result<(PersistSeq, Duration), WriteError>),
     Ask { command: Command, answer: oneshot::Sender<Reply> },
-    Inspect(Look),
+    Inspect(Inspector),
     Notice(Notice),
     Stop,
 }
@@ -130,7 +130,7 @@ struct Shared {
     memory: Option<MemoryNet>,
     keyring: Option<Arc<Keyring>>,
     notifier: Option<Box<dyn Notify>>,
-    common: Common,
+    common: SharedCache,
     stopped: CancellationToken,
     /// Names the node in log lines. It is entered only to write one, since that costs as much as a short message.
     span: Span,
@@ -144,7 +144,7 @@ impl Sink for Shared {
     async fn event(&self, event: Event) {
         let driver = self.driver.get().expect("the driver is set before any link opens");
         // The node may have stopped.
-        let _ = give(driver, &self.inputs, Input::Event(event)).await;
+        let _ = submit(driver, &self.inputs, Input::Event(event)).await;
     }
 
     fn count_in(&self, type_name: &'static str, bytes: usize) {
@@ -211,7 +211,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let stopped = CancellationToken::new();
     let span = info_span!("node", id = %params.node);
     let storage = opened.storage.clone();
-    let (keeper, stored) = Keeper::start(history.clone(), storage.clone(), inputs.clone());
+    let (history_worker, stored) = HistoryWorker::start(history.clone(), storage.clone(), inputs.clone());
     let mut node = Node::recover(params.clone(), opened.identity, opened.recovered, seed, clock.now());
     if let Some(signer) = keyring.as_ref().and_then(|keyring| KeySigner::new(keyring.identity())) {
         node.set_signer(Arc::new(signer));
@@ -227,13 +227,13 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         memory: listener.memory.as_ref().map(|listener| listener.net().clone()),
         keyring,
         notifier,
-        common: Common::of_process(),
+        common: SharedCache::of_process(),
         stopped: stopped.clone(),
         span: span.clone(),
     });
-    let performer =
-        Performer::new(shared.clone(), watchers.clone(), storage.clone(), keeper, params.node.clone(), observer);
-    let driver = Driver::new(node, performer, Queues([peers, local]), clock);
+    let executor =
+        Executor::new(shared.clone(), watchers.clone(), storage.clone(), history_worker, params.node.clone(), observer);
+    let driver = Driver::new(node, executor, Queues([peers, local]), clock);
     let rules = driver.rules.0.clone();
     if let Some(history) = &history {
         history.follow(rules.clone(), params.region.clone());

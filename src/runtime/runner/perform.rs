@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use tokio::sync::{Semaphore, oneshot};
 use tracing::error;
 
-use crate::runner::keep::Keeper;
+use crate::runner::keep::HistoryWorker;
 use crate::runner::{Change, Input, Links, Observer, Shared, Watchers};
 use crate::storage::{Storage, Writer};
 use crate::telemetry::{Metrics, log_notice};
@@ -32,17 +32,17 @@ const COMPUTED_AT_ONCE_US: u64 = 1000;
 /// An idle node keeps room for a frame of this size.
 const FRAME_IDLE_CAPACITY: usize = 4096;
 /// Limits concurrent background computations.
-static TURNS: LazyLock<Semaphore> =
+static COMPUTE_PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 
 /// Executes the effects of one node.
-pub(super) struct Performer {
+pub(super) struct Executor {
     shared: Arc<Shared>,
     watchers: Arc<Watchers>,
     node: NodeId,
     storage: Storage,
     writer: Writer,
-    keeper: Keeper,
+    history_worker: HistoryWorker,
     /// The frame last sent, and what was written into it if that may go to several links.
     frame: Vec<u8>,
     framed: Option<SensorUpdate>,
@@ -57,12 +57,12 @@ pub(super) struct Performer {
     observer: Option<Observer>,
 }
 
-impl Performer {
+impl Executor {
     pub fn new(
         shared: Arc<Shared>,
         watchers: Arc<Watchers>,
         storage: Storage,
-        keeper: Keeper,
+        history_worker: HistoryWorker,
         node: NodeId,
         observer: Option<Observer>,
     ) -> Self {
@@ -80,7 +80,7 @@ impl Performer {
             node,
             storage,
             writer,
-            keeper,
+            history_worker,
             frame: Vec::new(),
             framed: None,
             changed: Vec::new(),
@@ -118,14 +118,14 @@ impl Performer {
                     _ => {}
                 }
                 self.shared.metrics.count_repaired("in", message);
-                self.show(Activity::Received(message));
+                self.notify_observer(Activity::Received(message));
             }
             _ => {}
         }
         event
     }
 
-    fn show(&mut self, seen: Activity<'_>) {
+    fn notify_observer(&mut self, seen: Activity<'_>) {
         if let Some(observe) = &mut self.observer {
             observe(seen);
         }
@@ -136,7 +136,7 @@ impl Performer {
         std::mem::take(&mut self.at_once)
     }
 
-    /// True if events wait for [`Performer::take_at_once`].
+    /// True if events wait for [`Executor::take_at_once`].
     pub fn has_more(&self) -> bool {
         !self.at_once.is_empty()
     }
@@ -164,9 +164,9 @@ impl Performer {
                 }
                 Effect::Persist { seq, records } => self.writer.write(seq, records),
                 Effect::Load { content, hash } => self.load(content, hash),
-                Effect::Keep { seq, items } => self.keeper.keep(seq, items),
-                Effect::ReadBlock { chain, number } => self.keeper.read(chain, number),
-                Effect::SumUp { now } => self.keeper.sum_up(now),
+                Effect::Keep { seq, items } => self.history_worker.keep(seq, items),
+                Effect::ReadBlock { chain, number } => self.history_worker.read(chain, number),
+                Effect::SumUp { now } => self.history_worker.sum_up(now),
                 Effect::Compute { work } => self.compute(work),
                 Effect::Tell { letter } => self.notify(letter),
                 Effect::Query { message } => self.at_once.extend(self.shared.queries.deliver(&self.node, *message)),
@@ -177,7 +177,7 @@ impl Performer {
                     }
                 }
                 Effect::Changed { key, entry } => {
-                    self.show(Activity::Changed(&key, &entry));
+                    self.notify_observer(Activity::Changed(&key, &entry));
                     if key.origin != self.node {
                         self.shared.metrics.observe_lag(wall.millis_after(entry.stamp.wall()).max(0) as u64);
                     }
@@ -191,7 +191,7 @@ impl Performer {
                     }
                 }
                 Effect::Notice(notice) => {
-                    self.show(Activity::Notice(&notice));
+                    self.notify_observer(Activity::Notice(&notice));
                     self.log(&notice);
                 }
                 Effect::Stop { why } => return Some(why),
@@ -212,14 +212,14 @@ impl Performer {
     }
 
     /// Shrinks the buffer after large frames.
-    pub fn give_back_room(&mut self) {
+    pub fn shrink_buffers(&mut self) {
         if self.frame.capacity() > FRAME_IDLE_CAPACITY {
             self.frame = Vec::new();
         }
     }
 
     fn send(&mut self, link: LinkId, message: Message, notify: bool) {
-        self.show(Activity::Sent(&message));
+        self.notify_observer(Activity::Sent(&message));
         let Some(handle) = self.links.get(&link) else { return };
         // The same push often goes to several links in a row. Shared names compare quickly.
         let again = self.framed.as_ref().is_some_and(
@@ -258,13 +258,13 @@ impl Performer {
         let shared = self.shared.clone();
         task::spawn(async move {
             // Many nodes may share this process: no more of them compute at a time than there are processors.
-            let turn = TURNS.acquire().await.expect("the semaphore is never closed");
+            let permit = COMPUTE_PERMITS.acquire().await.expect("the semaphore is never closed");
             if inputs.is_closed() {
                 return;
             }
             // This fails only while the process exits: a panic would have aborted it already.
             let Ok(done) = task::spawn_blocking(move || shared.common.run(work)).await else { return };
-            drop(turn);
+            drop(permit);
             let done = Box::new(done);
             let _ = inputs.send(Input::Event(Event::Computed { done })).await;
         });

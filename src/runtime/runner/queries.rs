@@ -102,11 +102,11 @@ impl NodeHandle {
         }
         let _open = Open(&self.queries, id);
         let query = QueryMessage::Query(Query { id, to: to.clone(), route: Vec::new(), avoid: Vec::new(), role, ask });
-        let asking = async {
+        let request = async {
             self.inputs.send(Input::Event(Event::Query { message: Box::new(query) })).await.ok()?;
             answered.await.ok()
         };
-        match tokio::time::timeout(timeout, asking).await {
+        match tokio::time::timeout(timeout, request).await {
             Ok(Some(Outcome::Part(part))) => Ok(part),
             Ok(Some(Outcome::Failed(why))) => Err(QueryError::Failed(why)),
             Ok(None) => Err(QueryError::Failed(format!("{} has stopped", self.params.node))),
@@ -138,9 +138,9 @@ mod tests {
 
     #[test]
     fn an_answer_of_another_gateway_does_not_count() {
-        let [me, asked, other] = ["gw-1", "gw-2", "gw-3"].map(|name| NodeId::new(name).unwrap());
+        let [me, queried, other] = ["gw-1", "gw-2", "gw-3"].map(|name| NodeId::new(name).unwrap());
         let (queries, (sender, mut answered)) = (Queries::default(), oneshot::channel());
-        queries.state().open.insert(7, (asked.clone(), sender));
+        queries.state().open.insert(7, (queried.clone(), sender));
         let by = |by: &NodeId| {
             QueryMessage::QueryAnswer(QueryAnswer {
                 id: 7,
@@ -151,7 +151,7 @@ mod tests {
         };
         queries.deliver(&me, by(&other));
         assert!(answered.try_recv().is_err());
-        queries.deliver(&me, by(&asked));
+        queries.deliver(&me, by(&queried));
         assert!(answered.try_recv().is_ok());
     }
 }

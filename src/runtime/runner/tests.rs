@@ -64,7 +64,7 @@ fn run(params: Params, listener: Listener, seed: u64) -> Running {
 }
 
 #[tokio::test]
-async fn why_an_address_cannot_be_reached_is_told() {
+async fn a_dial_failure_is_reported_with_its_reason() {
     let web = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let listener = transport::listen("peer", "127.0.0.1:0").await.unwrap();
@@ -109,17 +109,17 @@ async fn nodes_of_one_process_are_linked_in_memory_and_with_others_over_tcp() {
 }
 
 #[tokio::test]
-async fn a_newcomer_with_a_token_is_let_in_once_and_told_all_that_it_needs() {
+async fn a_token_admits_one_gateway_and_the_welcome_is_complete() {
     let listener = transport::listen("peer", "127.0.0.1:0").await.unwrap();
     let addr = Addr::from(listener.local_addr().unwrap().to_string());
     let (region, node) = (RegionId::new("main").unwrap(), NodeId::new("gw-1").unwrap());
     let identity = Identity::in_memory();
     let issuer = identity.key();
     let token = Token::new(Kind::Gateway, &issuer, [addr.clone()]);
-    let place = Assignment { node: node.clone(), region: None };
+    let assignment = Assignment { node: node.clone(), region: None };
     let until = Wall::from_millis(u64::MAX >> 16);
     let grants = [
-        (issuer, Grant::Gateway(place)),
+        (issuer, Grant::Gateway(assignment)),
         (token.id(), Grant::Newcomers { issuer, uses: 1, until, node: None, region: None, outpost: false }),
     ];
     let lines = grants.map(|(about, grant)| (about, Line::new(grant, &node, Wall::from_millis(1))));
@@ -155,7 +155,7 @@ async fn a_newcomer_with_a_token_is_let_in_once_and_told_all_that_it_needs() {
 
 /// Polls a node until `done` holds.
 async fn until(node: &NodeHandle, done: impl Fn(&View) -> bool) -> View {
-    let look = async {
+    let poll = async {
         loop {
             let view = node.view().await.unwrap();
             if done(&view) {
@@ -164,7 +164,7 @@ async fn until(node: &NodeHandle, done: impl Fn(&View) -> bool) -> View {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, look).await.expect("it happens in time")
+    tokio::time::timeout(TIMEOUT, poll).await.expect("it happens in time")
 }
 
 fn committed(view: &View, index: u64) -> bool {
@@ -172,7 +172,7 @@ fn committed(view: &View, index: u64) -> bool {
 }
 
 #[tokio::test]
-async fn a_checkpoint_of_so_many_readings_that_it_is_made_beside_its_node_is_committed_and_searched() {
+async fn a_large_checkpoint_built_in_the_background_is_committed_and_searchable() {
     // Enough readings that the body is built and searched in the background.
     const READINGS: usize = 5_000;
     let nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
@@ -228,8 +228,8 @@ async fn losing_the_leader_costs_an_election_and_nothing_else() {
     let mut nodes = cluster(&["gw-1", "gw-2", "gw-3"]).await;
     let before = until(&nodes[0].handle, |view| committed(view, 1) && view.group.leader.is_some()).await;
     let leader = before.group.leader.unwrap();
-    let place = nodes.iter().position(|node| node.handle.params().node == leader).unwrap();
-    let lost = nodes.remove(place);
+    let leader_index = nodes.iter().position(|node| node.handle.params().node == leader).unwrap();
+    let lost = nodes.remove(leader_index);
     lost.handle.stop().await;
     lost.task.await.unwrap().unwrap();
     let index = before.group.checkpoint.unwrap().position.index.get();

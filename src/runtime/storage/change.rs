@@ -14,7 +14,7 @@ use sensorctl_core::hard_state::Record;
 /// A table, by its number in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum In {
+pub(super) enum TableId {
     Meta = 0,
     Hard = 1,
     Documents = 2,
@@ -24,14 +24,14 @@ pub(super) enum In {
     Own = 6,
 }
 
-impl In {
+impl TableId {
     const ALL: [Self; 7] = [Self::Meta, Self::Hard, Self::Documents, Self::Bodies, Self::Ledger, Self::Held, Self::Own];
 }
 
 /// One change of one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change<'a> {
-    table: In,
+    table: TableId,
     /// The row; `None` is every row there is, which can only be removed.
     key: Option<Cow<'a, [u8]>>,
     /// The new value; `None` deletes the key.
@@ -39,22 +39,22 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub fn put(table: In, key: impl Into<Cow<'a, [u8]>>, value: impl Into<Cow<'a, [u8]>>) -> Self {
+    pub fn put(table: TableId, key: impl Into<Cow<'a, [u8]>>, value: impl Into<Cow<'a, [u8]>>) -> Self {
         Self { table, key: Some(key.into()), value: Some(value.into()) }
     }
 
-    pub fn remove(table: In, key: impl Into<Cow<'a, [u8]>>) -> Self {
+    pub fn remove(table: TableId, key: impl Into<Cow<'a, [u8]>>) -> Self {
         Self { table, key: Some(key.into()), value: None }
     }
 
     /// Removes all rows.
-    pub fn clear(table: In) -> Self {
+    pub fn clear(table: TableId) -> Self {
         Self { table, key: None, value: None }
     }
 
     /// Compresses the value if it is a document or a body.
     pub fn compress(&mut self) {
-        if let (In::Documents | In::Bodies, Some(Cow::Borrowed(value))) = (self.table, &self.value) {
+        if let (TableId::Documents | TableId::Bodies, Some(Cow::Borrowed(value))) = (self.table, &self.value) {
             self.value = Some(compress(value));
         }
     }
@@ -62,32 +62,32 @@ impl<'a> Change<'a> {
     /// Adds the changes for a record, except the clock watermark: see `marks`.
     pub fn of(record: &'a Record, all: &mut Vec<Self>) {
         let change = match record {
-            Record::Cluster(id) => Self::put(In::Meta, tables::CLUSTER.as_bytes(), seal(id)),
+            Record::Cluster(id) => Self::put(TableId::Meta, tables::CLUSTER.as_bytes(), seal(id)),
             Record::NoCluster => {
-                all.push(Self::remove(In::Meta, tables::CLUSTER.as_bytes()));
-                Self::clear(In::Hard)
+                all.push(Self::remove(TableId::Meta, tables::CLUSTER.as_bytes()));
+                Self::clear(TableId::Hard)
             }
-            Record::Hard(group, state) => Self::put(In::Hard, group.to_string().into_bytes(), seal(state)),
+            Record::Hard(group, state) => Self::put(TableId::Hard, group.to_string().into_bytes(), seal(state)),
             Record::Document(document) => {
-                Self::put(In::Documents, document.hash().as_bytes().to_vec(), document.bytes().as_bytes())
+                Self::put(TableId::Documents, document.hash().as_bytes().to_vec(), document.bytes().as_bytes())
             }
-            Record::Body(body) => Self::put(In::Bodies, body.hash().as_bytes().to_vec(), body.packed()),
+            Record::Body(body) => Self::put(TableId::Bodies, body.hash().as_bytes().to_vec(), body.packed()),
             Record::Committed(group, position) => {
                 let key = ledger_key(&group.to_string(), position.index.get());
-                Self::put(In::Ledger, key, seal(&position.hash))
+                Self::put(TableId::Ledger, key, seal(&position.hash))
             }
             Record::ClockMark(_) | Record::UpgradeFinished => return,
-            Record::Own(entry) => Self::put(In::Own, entry.channel.as_str().as_bytes(), seal(entry)),
-            Record::KeepBody(stored) => Self::put(In::Held, stored.hash.as_bytes().to_vec(), seal(stored)),
+            Record::Own(entry) => Self::put(TableId::Own, entry.channel.as_str().as_bytes(), seal(entry)),
+            Record::KeepBody(stored) => Self::put(TableId::Held, stored.hash.as_bytes().to_vec(), seal(stored)),
             Record::DropBody(hash) => {
-                all.push(Self::remove(In::Bodies, hash.as_bytes().to_vec()));
-                Self::remove(In::Held, hash.as_bytes().to_vec())
+                all.push(Self::remove(TableId::Bodies, hash.as_bytes().to_vec()));
+                Self::remove(TableId::Held, hash.as_bytes().to_vec())
             }
-            Record::DropOwn(channel) => Self::remove(In::Own, channel.as_str().as_bytes()),
+            Record::DropOwn(channel) => Self::remove(TableId::Own, channel.as_str().as_bytes()),
             Record::Roster(about, line) => {
-                Self::put(In::Meta, format!("{}{about}", tables::ROSTER).into_bytes(), seal(line))
+                Self::put(TableId::Meta, format!("{}{about}", tables::ROSTER).into_bytes(), seal(line))
             }
-            Record::LastSeen(addrs) => Self::put(In::Meta, tables::LAST_SEEN.as_bytes(), seal(addrs)),
+            Record::LastSeen(addrs) => Self::put(TableId::Meta, tables::LAST_SEEN.as_bytes(), seal(addrs)),
         };
         all.push(change);
     }
@@ -106,13 +106,13 @@ pub(super) fn apply(write: &WriteTransaction, changes: &[Change<'_>]) -> Result<
     // Most changes are entries of our own, thousands in a row: their table is opened once for all of them.
     for row in changes.chunk_by(|a, b| a.table == b.table) {
         match row[0].table {
-            In::Meta => change(&mut write.open_table(tables::META)?, row, text)?,
-            In::Hard => change(&mut write.open_table(tables::HARD)?, row, text)?,
-            In::Own => change(&mut write.open_table(tables::OWN)?, row, text)?,
-            In::Documents => change(&mut write.open_table(tables::DOCUMENTS)?, row, |key| key)?,
-            In::Bodies => change(&mut write.open_table(tables::BODIES)?, row, |key| key)?,
-            In::Held => change(&mut write.open_table(tables::HELD)?, row, |key| key)?,
-            In::Ledger => change(&mut write.open_table(tables::LEDGER)?, row, ledger_position)?,
+            TableId::Meta => change(&mut write.open_table(tables::META)?, row, text)?,
+            TableId::Hard => change(&mut write.open_table(tables::HARD)?, row, text)?,
+            TableId::Own => change(&mut write.open_table(tables::OWN)?, row, text)?,
+            TableId::Documents => change(&mut write.open_table(tables::DOCUMENTS)?, row, |key| key)?,
+            TableId::Bodies => change(&mut write.open_table(tables::BODIES)?, row, |key| key)?,
+            TableId::Held => change(&mut write.open_table(tables::HELD)?, row, |key| key)?,
+            TableId::Ledger => change(&mut write.open_table(tables::LEDGER)?, row, ledger_position)?,
         }
     }
     Ok(())
@@ -169,7 +169,7 @@ pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Change<'_>>> {
     let mut changes = Vec::new();
     while let Some((table, rest)) = bytes.split_first() {
         bytes = rest;
-        let table = *In::ALL.get(usize::from(*table))?;
+        let table = *TableId::ALL.get(usize::from(*table))?;
         let key = take_part(&mut bytes)?;
         let value = take_part(&mut bytes)?;
         changes.push(Change { table, key, value });

@@ -34,10 +34,10 @@ pub(super) fn guarded<T>(read: impl FnOnce() -> T) -> Result<T, String> {
     // Nothing outlives a panic: the database and all that was read of it are dropped on the way out.
     let done = catch_unwind(AssertUnwindSafe(read));
     TAKING_UP.set(before);
-    done.map_err(|panic| words(&*panic))
+    done.map_err(|panic| panic_message(&*panic))
 }
 
-fn words(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no words".to_owned())
 }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_panic_becomes_its_words() {
+    fn a_panic_becomes_an_error_with_its_message() {
         assert_eq!(guarded(|| 7), Ok(7));
         assert_eq!(guarded(|| panic!("page {}", 3)), Err::<(), _>("page 3".to_owned()));
         assert!(!TAKING_UP.get());

@@ -64,12 +64,12 @@ mod tests {
         let records =
             vec![Record::Document(genesis), Record::Committed(group.clone(), Position { index: Index(0), hash })];
         storage.commit(vec![(PersistSeq(1), records)]).unwrap();
-        let named = |text: &str| find(&storage, &group, text).unwrap();
+        let find_by_prefix = |text: &str| find(&storage, &group, text).unwrap();
         let expected = Ok(Position { index: Index(0), hash });
-        assert_eq!(named(&hash.to_string()[..12]), expected);
-        assert_eq!(named(&hash.to_string()[..4].to_uppercase()), expected);
+        assert_eq!(find_by_prefix(&hash.to_string()[..12]), expected);
+        assert_eq!(find_by_prefix(&hash.to_string()[..4].to_uppercase()), expected);
         let other = if hash.to_string().starts_with('0') { "1111" } else { "0000" };
-        assert!(named(other).unwrap_err().contains("begins with"));
-        assert!(named("latest").unwrap_err().contains("neither"));
+        assert!(find_by_prefix(other).unwrap_err().contains("begins with"));
+        assert!(find_by_prefix("latest").unwrap_err().contains("neither"));
     }
 }

@@ -63,7 +63,7 @@ impl Journal {
         while let Some(batch) = journal.next_in(&bytes) {
             batches.push(batch);
         }
-        if journal.goes_on_behind_damage(&bytes) {
+        if journal.has_batch_after_damage(&bytes) {
             Err(io::ErrorKind::InvalidData.into())
         } else {
             Ok((journal, batches))
@@ -72,18 +72,18 @@ impl Journal {
 
     /// Whether a valid batch follows the unreadable one. Either length may be correct, as may either the stored or the
     /// computed checksum.
-    fn goes_on_behind_damage(&self, bytes: &[u8]) -> bool {
+    fn has_batch_after_damage(&self, bytes: &[u8]) -> bool {
         let Some((_, lengths, sum, rest)) = head(bytes.get(self.end..).unwrap_or_default()) else { return false };
         lengths.iter().filter_map(|length| rest.get(..*length)).any(|batch| {
             let behind = self.end + HEAD_BYTES + batch.len();
             [sum, xxh3_64_with_seed(batch, self.chain)]
                 .into_iter()
-                .any(|chain| sound(bytes, behind, self.round, chain).is_some())
+                .any(|chain| valid_batch(bytes, behind, self.round, chain).is_some())
         })
     }
 
     fn next_in(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let (batch, sum) = sound(bytes, self.end, self.round, self.chain)?;
+        let (batch, sum) = valid_batch(bytes, self.end, self.round, self.chain)?;
         self.end = self.end + HEAD_BYTES + batch.len();
         self.chain = sum;
         Some(batch.to_vec())
@@ -137,10 +137,10 @@ fn head(bytes: &[u8]) -> Option<(u32, [usize; 2], u64, &[u8])> {
 }
 
 /// The batch at this offset and its checksum, if it is intact, of this round, and continues this chain.
-fn sound(bytes: &[u8], at: usize, round: u32, chain: u64) -> Option<(&[u8], u64)> {
+fn valid_batch(bytes: &[u8], at: usize, round: u32, chain: u64) -> Option<(&[u8], u64)> {
     let (found, lengths, sum, rest) = head(bytes.get(at..)?)?;
-    let is_whole = |batch: &&[u8]| !batch.is_empty() && lengths[0] == lengths[1] && found == round;
-    let batch = rest.get(..lengths[0]).filter(is_whole)?;
+    let is_complete = |batch: &&[u8]| !batch.is_empty() && lengths[0] == lengths[1] && found == round;
+    let batch = rest.get(..lengths[0]).filter(is_complete)?;
     (xxh3_64_with_seed(batch, chain) == sum).then_some((batch, sum))
 }
 
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_journal_takes_what_is_short_until_it_is_full() {
+    fn a_journal_accepts_small_batches_until_it_is_full() {
         let dir = tempfile::tempdir().unwrap();
         let (mut journal, _) = Journal::open(&dir.path().join("journal"), 1, true, false).unwrap();
         assert!(journal.takes(BATCH_BYTES_MAX) && !journal.takes(BATCH_BYTES_MAX + 1));
@@ -211,17 +211,17 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_batch_that_was_durable_is_no_end() {
+    fn a_damaged_durable_batch_is_not_mistaken_for_the_end() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let (mut journal, _) = Journal::open(&path, 1, true, true).unwrap();
         for batch in [&b"first"[..], b"second", b"last"] {
             journal.append(batch).unwrap();
         }
-        let sound = std::fs::read(&path).unwrap();
+        let intact = std::fs::read(&path).unwrap();
         let (last, end) = (journal.end - HEAD_BYTES - 4, journal.end);
         for at in 0..end {
-            let mut damaged = sound.clone();
+            let mut damaged = intact.clone();
             damaged[at] ^= 1;
             std::fs::write(&path, &damaged).unwrap();
             match Journal::open(&path, 1, false, true) {

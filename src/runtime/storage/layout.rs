@@ -11,7 +11,7 @@ use std::path::Path;
 use redb::ReadableDatabase;
 
 use crate::file;
-use crate::storage::change::{Change, In, decode};
+use crate::storage::change::{Change, TableId, decode};
 use crate::storage::journal::Journal;
 use crate::storage::open::{Depth, OpenError, OpenFailure, STORE_FILE, io_error, open_failure};
 use crate::storage::tables::{seal, unseal};
@@ -47,7 +47,7 @@ impl Storage {
     }
 
     /// Replays the journal, or creates one in a new store.
-    pub(super) fn take_up_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
+    pub(super) fn load_layout(&self, dir: &Path, depth: Depth) -> Result<(), OpenFailure> {
         let (layout, chain) = {
             let read = self.db().begin_read().map_err(|error| open_failure(dir, error))?;
             let meta = read.open_table(tables::META).map_err(|error| open_failure(dir, error))?;
@@ -61,7 +61,7 @@ impl Storage {
         writing.layout = layout;
         match chain {
             Some(chain) => {
-                writing.journal = Some(self.take_up_journal(dir, chain, depth)?);
+                writing.journal = Some(self.replay_journal(dir, chain, depth)?);
             }
             None if layout <= PLAIN => writing.marks.write_each(),
             None => self.begin_journal(dir, writing).map_err(|error| open_failure(dir, error))?,
@@ -69,7 +69,7 @@ impl Storage {
         write_layout(dir, writing.layout).map_err(|error| OpenFailure::Fatal(io_error(dir, error)))
     }
 
-    fn take_up_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, OpenFailure> {
+    fn replay_journal(&self, dir: &Path, chain: u64, depth: Depth) -> Result<Journal, OpenFailure> {
         let file = Journal::path_of(&dir.join(STORE_FILE));
         let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
         let (mut journal, batches) = opened.map_err(|error| match error.kind() {
@@ -113,14 +113,14 @@ impl Storage {
             writing.layout = tables::FORMAT_VERSION;
         } else {
             self.begin_journal(dir, writing)?;
-            writing.marks.write_seldom();
+            writing.marks.write_rarely();
         }
         Ok(write_layout(dir, tables::FORMAT_VERSION)?)
     }
 }
 
 fn newest_layout() -> Change<'static> {
-    Change::put(In::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION))
+    Change::put(TableId::Meta, tables::FORMAT.as_bytes(), seal(&tables::FORMAT_VERSION))
 }
 
 fn write_layout(dir: &Path, layout: u32) -> io::Result<()> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::storage::change::{Change, In};
+use crate::storage::change::{Change, TableId};
 use crate::storage::tables;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use sensorctl_core::hlc::Hlc;
@@ -94,7 +94,7 @@ impl Marks {
     }
 
     /// Persists a far watermark next time, and rarely after that.
-    pub fn write_seldom(&mut self) {
+    pub fn write_rarely(&mut self) {
         *self = Self { newest: self.newest, ..Self::default() };
     }
 
@@ -107,7 +107,7 @@ impl Marks {
     fn take_at(&mut self, now: Option<Moment>, mark: Hlc, changes: &mut Vec<Change<'_>>) -> bool {
         self.newest = mark;
         if self.is_each_written {
-            changes.push(Change::put(In::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
+            changes.push(Change::put(TableId::Meta, tables::CLOCK_MARK.as_bytes(), seal(&mark)));
             return true;
         }
         // Correcting a clock that was far ahead lowers its watermarks.
@@ -124,7 +124,7 @@ impl Marks {
     }
 
     /// Piggybacks fresh watermarks on another write if half of the lead is used up.
-    pub fn ride_along(&mut self, changes: &mut Vec<Change<'_>>) {
+    pub fn piggyback(&mut self, changes: &mut Vec<Change<'_>>) {
         if !self.is_each_written && self.newest > Hlc::ZERO && self.far.wall() < self.newest.wall() + LEAD / 2 {
             self.renew(Moment::now(), changes);
         }
@@ -133,10 +133,10 @@ impl Marks {
     fn renew(&mut self, now: Option<Moment>, changes: &mut Vec<Change<'_>>) {
         self.far = lead(self.newest);
         self.near = now.map(|at| Near { at, mark: self.newest });
-        changes.push(Change::put(In::Meta, tables::CLOCK_MARK.as_bytes(), seal(&self.far)));
+        changes.push(Change::put(TableId::Meta, tables::CLOCK_MARK.as_bytes(), seal(&self.far)));
         changes.push(match &self.near {
-            Some(near) => Change::put(In::Meta, tables::CLOCK_NEAR.as_bytes(), seal(near)),
-            None => Change::remove(In::Meta, tables::CLOCK_NEAR.as_bytes()),
+            Some(near) => Change::put(TableId::Meta, tables::CLOCK_NEAR.as_bytes(), seal(near)),
+            None => Change::remove(TableId::Meta, tables::CLOCK_NEAR.as_bytes()),
         });
     }
 
@@ -170,15 +170,15 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_has_a_mark_above_all_marks_and_is_seldom_asked() {
+    fn the_persisted_watermark_is_an_upper_bound_and_rarely_written() {
         let mut marks = Marks::default();
-        let mut asks = |second| marks.take_at(moment(second - 90), at(second), &mut Vec::new());
-        assert_eq!((100..300).filter(|second| asks(*second)).collect::<Vec<u64>>(), [100, 161, 222, 283]);
-        assert!(asks(250), "a mark that is taken back takes the far one with it");
+        let mut needs_write = |second| marks.take_at(moment(second - 90), at(second), &mut Vec::new());
+        assert_eq!((100..300).filter(|second| needs_write(*second)).collect::<Vec<u64>>(), [100, 161, 222, 283]);
+        assert!(needs_write(250), "a mark that is taken back takes the far one with it");
     }
 
     #[test]
-    fn a_wall_clock_that_is_set_forward_is_written_down() {
+    fn a_forward_clock_jump_is_persisted() {
         let mut marks = Marks::default();
         let mut changes = Vec::new();
         assert!(marks.take_at(moment(10), at(100), &mut changes));
@@ -189,19 +189,19 @@ mod tests {
     }
 
     #[test]
-    fn another_write_takes_the_marks_along_before_they_are_used_up() {
+    fn watermarks_piggyback_on_other_writes_before_they_expire() {
         let mut marks = Marks::default();
         let mut changes = Vec::new();
-        marks.ride_along(&mut changes);
+        marks.piggyback(&mut changes);
         assert!(changes.is_empty());
         marks.take_at(None, at(100), &mut changes);
         marks.take_at(None, at(140), &mut changes);
-        marks.ride_along(&mut changes);
+        marks.piggyback(&mut changes);
         assert_eq!(marks.far, at(200));
     }
 
     #[test]
-    fn a_start_in_the_same_run_of_the_machine_is_just_above_the_last_mark() {
+    fn a_restart_without_reboot_resumes_just_above_the_last_watermark() {
         let far = seal(&at(70));
         let start = |at: Moment| {
             let near = seal(&Near { at, mark: Hlc::new(Wall::from_millis(10_000), 0) });

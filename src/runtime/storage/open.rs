@@ -94,13 +94,13 @@ impl Storage {
         crate::file::create_private_dir(dir).map_err(|error| io_error(dir, error))?;
         let lock = Arc::new(lock(dir)?);
         let path = dir.join(STORE_FILE);
-        let taken = guarded(|| take_up(dir, &path, depth, &lock));
-        match taken.unwrap_or_else(|why| Err(OpenFailure::Corrupt(format!("reading it fails: {why}")))) {
+        let attempt = guarded(|| open_store(dir, &path, depth, &lock));
+        match attempt.unwrap_or_else(|why| Err(OpenFailure::Corrupt(format!("reading it fails: {why}")))) {
             Ok(opened) => Ok(opened),
             Err(OpenFailure::Fatal(error)) => Err(error),
             Err(OpenFailure::Corrupt(why)) => {
                 let aside = set_aside(dir, &path, "corrupt").map_err(|error| io_error(dir, error))?;
-                match take_up(dir, &path, depth, &lock) {
+                match open_store(dir, &path, depth, &lock) {
                     Ok(opened) => Ok(Opened { set_aside: Some((aside, why)), ..opened }),
                     Err(OpenFailure::Fatal(error)) => Err(error),
                     Err(OpenFailure::Corrupt(why)) => Err(OpenError::Store { dir: dir.to_owned(), why }),
@@ -255,14 +255,14 @@ pub(super) fn create(dir: &Path, path: &Path, lock: Option<Arc<File>>) -> Result
     let failed = |why: String| OpenError::Store { dir: dir.to_owned(), why };
     let db = Database::builder().set_cache_size(CACHE_BYTES).create(path).map_err(|error| failed(error.to_string()))?;
     let storage = Storage::new(Medium::Disk(db), lock, Some(dir.to_owned()));
-    match storage.claim(dir).and_then(|_| storage.take_up_layout(dir, Depth::Disk)) {
+    match storage.claim(dir).and_then(|_| storage.load_layout(dir, Depth::Disk)) {
         Ok(_) => Ok(storage),
         Err(OpenFailure::Fatal(error)) => Err(error),
         Err(OpenFailure::Corrupt(why)) => Err(failed(why)),
     }
 }
 
-fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {
+fn open_store(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Opened, OpenFailure> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES);
     let db = match depth {
@@ -279,7 +279,7 @@ fn take_up(dir: &Path, path: &Path, depth: Depth, lock: &Arc<File>) -> Result<Op
     })?;
     let storage = Storage::new(Medium::Disk(db), Some(lock.clone()), Some(dir.to_owned()));
     let identity = storage.claim(dir)?;
-    storage.take_up_layout(dir, depth)?;
+    storage.load_layout(dir, depth)?;
     let recovered = if identity.fresh { Recovered::default() } else { storage.recover(dir)? };
     Ok(Opened { storage, identity, recovered, set_aside: None })
 }

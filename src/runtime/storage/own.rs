@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use redb::{ReadableDatabase, ReadableTable};
 
 use crate::storage::Storage;
-use crate::storage::change::{Change, In};
+use crate::storage::change::{Change, TableId};
 use crate::storage::compression::{compress, decompress};
 use crate::storage::tables::{self, Corrupt, seal, unseal};
 use sensorctl_core::hard_state::Record;
@@ -55,7 +55,7 @@ impl Storage {
             for record in records {
                 match record {
                     Record::DropOwn(channel) if snapshot_len > 0 => {
-                        changes.push(Change::put(In::Own, channel.as_str().as_bytes(), Vec::new()))
+                        changes.push(Change::put(TableId::Own, channel.as_str().as_bytes(), Vec::new()))
                     }
                     _ => Change::of(record, changes),
                 }
@@ -71,9 +71,9 @@ impl Storage {
             };
         }
         let sealed = seal(&entries.values().collect::<Vec<_>>());
-        changes.push(Change::clear(In::Own));
-        changes.push(Change::put(In::Own, tables::OWN_SNAPSHOT.as_bytes(), compress(&sealed).into_owned()));
-        changes.push(Change::put(In::Meta, tables::OWN_SNAPSHOT_LEN.as_bytes(), seal(&entries.len())));
+        changes.push(Change::clear(TableId::Own));
+        changes.push(Change::put(TableId::Own, tables::OWN_SNAPSHOT.as_bytes(), compress(&sealed).into_owned()));
+        changes.push(Change::put(TableId::Meta, tables::OWN_SNAPSHOT_LEN.as_bytes(), seal(&entries.len())));
         Ok(())
     }
 

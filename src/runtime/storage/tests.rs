@@ -92,7 +92,7 @@ fn a_directory_in_use_is_refused() {
 }
 
 #[test]
-fn a_corrupt_hard_state_is_set_aside_and_the_node_is_somebody_else() {
+fn a_corrupt_hard_state_is_set_aside_and_the_store_gets_a_new_id() {
     let dir = tempfile::tempdir().unwrap();
     let first = Storage::open(dir.path()).unwrap();
     write(&first.storage, founding());
@@ -138,7 +138,7 @@ fn addresses_that_are_missing_or_damaged_are_learned_anew() {
 }
 
 #[test]
-fn a_hard_state_without_its_document_is_not_believed() {
+fn a_hard_state_without_its_document_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let first = Storage::open(dir.path()).unwrap();
     write(
@@ -151,7 +151,7 @@ fn a_hard_state_without_its_document_is_not_believed() {
 }
 
 #[test]
-fn a_store_that_let_go_of_its_cluster_gives_back_none_and_keeps_its_readings() {
+fn a_store_that_left_its_cluster_recovers_only_its_readings() {
     let dir = tempfile::tempdir().unwrap();
     let first = Storage::open(dir.path()).unwrap();
     write(&first.storage, founding());
@@ -175,9 +175,9 @@ fn a_store_that_cannot_be_read_without_a_panic_is_set_aside() {
     let path = dir.path().join("store.redb");
     let mut bytes = std::fs::read(&path).unwrap();
     let name = b"documents";
-    let places: Vec<usize> = (0..bytes.len() - name.len()).filter(|at| bytes[*at..].starts_with(name)).collect();
-    assert!(!places.is_empty(), "the table is named in the file");
-    places.into_iter().for_each(|at| bytes[at] = 0xFF);
+    let offsets: Vec<usize> = (0..bytes.len() - name.len()).filter(|at| bytes[*at..].starts_with(name)).collect();
+    assert!(!offsets.is_empty(), "the table is named in the file");
+    offsets.into_iter().for_each(|at| bytes[at] = 0xFF);
     std::fs::write(&path, bytes).unwrap();
 
     let again = Storage::open(dir.path()).unwrap();
@@ -195,7 +195,7 @@ fn a_file_of_garbage_is_set_aside() {
 }
 
 #[test]
-fn a_path_that_cannot_be_a_directory_is_an_error_in_words() {
+fn a_path_that_cannot_be_a_directory_is_an_error_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
@@ -233,13 +233,13 @@ fn as_killed(dir: &std::path::Path) -> tempfile::TempDir {
 }
 
 #[test]
-fn a_killed_process_leaves_all_that_was_said_to_be_durable() {
+fn acknowledged_writes_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let first = Storage::open(dir.path()).unwrap();
     write(&first.storage, founding());
     let mut term = 4;
     // Long enough to fill the journal several times.
-    let mut said = |rounds: u64| {
+    let mut write_rounds = |rounds: u64| {
         for _ in 0..rounds {
             term += 1;
             let state = HardState { term: Term(term), ..HardState::new(genesis().hash()) };
@@ -249,7 +249,7 @@ fn a_killed_process_leaves_all_that_was_said_to_be_durable() {
         term
     };
     for rounds in [1, 2, 600, 1] {
-        let term = said(rounds);
+        let term = write_rounds(rounds);
         let killed = as_killed(dir.path());
         for _ in 0..2 {
             let again = Storage::open(killed.path()).unwrap();
@@ -297,8 +297,8 @@ fn a_store_of_layout_1_stays_one_until_the_upgrade_is_finished() {
         let read = storage.db().begin_read().unwrap();
         let meta = read.open_table(tables::META).unwrap();
         let found = tables::unseal::<u32>("layout", meta.get(tables::FORMAT).unwrap().unwrap().value()).unwrap();
-        let said = std::fs::read_to_string(dir.path().join("layout")).unwrap();
-        assert_eq!(said.trim(), found.to_string(), "and others are told");
+        let text = std::fs::read_to_string(dir.path().join("layout")).unwrap();
+        assert_eq!(text.trim(), found.to_string(), "and others are told");
         assert_eq!(storage.can_go_back(), found == 1);
         (found, meta.get(tables::CLOCK_NEAR).unwrap().is_some())
     };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use redb::{ReadableDatabase, ReadableTable};
 
-use crate::storage::change::{Change, In, ledger_key};
+use crate::storage::change::{Change, TableId, ledger_key};
 use crate::storage::read::ReadError;
 use crate::storage::tables::{seal, unseal};
 use crate::storage::{Storage, tables};
@@ -55,8 +55,8 @@ impl Storage {
                     let has_readings = document.header().body.map(|body| self.holds_body(&body)).transpose()?;
                     let is_first = firsts.values().any(|first| *first == hash);
                     if !document.is_anchor() && !is_first && !accepted.contains(&hash) && has_readings != Some(true) {
-                        changes.push(Change::remove(In::Documents, hash.as_bytes().to_vec()));
-                        changes.push(Change::remove(In::Ledger, ledger_key(&name, index.get())));
+                        changes.push(Change::remove(TableId::Documents, hash.as_bytes().to_vec()));
+                        changes.push(Change::remove(TableId::Ledger, ledger_key(&name, index.get())));
                     }
                 }
             }
@@ -66,7 +66,7 @@ impl Storage {
             }
         }
         if is_new {
-            changes.push(Change::put(In::Meta, tables::THINNED.as_bytes(), seal(&thinned)));
+            changes.push(Change::put(TableId::Meta, tables::THINNED.as_bytes(), seal(&thinned)));
         }
         Ok(changes)
     }
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn old_documents_are_thinned_to_one_a_day_and_those_of_older_versions_stay() {
+    fn old_documents_are_pruned_to_one_a_day_and_those_of_older_versions_stay() {
         let hours = 1500;
         let newest = hours - 1;
         for older in [1, 100] {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_of_a_ledger_is_a_chain() {
+    fn a_pruned_ledger_is_still_a_chain() {
         let ledger = ledger(500, 1);
         let mut anchor = None;
         for index in left(&ledger, 100) {

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::clock::Clock;
-use crate::storage::change::{Change, In, apply, encode};
+use crate::storage::change::{Change, TableId, apply, encode};
 use crate::storage::journal::Journal;
 use crate::storage::layout::COMPRESSED;
 use crate::storage::open::io_hint;
@@ -83,13 +83,13 @@ impl Storage {
             batches.into_iter().flat_map(|(_, records)| records).for_each(|record| memory.write(record));
             return Ok(());
         }
-        self.write_down(&batches).map_err(|error| WriteError {
+        self.persist(&batches).map_err(|error| WriteError {
             dir: self.dir.as_ref().map_or_else(String::new, |dir| dir.display().to_string()),
             hint: hint(&error),
         })
     }
 
-    fn write_down(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
+    fn persist(&self, batches: &[(PersistSeq, Vec<Record>)]) -> Result<(), redb::Error> {
         let writing = &mut *self.writing.lock().expect("the lock is not poisoned");
         if batches.iter().flat_map(|(_, records)| records).any(|record| *record == Record::UpgradeFinished) {
             self.finish_upgrade(writing)?;
@@ -112,7 +112,7 @@ impl Storage {
         if changes.is_empty() {
             return Ok(());
         }
-        marks.ride_along(&mut changes);
+        marks.piggyback(&mut changes);
         match journal {
             Some(journal) if journal.takes(changes.iter().map(Change::encoded_len).sum()) => {
                 journal.append(&encode(&changes))?;
@@ -138,7 +138,7 @@ impl Storage {
         mut changes: Vec<Change<'_>>,
     ) -> Result<(), redb::Error> {
         let chain = entropy::seed();
-        changes.push(Change::put(In::Meta, tables::JOURNAL.as_bytes(), seal(&chain)));
+        changes.push(Change::put(TableId::Meta, tables::JOURNAL.as_bytes(), seal(&chain)));
         self.apply(&changes, Durability::Immediate)?;
         journal.restart(chain);
         Ok(())

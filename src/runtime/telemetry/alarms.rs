@@ -19,10 +19,10 @@ pub fn text(region: &str, alarms: &Alarms, own: &RulesReport) -> String {
     let region = ("region", region.to_owned());
     for (state, name) in [(State::Waiting, "waiting"), (State::Ringing, "ringing")] {
         for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
-            let such =
+            let matching =
                 alarms.alarms.iter().filter(|it| it.state == state && it.severity.unwrap_or_default() == severity);
             let labels = vec![region.clone(), ("state", name.to_owned()), ("severity", severity.as_str().to_owned())];
-            counts.get_or_create(&labels).set(such.count() as u64);
+            counts.get_or_create(&labels).set(matching.count() as u64);
         }
     }
     for alarm in alarms.alarms.iter().filter(|alarm| alarm.state == State::Ringing) {
@@ -56,7 +56,7 @@ mod tests {
     use sensorctl_core::alarm::judge::Alarm;
 
     #[test]
-    fn a_ringing_alarm_is_counted_and_its_name_stays_text() {
+    fn a_firing_alarm_is_counted_and_its_name_is_escaped() {
         let alarm = Alarm { rule: "too \"warm\"".into(), state: State::Ringing, ..Alarm::default() };
         let text = text("main", &Alarms { alarms: vec![alarm], ..Alarms::default() }, &RulesReport::default());
         assert!(text.contains(r#"sensorctl_alarms{region="main",state="ringing",severity="warning"} 1"#), "{text}");

@@ -58,10 +58,10 @@ pub fn text(estimates: &[Estimate], active_faults: &[StandingFault]) -> String {
             consistent.get_or_create(&labels).set(i64::from(estimate.status == Status::Ok));
         }
         tolerated.get_or_create(&labels).set(estimate.tolerates as i64);
-        let of = |state: &str| [labels.clone(), vec![("state", state.to_owned())]].concat();
-        sensors.get_or_create(&of("used")).set(estimate.used as i64);
-        sensors.get_or_create(&of("rejected")).set((estimate.n - estimate.used) as i64);
-        sensors.get_or_create(&of("stale")).set(estimate.stale as i64);
+        let labels_for = |state: &str| [labels.clone(), vec![("state", state.to_owned())]].concat();
+        sensors.get_or_create(&labels_for("used")).set(estimate.used as i64);
+        sensors.get_or_create(&labels_for("rejected")).set((estimate.n - estimate.used) as i64);
+        sensors.get_or_create(&labels_for("stale")).set(estimate.stale as i64);
     }
     for StandingFault { channel, verdict } in active_faults {
         let labels = vec![("channel", channel.to_string()), ("fault", verdict.fault.as_str().to_owned())];

@@ -86,8 +86,8 @@ impl<'a> MakeWriter<'a> for Log {
         Line { log: self, is_detail: false }
     }
 
-    fn make_writer_for(&'a self, of: &Metadata<'_>) -> Line<'a> {
-        Line { log: self, is_detail: *of.level() > Level::INFO }
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> Line<'a> {
+        Line { log: self, is_detail: *metadata.level() > Level::INFO }
     }
 }
 

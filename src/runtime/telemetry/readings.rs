@@ -42,7 +42,7 @@ mod tests {
     use sensorctl_core::time::Wall;
 
     #[test]
-    fn each_reading_is_a_gauge_and_its_unit_stays_text() {
+    fn each_reading_is_a_gauge_and_its_unit_is_escaped() {
         let key = |channel: &str| Key::new(NodeId::new("gw-1").unwrap(), Channel::new(channel).unwrap());
         let at = Wall::from_millis(1_700_000_000_500);
         let warm = Reading { unit: Some("\"°C\"\n".to_owned()), ..Reading::new(21.5, at) };

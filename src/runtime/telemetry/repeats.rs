@@ -89,8 +89,8 @@ mod tests {
         let mut repeats = Repeats::default();
         let line = |time: u64| format!("{{\"timestamp\":\"{time}\",\"level\":\"WARN\",\"err\":\"a, b\"}}\n");
         (0..5).for_each(|second| drop(repeats.take(at(second), &line(second))));
-        let said = repeats.take(at(70), &line(70));
-        let lines: Vec<serde_json::Value> = said.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        let text = repeats.take(at(70), &line(70));
+        let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         assert_eq!((lines.len(), &lines[0]["repeated"], &lines[0]["err"]), (2, &2.into(), &"a, b".into()));
         assert_eq!(lines[1]["repeated"], serde_json::Value::Null);
     }

@@ -89,7 +89,7 @@ mod tests {
     use crate::task;
 
     #[tokio::test]
-    async fn frames_come_whole_however_they_are_cut_and_leave_no_large_buffer() {
+    async fn fragmented_frames_are_reassembled_and_leave_no_large_buffer() {
         let sizes = [0, 1, ROOM_MIN - 13, 7, ROOM_MIN, 300, 300, 300, 300, 2 * ROOM_MAX, 5, 5000];
         for piece in [3, 100, ROOM_MIN, 1 << 20] {
             let (mut write, read) = tokio::io::duplex(piece);

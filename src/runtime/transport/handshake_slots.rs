@@ -100,9 +100,9 @@ impl Drop for HandshakeSlot {
 
 /// The wrong tokens of the last minute, by address.
 #[derive(Default)]
-pub struct Wrong(Mutex<BTreeMap<Origin, (Instant, u32)>>);
+pub struct WrongTokens(Mutex<BTreeMap<Origin, (Instant, u32)>>);
 
-impl Wrong {
+impl WrongTokens {
     /// Takes note of a wrong token.
     pub fn count(&self, origin: Origin, now: Instant) {
         let mut seen = self.0.lock().expect("the lock is not poisoned");
@@ -127,21 +127,21 @@ mod tests {
         Origin::from(addr.parse::<IpAddr>().unwrap())
     }
 
-    async fn is_lost(place: &HandshakeSlot) -> bool {
-        tokio::select! { biased; () = place.lost() => true, () = std::future::ready(()) => false }
+    async fn is_lost(slot: &HandshakeSlot) -> bool {
+        tokio::select! { biased; () = slot.lost() => true, () = std::future::ready(()) => false }
     }
 
     #[tokio::test]
     async fn the_oldest_of_the_same_address_goes_first_and_then_the_oldest_of_all() {
-        let places = HandshakeSlots::new(3, 2);
+        let slots = HandshakeSlots::new(3, 2);
         let (a, b) = (origin("10.0.0.1"), origin("10.0.0.2"));
-        let (a1, b1, b2) = (places.take(a), places.take(b), places.take(b));
-        let b3 = places.take(b);
+        let (a1, b1, b2) = (slots.take(a), slots.take(b), slots.take(b));
+        let b3 = slots.take(b);
         assert!(!is_lost(&a1).await && is_lost(&b1).await && !is_lost(&b2).await);
-        let a2 = places.take(a);
+        let a2 = slots.take(a);
         assert!(is_lost(&a1).await && !is_lost(&b2).await);
         drop((a2, b2));
-        let _a3 = places.take(a);
+        let _a3 = slots.take(a);
         assert!(!is_lost(&b3).await, "there was room");
     }
 
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn ten_wrong_tokens_a_minute_are_too_many() {
-        let (wrong, start) = (Wrong::default(), Instant::now());
+        let (wrong, start) = (WrongTokens::default(), Instant::now());
         let (a, b) = (origin("10.0.0.1"), origin("10.0.0.2"));
         for _ in 0..WRONG_MAX {
             assert!(!wrong.is_too_many(a, start));

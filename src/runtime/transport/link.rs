@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::task;
 use crate::transport::frames::Frames;
-use crate::transport::socket::{Outlet, WriteProgress, halves};
+use crate::transport::socket::{SocketWriter, WriteProgress, halves};
 use crate::transport::{
     FRAME_TIMEOUT, HANGUP_TIMEOUT, HELLO_BYTES_MAX, HELLO_TIMEOUT, QUEUE_BYTES_MAX, Sink, WRITE_TIMEOUT, frame, tls,
 };
@@ -50,7 +50,7 @@ struct Outgoing {
 
 struct Waiting {
     /// The socket for direct writes while the queue is empty. `None` for closed and in-process links.
-    direct: Option<Arc<Outlet>>,
+    direct: Option<Arc<SocketWriter>>,
     bytes: Vec<u8>,
     /// Bytes that the writer has taken and is still writing.
     taken: usize,
@@ -259,7 +259,7 @@ async fn write_frames<S: Sink>(mut write: Writing, link: LinkId, out: &Outgoing,
 
 /// The writer's end of the connection itself.
 enum Writing {
-    Tcp(Arc<Outlet>),
+    Tcp(Arc<SocketWriter>),
     Memory(WriteHalf<DuplexStream>),
 }
 

@@ -71,13 +71,13 @@ async fn serve_memory<S: Sink>(listener: Option<MemoryListener>, sink: &Arc<S>) 
 
 async fn serve_tcp<S: Sink>(listener: Option<TcpListener>, sink: &Arc<S>) {
     let Some(listener) = listener else { return };
-    let door = Arc::new(PeerPort::new(sink.clone()));
+    let peer_port = Arc::new(PeerPort::new(sink.clone()));
     loop {
-        let room = door.room().await;
+        let permit = peer_port.permit().await;
         match listener.accept().await {
             Ok((stream, from)) => {
-                let door = door.clone();
-                task::spawn(async move { door.open(stream, from, room).await });
+                let peer_port = peer_port.clone();
+                task::spawn(async move { peer_port.open(stream, from, permit).await });
             }
             Err(error) => {
                 // Usually out of descriptors; closing connections will free some.

@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn bytes_pass_and_nobody_is_refused_as_by_a_host() {
+    async fn bytes_pass_and_an_address_without_a_listener_refuses() {
         let net = MemoryNet::default();
         assert!(net.connect(&"a".into(), None).is_none());
         let (a, b) = (Some(Hash::of(b"a")), Some(Hash::of(b"b")));
@@ -95,10 +95,10 @@ mod tests {
         let (mut near, met) = net.connect(&"a".into(), b).unwrap();
         near.write_all(b"frame").await.unwrap();
         let mut bytes = [0; 5];
-        let (mut far, come) = listener.accept().await;
+        let (mut far, peer) = listener.accept().await;
         far.read_exact(&mut bytes).await.unwrap();
         assert_eq!(&bytes, b"frame");
-        assert_eq!((met, come), (a, b), "each knows whom it has met");
+        assert_eq!((met, peer), (a, b), "each knows whom it has met");
         drop(listener);
         assert!(net.connect(&"a".into(), None).is_none(), "whoever has gone is not reached");
     }

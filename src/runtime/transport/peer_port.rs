@@ -18,7 +18,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::access::Keyring;
-use crate::transport::handshake_slots::{HandshakeSlot, HandshakeSlots, Origin, Wrong};
+use crate::transport::handshake_slots::{HandshakeSlot, HandshakeSlots, Origin, WrongTokens};
 use crate::transport::join::Request;
 use crate::transport::{HANGUP_TIMEOUT, HELLO_TIMEOUT, Sink, join, link, tls};
 use sensorctl_core::id::LinkId;
@@ -48,11 +48,11 @@ struct Keys {
     neighbours: Arc<HandshakeSlots>,
     /// Number of established links, by address.
     known: Arc<Mutex<BTreeMap<Origin, usize>>>,
-    wrong: Wrong,
+    wrong_tokens: WrongTokens,
 }
 
 /// A peer that has completed its handshake.
-enum Come {
+enum Peer {
     Member(Box<TlsStream<TcpStream>>),
     Newcomer(Box<TlsStream<TcpStream>>, Request),
 }
@@ -79,13 +79,13 @@ impl<S: Sink> PeerPort<S> {
             strangers: HandshakeSlots::new(STRANGERS.0, STRANGERS.1),
             neighbours: HandshakeSlots::new(NEIGHBOURS.0, NEIGHBOURS.1),
             known: Arc::default(),
-            wrong: Wrong::default(),
+            wrong_tokens: WrongTokens::default(),
         });
         Self { sink, links: Arc::new(Semaphore::new(ACCEPTED_MAX)), keys }
     }
 
     /// Waits until another connection may be accepted. A closed cluster accepts all, and checks their keys afterwards.
-    pub async fn room(&self) -> Option<OwnedSemaphorePermit> {
+    pub async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         if self.keys.as_ref().is_some_and(|keys| keys.keyring.is_closed()) {
             return None;
         }
@@ -93,9 +93,9 @@ impl<S: Sink> PeerPort<S> {
     }
 
     /// Identifies the peer and runs the link until it ends.
-    pub async fn open(&self, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
+    pub async fn open(&self, stream: TcpStream, from: SocketAddr, permit: Option<OwnedSemaphorePermit>) {
         let Some(keys) = &self.keys else { return link::run_tcp(stream, None, self.sink.clone()).await };
-        let is_open = room.is_some() && !keys.keyring.is_closed();
+        let is_open = permit.is_some() && !keys.keyring.is_closed();
         if is_open {
             match timeout(HELLO_TIMEOUT, speaks_tls(&stream)).await {
                 Ok(Ok(true)) => {}
@@ -109,33 +109,39 @@ impl<S: Sink> PeerPort<S> {
             }
         }
         // Boxed, or the future of every plain link would be as large as a handshake's.
-        Box::pin(self.open_by_tls(keys, stream, from, room)).await;
+        Box::pin(self.open_by_tls(keys, stream, from, permit)).await;
     }
 
-    async fn open_by_tls(&self, keys: &Keys, stream: TcpStream, from: SocketAddr, room: Option<OwnedSemaphorePermit>) {
+    async fn open_by_tls(
+        &self,
+        keys: &Keys,
+        stream: TcpStream,
+        from: SocketAddr,
+        permit: Option<OwnedSemaphorePermit>,
+    ) {
         let origin = Origin::from(from.ip());
         let slot = keys.take_slot(origin);
-        let come = tokio::select! {
-            come = timeout(HELLO_TIMEOUT, keys.greet(stream, origin)) => come,
+        let peer = tokio::select! {
+            peer = timeout(HELLO_TIMEOUT, keys.handshake(stream, origin)) => peer,
             () = slot.lost() => return self.refuse(from, "its unfinished handshake was evicted by newer connections"),
             () = self.sink.stopped() => return,
         };
         drop(slot);
-        match come {
-            Ok(Ok(Come::Member(stream))) => {
-                let room = room.or_else(|| self.links.clone().try_acquire_owned().ok());
-                let Some(_room) = room else { return self.refuse(from, "there are too many links") };
+        match peer {
+            Ok(Ok(Peer::Member(stream))) => {
+                let permit = permit.or_else(|| self.links.clone().try_acquire_owned().ok());
+                let Some(_permit) = permit else { return self.refuse(from, "there are too many links") };
                 let _known = LinkGuard::new(&keys.known, origin);
                 let (stream, session) = stream.into_inner();
                 link::run_tls(stream, session.into(), None, self.sink.clone()).await;
             }
-            Ok(Ok(Come::Newcomer(stream, request))) => {
+            Ok(Ok(Peer::Newcomer(stream, request))) => {
                 let is_valid = tokio::select! {
                     is_valid = join::answer(*stream, request, &*self.sink) => is_valid,
                     () = self.sink.stopped() => return,
                 };
                 if !is_valid {
-                    keys.wrong.count(origin, Instant::now());
+                    keys.wrong_tokens.count(origin, Instant::now());
                     self.refuse(from, "it has no valid token");
                 }
             }
@@ -156,12 +162,13 @@ impl Keys {
     }
 
     /// Performs the handshake and reads a join request, if any.
-    async fn greet(&self, stream: TcpStream, origin: Origin) -> Result<Come, HandshakeError> {
+    async fn handshake(&self, stream: TcpStream, origin: Origin) -> Result<Peer, HandshakeError> {
         if !speaks_tls(&stream).await? {
             return Err(HandshakeError::NoTls);
         }
         let hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let is_newcomer = hello.client_hello().alpn().is_some_and(|mut spoken| spoken.any(|one| one == tls::NEWCOMERS));
+        let is_newcomer =
+            hello.client_hello().alpn().is_some_and(|mut protocols| protocols.any(|one| one == tls::NEWCOMERS));
         let config = if is_newcomer { &self.newcomers } else { &self.members };
         let mut stream = match hello.into_stream(config.clone()).into_fallible().await {
             Ok(stream) => Box::new(stream),
@@ -172,13 +179,13 @@ impl Keys {
             }
         };
         if !is_newcomer {
-            return Ok(Come::Member(stream));
+            return Ok(Peer::Member(stream));
         }
-        if self.wrong.is_too_many(origin, Instant::now()) {
+        if self.wrong_tokens.is_too_many(origin, Instant::now()) {
             return Err(HandshakeError::TooManyWrongTokens);
         }
         let request = join::request(&mut stream).await?;
-        Ok(Come::Newcomer(stream, request))
+        Ok(Peer::Newcomer(stream, request))
     }
 }
 

@@ -16,13 +16,13 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 type Session = Arc<Mutex<Connection>>;
 
 /// The half that reads.
-pub struct Inlet {
+pub struct SocketReader {
     socket: OwnedReadHalf,
     session: Option<Session>,
 }
 
 /// The write half. Dropping it signals end of stream.
-pub struct Outlet {
+pub struct SocketWriter {
     socket: OwnedWriteHalf,
     session: Option<Session>,
 }
@@ -32,24 +32,24 @@ pub struct Outlet {
 pub struct WriteProgress {
     /// Number of leading bytes consumed.
     pub bytes: usize,
-    /// Some of them are encrypted but still buffered: [`Outlet::write`] sends them, even with empty input.
+    /// Some of them are encrypted but still buffered: [`SocketWriter::write`] sends them, even with empty input.
     pub rest: bool,
 }
 
 /// Divides a socket; `session` is that of its finished handshake, if there was one.
-pub fn halves(stream: TcpStream, session: Option<Connection>) -> (Inlet, Outlet) {
+pub fn halves(stream: TcpStream, session: Option<Connection>) -> (SocketReader, SocketWriter) {
     // Without it every short frame would wait for the acknowledgement of the one before.
     let _ = stream.set_nodelay(true);
     let (read, write) = stream.into_split();
     let session = session.map(|session| Arc::new(Mutex::new(session)));
-    (Inlet { socket: read, session: session.clone() }, Outlet { socket: write, session })
+    (SocketReader { socket: read, session: session.clone() }, SocketWriter { socket: write, session })
 }
 
 fn lock(session: &Session) -> MutexGuard<'_, Connection> {
     session.lock().expect("the lock is not poisoned")
 }
 
-impl Outlet {
+impl SocketWriter {
     /// Writes without blocking. With TLS, only the beginning of a long input is consumed.
     ///
     /// # Errors
@@ -123,7 +123,7 @@ impl Write for Now<'_> {
     }
 }
 
-impl AsyncRead for Inlet {
+impl AsyncRead for SocketReader {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { socket, session } = self.get_mut();
         let Some(session) = session else { return Pin::new(socket).poll_read(cx, into) };

@@ -33,38 +33,38 @@ enum SinkEvent {
 }
 
 /// A sink that records its events.
-struct Ears {
+struct RecordingSink {
     keyring: Option<Arc<Keyring>>,
-    heard: mpsc::UnboundedSender<SinkEvent>,
+    received: mpsc::UnboundedSender<SinkEvent>,
     next: AtomicU64,
     /// The join token that it accepts.
     token: OnceLock<Hash>,
 }
 
-impl Sink for Ears {
+impl Sink for RecordingSink {
     async fn up(&self, handle: LinkHandle, _: Option<Addr>, key: Option<Hash>) {
-        let _ = self.heard.send(SinkEvent::Up(handle, key));
+        let _ = self.received.send(SinkEvent::Up(handle, key));
     }
 
     async fn event(&self, event: Event) {
-        let heard = match event {
+        let received = match event {
             Event::Received { message, .. } => SinkEvent::Message(*message),
             Event::LinkDown { .. } => SinkEvent::Down,
             Event::LinkReady { .. } => SinkEvent::Ready,
             Event::DialFailed { .. } => SinkEvent::DialFailed,
             other => panic!("no link says {other:?}"),
         };
-        let _ = self.heard.send(heard);
+        let _ = self.received.send(received);
     }
 
     fn count_in(&self, _: &'static str, _: usize) {}
 
     fn reject(&self, _: LinkId, why: String, _: bool) {
-        let _ = self.heard.send(SinkEvent::Rejected(why));
+        let _ = self.received.send(SinkEvent::Rejected(why));
     }
 
     fn dialed(&self, _: &Addr, outcome: Result<(), String>) {
-        let _ = self.heard.send(SinkEvent::Dialed(outcome));
+        let _ = self.received.send(SinkEvent::Dialed(outcome));
     }
 
     fn next_link(&self) -> LinkId {
@@ -106,8 +106,8 @@ impl Sink for Ears {
 }
 
 struct Gateway {
-    ears: Arc<Ears>,
-    heard: Mutex<mpsc::UnboundedReceiver<SinkEvent>>,
+    sink: Arc<RecordingSink>,
+    received: Mutex<mpsc::UnboundedReceiver<SinkEvent>>,
     addr: Addr,
     _serving: AbortOnDropHandle<()>,
 }
@@ -138,22 +138,23 @@ impl Gateway {
     async fn start(keyring: Option<Arc<Keyring>>) -> Self {
         let listener = listen("peer", "127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap().to_string().into();
-        let (tell, heard) = mpsc::unbounded_channel();
-        let ears = Arc::new(Ears { keyring, heard: tell, next: AtomicU64::new(1), token: OnceLock::new() });
-        let serving = AbortOnDropHandle::new(task::spawn(serve(listener.into(), ears.clone())));
-        Self { ears, heard: Mutex::new(heard), addr, _serving: serving }
+        let (sender, received) = mpsc::unbounded_channel();
+        let sink =
+            Arc::new(RecordingSink { keyring, received: sender, next: AtomicU64::new(1), token: OnceLock::new() });
+        let serving = AbortOnDropHandle::new(task::spawn(serve(listener.into(), sink.clone())));
+        Self { sink, received: Mutex::new(received), addr, _serving: serving }
     }
 
     fn dial(&self, other: &Self) {
-        dial(other.addr.clone(), self.ears.clone());
+        dial(other.addr.clone(), self.sink.clone());
     }
 
     /// The next event for which `wanted` returns a value.
-    async fn hear<T>(&self, mut wanted: impl FnMut(SinkEvent) -> Option<T>) -> T {
-        let mut heard = self.heard.lock().await;
+    async fn next_event<T>(&self, mut wanted: impl FnMut(SinkEvent) -> Option<T>) -> T {
+        let mut received = self.received.lock().await;
         let wait = async {
             loop {
-                if let Some(found) = wanted(heard.recv().await.unwrap()) {
+                if let Some(found) = wanted(received.recv().await.unwrap()) {
                     return found;
                 }
             }
@@ -162,20 +163,21 @@ impl Gateway {
     }
 
     async fn up(&self) -> (LinkHandle, Option<Hash>) {
-        self.hear(|heard| if let SinkEvent::Up(handle, key) = heard { Some((handle, key)) } else { None }).await
+        self.next_event(|received| if let SinkEvent::Up(handle, key) = received { Some((handle, key)) } else { None })
+            .await
     }
 
     async fn message(&self) -> Message {
-        self.hear(|heard| if let SinkEvent::Message(message) = heard { Some(message) } else { None }).await
+        self.next_event(|received| if let SinkEvent::Message(message) = received { Some(message) } else { None }).await
     }
 
     /// The error of the next failed dial.
     async fn why(&self) -> String {
-        self.hear(|heard| if let SinkEvent::Dialed(Err(why)) = heard { Some(why) } else { None }).await
+        self.next_event(|received| if let SinkEvent::Dialed(Err(why)) = received { Some(why) } else { None }).await
     }
 
     async fn rejected(&self) -> String {
-        self.hear(|heard| if let SinkEvent::Rejected(why) = heard { Some(why) } else { None }).await
+        self.next_event(|received| if let SinkEvent::Rejected(why) = received { Some(why) } else { None }).await
     }
 }
 
@@ -203,20 +205,20 @@ async fn gateways_of_a_closed_cluster_prove_their_keys_and_frames_of_any_length_
         let sent = message(len);
         let at_once = [&to_a, &to_b].map(|link| link.send(&framed(&sent), true));
         for (gateway, mut is_out) in [&a, &b].into_iter().zip(at_once) {
-            let mut come = None;
-            let both = |heard| {
-                match heard {
+            let mut peer = None;
+            let both = |received| {
+                match received {
                     SinkEvent::Ready => is_out = true,
-                    SinkEvent::Message(message) => come = Some(message),
+                    SinkEvent::Message(message) => peer = Some(message),
                     _ => {}
                 }
-                is_out.then(|| come.take()).flatten()
+                is_out.then(|| peer.take()).flatten()
             };
-            assert!(gateway.hear(both).await == sent, "{len} bytes arrive as they were");
+            assert!(gateway.next_event(both).await == sent, "{len} bytes arrive as they were");
         }
     }
     to_a.hang_up();
-    a.hear(|heard| matches!(heard, SinkEvent::Down).then_some(())).await;
+    a.next_event(|received| matches!(received, SinkEvent::Down).then_some(())).await;
 }
 
 #[tokio::test]
@@ -232,7 +234,7 @@ async fn an_open_cluster_takes_plain_frames_and_tls() {
     // A peer that already knows that the cluster is closed.
     let ahead = keyring();
     ahead.set(Arc::new(
-        [member(ahead.key(), "gw-3"), member(open.ears.keyring().unwrap().key(), "gw-1")].into_iter().collect(),
+        [member(ahead.key(), "gw-3"), member(open.sink.keyring().unwrap().key(), "gw-1")].into_iter().collect(),
     ));
     let (key, ahead) = (ahead.key(), Gateway::start(Some(ahead)).await);
     ahead.dial(&open);
@@ -240,7 +242,7 @@ async fn an_open_cluster_takes_plain_frames_and_tls() {
 }
 
 #[tokio::test]
-async fn whoever_speaks_plainly_to_a_closed_cluster_is_told_nothing() {
+async fn a_closed_cluster_sends_nothing_to_a_plaintext_peer() {
     let [a] = closed();
     let a = Gateway::start(Some(a)).await;
     let mut stream = TcpStream::connect(&*a.addr).await.unwrap();
@@ -257,7 +259,7 @@ async fn whoever_speaks_plainly_to_a_closed_cluster_is_told_nothing() {
 }
 
 #[tokio::test]
-async fn a_dial_that_meets_the_wrong_one_says_so() {
+async fn a_dial_to_the_wrong_peer_reports_the_reason() {
     let [a, removed] = closed();
     let (plain, stranger) = (Gateway::start(None).await, Gateway::start(Some(keyring())).await);
     let a_key = a.key();
@@ -266,10 +268,10 @@ async fn a_dial_that_meets_the_wrong_one_says_so() {
     assert!(a.why().await.contains("speaks no TLS"));
     a.dial(&stranger);
     assert!(a.why().await.contains("its key is not on the roster"));
-    a.hear(|heard| matches!(heard, SinkEvent::DialFailed).then_some(())).await;
+    a.next_event(|received| matches!(received, SinkEvent::DialFailed).then_some(())).await;
 
     // A gateway that does not know yet that it was removed.
-    a.ears.keyring().unwrap().set(Arc::new([member(a_key, "gw-0")].into_iter().collect()));
+    a.sink.keyring().unwrap().set(Arc::new([member(a_key, "gw-0")].into_iter().collect()));
     removed.dial(&a);
     assert!(removed.why().await.contains("does not know the key of this one"));
     assert_eq!(a.rejected().await, "127.0.0.1 was refused: its key is not on the roster");
@@ -278,30 +280,30 @@ async fn a_dial_that_meets_the_wrong_one_says_so() {
 }
 
 #[tokio::test]
-async fn a_crowd_of_half_handshakes_keeps_no_member_out() {
+async fn many_unfinished_handshakes_do_not_block_members() {
     let [a, b, c] = closed();
     let (a, b, c) = (Gateway::start(Some(a)).await, Gateway::start(Some(b)).await, Gateway::start(Some(c)).await);
     b.dial(&a);
     let (link, _) = b.up().await;
     a.up().await;
     // All of loopback belongs to this machine: strangers come from other addresses than members.
-    let mut crowd = Vec::new();
+    let mut connections = Vec::new();
     for n in 0..200 {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(SocketAddr::from(([127, 0, 1 + n / 20, 1], 0))).unwrap();
         let mut stream = socket.connect(a.addr.parse().unwrap()).await.unwrap();
         stream.write_all(&[tls::HANDSHAKE, 3, 1, 0, 200, 1]).await.unwrap();
-        crowd.push(stream);
+        connections.push(stream);
     }
     assert!(a.rejected().await.contains("evicted by newer connections"));
     c.dial(&a);
-    assert!(a.up().await.1 == Some(c.ears.keyring().unwrap().key()));
+    assert!(a.up().await.1 == Some(c.sink.keyring().unwrap().key()));
     link.send(&framed(&message(5)), false);
     assert!(a.message().await == message(5), "links that stand go on");
 }
 
 #[tokio::test]
-async fn whoever_does_not_finish_a_handshake_is_hung_up_on() {
+async fn an_unfinished_handshake_is_disconnected() {
     let [a] = closed();
     let a = Gateway::start(Some(a)).await;
     let mut slow = TcpStream::connect(&*a.addr).await.unwrap();
@@ -311,7 +313,7 @@ async fn whoever_does_not_finish_a_handshake_is_hung_up_on() {
 }
 
 #[tokio::test]
-async fn a_newcomer_says_its_secret_only_to_the_gateway_that_its_token_names() {
+async fn a_joining_gateway_sends_its_secret_only_to_the_token_issuer() {
     let [a, b] = closed();
     let key = a.key();
     let stranger = Gateway::start(Some(b)).await;
@@ -320,14 +322,14 @@ async fn a_newcomer_says_its_secret_only_to_the_gateway_that_its_token_names() {
     let identity = Identity::in_memory();
 
     let error = join(&token(&[&stranger.addr]), None, None, &identity).await.unwrap_err().to_string();
-    let told = format!("{} is not the gateway this token names; no secret was sent to it", stranger.addr);
-    assert!(error.starts_with(&told), "{error}");
+    let expected = format!("{} is not the gateway this token names; no secret was sent to it", stranger.addr);
+    assert!(error.starts_with(&expected), "{error}");
     let error = join(&token(&[&gone]), None, None, &identity).await.unwrap_err().to_string();
     assert!(error.contains(&gone) && error.contains("refused"), "{error}");
 
     let a = Gateway::start(Some(a)).await;
     let valid = token(&[&gone, &stranger.addr, &a.addr]);
-    a.ears.token.set(valid.id()).unwrap();
+    a.sink.token.set(valid.id()).unwrap();
     let (welcome, through, local) = join(&valid, Some(name("gw-7")), None, &identity).await.unwrap();
     assert_eq!((welcome.roster, through), (vec![member(identity.key(), "gw-7")], a.addr.clone()));
     assert!(local.ip().is_loopback());

@@ -39,11 +39,11 @@ pub const NEWCOMERS: &[u8] = b"sensorctl-join";
 pub const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an older version: check the address";
 
 /// Decides whether a key is accepted.
-type Judge = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
+type KeyFilter = Box<dyn Fn(&Hash) -> bool + Send + Sync>;
 
 /// Accepts any key that passes the predicate, if the peer proves possession.
 struct Verifier {
-    verifier: Judge,
+    verifier: KeyFilter,
     provider: Arc<CryptoProvider>,
 }
 
@@ -53,9 +53,9 @@ pub fn key_of(session: &CommonState) -> Option<Hash> {
 }
 
 /// Server configuration for `protocol` and the accepted keys.
-pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerConfig> {
+pub fn server(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<ServerConfig> {
     let provider = provider();
-    let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
+    let verifier = Arc::new(Verifier { verifier: accepts_key, provider: provider.clone() });
     let config = ServerConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
     let config = config.expect("the provider knows TLS 1.3").with_client_cert_verifier(verifier);
     let mut config =
@@ -69,9 +69,9 @@ pub fn server(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ServerC
 }
 
 /// Client configuration for `protocol` and the accepted keys.
-fn client(identity: &Identity, protocol: &[u8], judge: Judge) -> Arc<ClientConfig> {
+fn client(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<ClientConfig> {
     let provider = provider();
-    let verifier = Arc::new(Verifier { verifier: judge, provider: provider.clone() });
+    let verifier = Arc::new(Verifier { verifier: accepts_key, provider: provider.clone() });
     let config = ClientConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
     let config = config.expect("the provider knows TLS 1.3").dangerous().with_custom_certificate_verifier(verifier);
     let mut config =
@@ -90,7 +90,7 @@ pub async fn call(
     stream: TcpStream,
     identity: &Identity,
     protocol: &[u8],
-    verifier: Judge,
+    verifier: KeyFilter,
 ) -> io::Result<client::TlsStream<TcpStream>> {
     // Unused: raw keys have no names.
     let name = ServerName::try_from("sensorctl").expect("the name is valid");
@@ -98,7 +98,7 @@ pub async fn call(
 }
 
 /// Accepts the keys on the roster, or any key while there is no roster.
-pub fn members(keyring: &Arc<Keyring>) -> Judge {
+pub fn members(keyring: &Arc<Keyring>) -> KeyFilter {
     let keyring = keyring.clone();
     Box::new(move |key| {
         let roster = keyring.roster();

@@ -25,7 +25,7 @@ const UNTIL: f64 = 22.0;
 /// An excursion must be notified if it is longer than this: the delay of the rule, and two evaluations.
 const NOTIFIED_FROM: Duration = Duration::from_secs(3);
 /// It is warm for this long, and then cold, in microseconds.
-const TURN_US: u64 = 8_000_000;
+const HALF_PERIOD_US: u64 = 8_000_000;
 /// Mean time until a message is sent, and until its gateway knows that it was, in microseconds.
 const SENDING_US: f64 = 100_000.0;
 /// Every region has a leader again after this time, in microseconds.
@@ -56,12 +56,12 @@ pub(super) fn params(id: &NodeId) -> AlarmParams {
 
 impl Cluster {
     /// The current value of a gateway's watched sensor; `None` for other channels and in scenarios without alarms.
-    pub(super) fn warmth(&mut self, m: usize, channel: &Channel) -> Option<f64> {
+    pub(super) fn watched_value(&mut self, m: usize, channel: &Channel) -> Option<f64> {
         if !self.plan.scenario.alarms || channel.as_str() != WATCHED {
             return None;
         }
         let now = self.queue.now();
-        let is_warm = (now + m as u64 * TURN_US / 3) / TURN_US % 2 == 1;
+        let is_warm = (now + m as u64 * HALF_PERIOD_US / 3) / HALF_PERIOD_US % 2 == 1;
         let value = if is_warm { 30.0 } else { 20.0 } + now as f64 / 1e12;
         let member = &self.members[m];
         // The rule applies from when the gateway's region has agreed on it.
@@ -164,7 +164,7 @@ impl Cluster {
             .oracles
             .alarms
             .untold()
-            .or_else(|| self.misjudged())
+            .or_else(|| self.wrong_alarm_state())
             .or_else(|| self.missed())
             .or_else(|| self.behind());
         let nothing = || (self.oracles.alarms.rang() == 0).then(|| "no alarm has ever fired".to_owned());
@@ -188,13 +188,13 @@ impl Cluster {
             .map(|node| format!("{} lacks rules {newest}", node.params().node))
     }
 
-    fn misjudged(&self) -> Option<String> {
+    fn wrong_alarm_state(&self) -> Option<String> {
         let running = self.members.iter().filter_map(|member| member.node.as_ref());
-        running.filter(|node| node.is_leader()).find_map(|leader| self.misjudged_by(leader))
+        running.filter(|node| node.is_leader()).find_map(|leader| self.wrong_alarm_state_at(leader))
     }
 
     /// What is wrong with the alarms of a leader's region.
-    fn misjudged_by(&self, leader: &Node) -> Option<String> {
+    fn wrong_alarm_state_at(&self, leader: &Node) -> Option<String> {
         let agreed = leader.group()?.committed()?.header().alarms.as_deref().cloned().unwrap_or_default();
         let region = &leader.params().region;
         if let Some(lost) = agreed.alarms.iter().find(|alarm| alarm.is_on() && alarm.about.gateway.is_some()) {

@@ -16,7 +16,7 @@ use sensorctl_core::view::Liveness;
 
 /// For this long after a process has started, others may still say that the gateway is dead: they mean the process
 /// before.
-const NEWS_TRAVEL_US: u64 = 1_000_000;
+const DISSEMINATION_US: u64 = 1_000_000;
 /// After a longer pause it is no mistake to call a gateway dead.
 const PAUSE_TOLERATED_US: u64 = 1_000_000;
 
@@ -51,7 +51,7 @@ impl Cluster {
 
     /// True if `other` runs and considers `victim` alive or suspect, so that it must detect the victim's death. It
     /// cannot if it does not know the victim, or has not yet learned of its return from an earlier death.
-    fn is_to_see_dead(&self, other: usize, victim: usize) -> bool {
+    fn must_detect_death(&self, other: usize, victim: usize) -> bool {
         let name = &self.members[victim].id;
         let knows = |node: &Node| matches!(node.liveness_of(name), Some(Liveness::Alive | Liveness::Suspect));
         other != victim && self.members[other].node.as_ref().is_some_and(knows)
@@ -68,7 +68,7 @@ impl Cluster {
         self.members[m].unseen.clear();
         if self.counts_death_at(self.queue.now()) {
             let others: BTreeSet<usize> =
-                (0..self.members.len()).filter(|other| self.is_to_see_dead(*other, m)).collect();
+                (0..self.members.len()).filter(|other| self.must_detect_death(*other, m)).collect();
             self.oracles.spread.deaths_expected += others.len() as u64;
             self.members[m].unseen = others;
         }
@@ -172,7 +172,7 @@ impl Cluster {
             if self.members[m].unseen.remove(&by) {
                 self.oracles.spread.deaths_us.push(after);
             }
-        } else if victim.paused_until < now + PAUSE_TOLERATED_US && victim.born + NEWS_TRAVEL_US < now {
+        } else if victim.paused_until < now + PAUSE_TOLERATED_US && victim.born + DISSEMINATION_US < now {
             self.oracles.spread.false_deaths += 1;
         }
     }

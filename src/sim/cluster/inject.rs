@@ -90,9 +90,9 @@ impl Cluster {
             Fault::Ring => {
                 let mut order: Vec<usize> = (0..n).collect();
                 rng.shuffle(&mut order);
-                let mut place = vec![0; n];
-                order.iter().enumerate().for_each(|(i, member)| place[*member] = i);
-                let next = |a: usize, b: usize| (place[a] + 1) % n == place[b] || (place[b] + 1) % n == place[a];
+                let mut sides = vec![0; n];
+                order.iter().enumerate().for_each(|(i, member)| sides[*member] = i);
+                let next = |a: usize, b: usize| (sides[a] + 1) % n == sides[b] || (sides[b] + 1) % n == sides[a];
                 let span = seconds(rng, 0.5, 6.0);
                 self.block(pairs(n, |a, b| !next(a, b)), span)
             }
@@ -166,7 +166,7 @@ impl Cluster {
                 true
             }
             Fault::MadSource => {
-                self.members[m].mad_until = now + seconds(rng, 0.2, 2.0);
+                self.members[m].babbles_until = now + seconds(rng, 0.2, 2.0);
                 true
             }
             Fault::Join => self.join_one(rng),
@@ -192,7 +192,7 @@ impl Cluster {
             Fault::Restart => self.want_restart(m),
             Fault::RemoveVoter => self.remove_one(m),
             Fault::Expel => self.expel_one(m, rng),
-            Fault::Mutiny => self.mutiny(rng),
+            Fault::Mutiny => self.forge_from_outpost(rng),
             Fault::Close => self.close_or_open(m),
             Fault::Stranger => self.send_stranger(m, rng),
             Fault::Forget => self.forget_one(m, rng),
@@ -212,14 +212,14 @@ impl Cluster {
                 let region = self.group_of(m);
                 let side = (0..n).map(|_| rng.chance(0.5)).collect::<Vec<_>>();
                 let outside = rng.chance(0.5);
-                let place: Vec<u8> =
+                let sides: Vec<u8> =
                     (0..n).map(|i| if self.group_of(i) != region { 2 } else { u8::from(side[i]) }).collect();
                 // The halves (0 and 1) never reach each other. In some runs half 0 does not reach the other regions (2)
                 // either.
                 let cut =
                     |a: u8, b: u8| (a.min(b) == 0 && a.max(b) == 1) || (outside && a.min(b) == 0 && a.max(b) == 2);
                 let span = seconds(rng, 0.5, 8.0);
-                self.block(pairs(n, |a, b| cut(place[a], place[b])), span)
+                self.block(pairs(n, |a, b| cut(sides[a], sides[b])), span)
             }
             Fault::RegionLoss => {
                 let region = self.group_of(m);
@@ -368,7 +368,7 @@ impl Cluster {
     }
 
     /// A gateway has left gracefully. It returns some time later.
-    pub(super) fn left(&mut self, m: usize) {
+    pub(super) fn on_left(&mut self, m: usize) {
         let away = if self.plan.scenario.week { self.time_away(m) } else { 500_000 + exponential(&mut self.rng, 3e6) };
         self.queue.after(away, SimEvent::Start { member: m });
     }
@@ -393,14 +393,14 @@ impl Cluster {
     pub(super) fn may_lose(&self, m: usize) -> bool {
         let group = self.group_of(m);
         let from = self.oracles.ledger.newest(&group).map_or(Index(0), |at| at.index);
-        let going = &self.members[m].voter;
+        let departing = &self.members[m].voter;
         let mut known = self.oracles.quorums.documents_from(&group, from).peekable();
         // The same holds for the top, which needs a majority of the regions, each with a majority of its voters.
         let from = self.oracles.ledger.newest(&GroupId::Top).map_or(Index(0), |at| at.index);
         let mut global = self.oracles.quorums.documents_from(&GroupId::Top, from);
         let top_stays = self.plan.scenario.regions == 1
             || global.all(|document| {
-                let stays = |voter: &Voter| voter != going && !self.lost.contains(voter);
+                let stays = |voter: &Voter| voter != departing && !self.lost.contains(voter);
                 document.voters_in(&GroupId::Top).is_none_or(|voters| {
                     voters.regions().values().all(|all| 2 * all.iter().filter(|v| stays(v)).count() > all.len())
                 })
@@ -411,7 +411,7 @@ impl Cluster {
             && known.all(|document| {
                 document.voters_in(&group).is_none_or(|voters| {
                     !voters.iter().any(|voter| self.lost.contains(voter))
-                        && is_quorum(&voters, |voter| voter != going)
+                        && is_quorum(&voters, |voter| voter != departing)
                         && voters.len() > 2
                 })
             })

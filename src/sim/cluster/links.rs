@@ -103,12 +103,12 @@ impl Cluster {
                 self.oracles.spread.traffic.add(self.members[m].party(), self.members[to].party(), self.frame.len());
             }
         }
-        let message = if self.plan.codec { self.through_the_wire(message) } else { message };
+        let message = if self.plan.codec { self.codec_round_trip(message) } else { message };
         self.net.send(&mut self.queue, m, link, message, notify);
     }
 
     /// Encodes a message, decodes it again, and checks that it is still the same.
-    fn through_the_wire(&mut self, message: Message) -> Message {
+    fn codec_round_trip(&mut self, message: Message) -> Message {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         match Message::decode(&bytes) {

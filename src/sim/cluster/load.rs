@@ -57,16 +57,16 @@ impl Cluster {
         let waiting = self.members[m].node.as_ref().map_or(0, |node| node.waiting() as u64);
         self.oracles.spread.waiting_max = self.oracles.spread.waiting_max.max(waiting);
         let at = self.queue.now();
-        let mad = self.members[m].mad_until > at;
-        let period = self.plan.scenario.load.period_ms as f64 * if mad { 20.0 } else { 1000.0 };
+        let is_babbling = self.members[m].babbles_until > at;
+        let period = self.plan.scenario.load.period_ms as f64 * if is_babbling { 20.0 } else { 1000.0 };
         let wait = exponential(&mut self.rng, period);
         self.queue.after(wait, SimEvent::Sense { member: m });
         let wall = self.members[m].clock.now(at).wall;
         let mut readings = Vec::new();
         for channel in self.members[m].channels.clone() {
             if self.rng.chance(0.6) {
-                let value = if mad { 1e300 * (self.rng.unit() - 0.5) } else { 20.0 + self.rng.unit() };
-                let value = self.warmth(m, &channel).unwrap_or(value);
+                let value = if is_babbling { 1e300 * (self.rng.unit() - 0.5) } else { 20.0 + self.rng.unit() };
+                let value = self.watched_value(m, &channel).unwrap_or(value);
                 readings.push((channel, Reading::new(value, wall)));
             }
         }
@@ -160,7 +160,7 @@ impl Cluster {
     pub(super) fn on_reply(&mut self, m: usize, request: RequestId, reply: Reply) {
         let id = request.0;
         self.answered += 1;
-        let Some(reply) = self.on_door(id, reply) else { return };
+        let Some(reply) = self.on_join_reply(id, reply) else { return };
         let operation = self.operations.remove(&id);
         match reply {
             Reply::Put { stamps } => {

@@ -139,7 +139,7 @@ impl Cluster {
             next_link: 0,
             dials_fail_until: 0,
             lingers_until: 0,
-            mad_until: 0,
+            babbles_until: 0,
             channels,
             died: 0,
             born: 0,
@@ -223,7 +223,7 @@ impl Cluster {
             // (C11).
             self.lose_disk(m);
         }
-        if self.must_enter(m) {
+        if self.must_join(m) {
             return;
         }
         let origin = self.rng.below(1 << 40) as u64;
@@ -317,7 +317,7 @@ impl Cluster {
         match why {
             StopReason::Left => {
                 self.crash(m, true);
-                self.left(m);
+                self.on_left(m);
             }
             StopReason::Clone(why) => {
                 let stopped = Err(format!("{} stops itself: {why}", self.members[m].id));

@@ -2,7 +2,7 @@
 //! asks for, and lets the oracles check the result.
 //!
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
-//! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`equal`] (what
+//! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`convergence`] (what
 //! must hold in the end), [`processor`] and [`phases`] (the parts of a run). [`week`] runs a fleet for days.
 
 mod forging;
@@ -18,8 +18,8 @@ mod alarms;
 mod turns;
 mod queries;
 mod recovery;
-mod entering;
-mod equal;
+mod admission;
+mod convergence;
 mod phases;
 mod processor;
 mod week;
@@ -118,7 +118,7 @@ impl Cluster {
         let mut reported_at = 0;
         while self.violation.is_none() && self.phase != Phase::Done {
             let Some(event) = self.queue.pop() else { break };
-            self.happen(event);
+            self.handle_event(event);
             if self.steps >= reported_at + PROGRESS_EVERY {
                 reported_at = self.steps;
                 on_progress(Progress { virtual_us: self.queue.now(), steps: self.steps, phase: self.phase.as_str() });
@@ -184,7 +184,7 @@ impl Cluster {
         }
     }
 
-    fn happen(&mut self, event: SimEvent) {
+    fn handle_event(&mut self, event: SimEvent) {
         let Some(event) = self.wait_for_processor(event) else { return };
         if let Some(member) = self.target(&event)
             && self.members[member].paused_until > self.queue.now()
@@ -193,7 +193,7 @@ impl Cluster {
             return self.queue.at(until, event);
         }
         match event {
-            SimEvent::Served(event) => self.happen(*event),
+            SimEvent::Served(event) => self.handle_event(*event),
             SimEvent::Start { member } => self.start(member),
             SimEvent::SetUp { member } => self.set_up(member),
             SimEvent::Wake { member, life, at } => self.on_wake(member, life, at),
@@ -355,10 +355,10 @@ impl Cluster {
                 self.queue.at(due, SimEvent::SumUp { member: m, life: member.life, now });
             }
             Effect::Compute { work } => {
-                let takes = self.computing_us(&work);
+                let duration_us = self.computing_us(&work);
                 let incarnation = self.members[m].life;
                 let done = Box::new(work.run());
-                self.queue.after(takes, SimEvent::Computed { member: m, life: incarnation, done });
+                self.queue.after(duration_us, SimEvent::Computed { member: m, life: incarnation, done });
             }
             Effect::Query { message } => self.on_query(m, *message),
             Effect::Tell { letter } => self.send_notification(m, letter),

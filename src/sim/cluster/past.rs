@@ -141,12 +141,12 @@ impl Cluster {
         let stored: Vec<Times> = (0..self.members.len()).map(|m| self.stored_by(m)).collect();
         let is_flat = !self.is_hierarchical();
         let lacking = self.oracles.history.lacking(&stored, HOLDERS.min(self.region_size_min()));
-        let lacking = lacking.or_else(|| self.unhosted(&stored));
+        let lacking = lacking.or_else(|| self.unreplicated_metered_reading(&stored));
         let at_home = |(member, stored): (&Gateway, &Times)| self.oracles.history.lacking_at(&member.id, stored);
         let lacking = lacking.or_else(|| self.members.iter().zip(&stored).find_map(at_home));
         let undelivered = || self.oracles.history.undelivered(&self.target.has).map(|why| ("delivered", why));
         lacking
-            .or_else(|| if is_flat { self.unequal_chain() } else { None })
+            .or_else(|| if is_flat { self.diverging_chain() } else { None })
             .map(|why| ("history", why))
             .or_else(undelivered)
     }
@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     /// A reading of a metered region's only gateway that no gateway of another region keeps (M6).
-    fn unhosted(&self, stored: &[Times]) -> Option<String> {
+    fn unreplicated_metered_reading(&self, stored: &[Times]) -> Option<String> {
         let all = || self.members.iter().zip(stored);
         let hub: Times =
             all().filter(|(member, _)| !member.params.uplink.metered).flat_map(|(_, stored)| stored.clone()).collect();
@@ -167,7 +167,7 @@ impl Cluster {
         })
     }
 
-    fn unequal_chain(&self) -> Option<String> {
+    fn diverging_chain(&self) -> Option<String> {
         let mut chains: BTreeMap<&Voter, Vec<(u64, usize)>> = BTreeMap::new();
         for (m, member) in self.members.iter().enumerate() {
             for (chain, head) in member.node.as_ref().and_then(|node| Some(node.history()?.heads()))? {
@@ -176,9 +176,10 @@ impl Cluster {
         }
         chains.into_iter().find_map(|(chain, stored)| {
             let newest = stored.iter().map(|(number, _)| *number).max()?;
-            let whole: Vec<usize> = stored.iter().filter(|(number, _)| *number == newest).map(|(_, m)| *m).collect();
-            let is_home = whole.iter().any(|m| self.members[*m].id == chain.node);
-            let is_fine = is_home && whole.len() >= HOLDERS.min(self.members.len());
+            let up_to_date: Vec<usize> =
+                stored.iter().filter(|(number, _)| *number == newest).map(|(_, m)| *m).collect();
+            let is_home = up_to_date.iter().any(|m| self.members[*m].id == chain.node);
+            let is_fine = is_home && up_to_date.len() >= HOLDERS.min(self.members.len());
             (!is_fine).then(|| {
                 let all = stored.iter().map(|(number, m)| format!("{} up to {number}", self.members[*m].id));
                 format!("the chain of {chain:?} is held by {}", all.collect::<Vec<_>>().join(", "))

@@ -52,7 +52,7 @@ impl Cluster {
                 }
             }
             Phase::Healed => match self
-                .unequal()
+                .divergence()
                 .map(|why| ("equal", why))
                 .or_else(|| self.unlike_rosters().map(|why| ("access", why)))
                 .or_else(|| self.history_violation())
@@ -201,12 +201,12 @@ impl Cluster {
     /// would not help then, and the search for one would never end.
     fn is_outvoted(&self) -> bool {
         let healthy = |voter: &Voter| self.goal.healthy.iter().any(|m| self.members[*m].voter == *voter);
-        let there = |voter: &Voter| self.members.iter().any(|member| member.voter == *voter);
+        let present = |voter: &Voter| self.members.iter().any(|member| member.voter == *voter);
         self.goal.committed_before.iter().map(|(group, _)| group).any(|group| {
             let from = self.newest_index(group).unwrap_or(Index(0));
             let known = self.oracles.quorums.documents_from(group, from);
             let mut voters = known.filter_map(|document| document.voters_in(group));
-            voters.any(|voters| !is_quorum(&voters, healthy) && is_quorum(&voters, there))
+            voters.any(|voters| !is_quorum(&voters, healthy) && is_quorum(&voters, present))
         })
     }
 
@@ -222,7 +222,7 @@ impl Cluster {
     /// Draws random members of a group that are a quorum, whichever of the known documents is in force. Before there is
     /// a document, that is all members.
     fn draw_quorum(&mut self, group: &GroupId) -> Vec<usize> {
-        let mut there: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == *group).collect();
+        let mut present: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == *group).collect();
         let from = self.newest_index(group).unwrap_or(Index(0));
         let mut voters: Vec<_> =
             self.oracles.quorums.documents_from(group, from).filter_map(|document| document.voters_in(group)).collect();
@@ -233,11 +233,11 @@ impl Cluster {
             voters.extend(global.filter_map(|document| document.voters_in(group)));
         }
         if voters.is_empty() {
-            return there;
+            return present;
         }
-        self.rng.shuffle(&mut there);
+        self.rng.shuffle(&mut present);
         let mut quorum: Vec<usize> = Vec::new();
-        for m in there {
+        for m in present {
             let has = |voter: &Voter| quorum.iter().any(|q| self.members[*q].voter == *voter);
             if voters.iter().all(|voters| is_quorum(voters, has)) {
                 break;

@@ -138,7 +138,7 @@ pub(super) struct Gateway {
     /// Until then the port of the process that died last accepts connections, and drops them.
     pub lingers_until: u64,
     /// Until then the gateway's sensors report nonsense, and far too often.
-    pub mad_until: u64,
+    pub babbles_until: u64,
     pub channels: Vec<Channel>,
     /// When the last process ended, in microseconds.
     pub died: u64,

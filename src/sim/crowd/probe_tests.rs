@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::tests::{plan, taught};
+use super::tests::{plan, warmed_up};
 use super::*;
 use sensorctl_core::message::probe::Arrival;
 use sensorctl_core::system;
@@ -16,14 +16,14 @@ const INTERVAL_US: u64 = 100_000;
 
 fn crowd(jitter: f64, loss: f64) -> ScaleSim {
     let flat = plan(NODES);
-    taught(Plan { regions: 3, degree: 4, links: Links { jitter, loss, ..flat.links }, ..flat })
+    warmed_up(Plan { regions: 3, degree: 4, links: Links { jitter, loss, ..flat.links }, ..flat })
 }
 
 /// Sends probes. Returns each arrival with the true time until the gateway held that probe or a newer one.
-fn measure(crowd: &mut ScaleSim) -> Vec<(Arrival, u64)> {
+fn measure(sim: &mut ScaleSim) -> Vec<(Arrival, u64)> {
     let changes = Rc::new(RefCell::new(Vec::new()));
     let noted = Rc::clone(&changes);
-    crowd.look_on(Box::new(move |now, node, seen| {
+    sim.look_on(Box::new(move |now, node, seen| {
         if let Activity::Changed(key, entry) = seen
             && key.channel.as_str() == system::PROBE
         {
@@ -32,19 +32,19 @@ fn measure(crowd: &mut ScaleSim) -> Vec<(Arrival, u64)> {
     }));
     for probe in 0..PROBES {
         let command = Command::Probe { timeout: Duration::from_secs(5), awaited: (0..NODES).map(name).collect() };
-        crowd.ask(WRITER, RequestId(probe), command);
-        crowd.run_until(crowd.now() + INTERVAL_US);
+        sim.ask(WRITER, RequestId(probe), command);
+        sim.run_until(sim.now() + INTERVAL_US);
     }
-    crowd.run_until(crowd.now() + 2_000_000);
+    sim.run_until(sim.now() + 2_000_000);
     let changes = changes.take();
     let written: Vec<_> = changes.iter().filter(|(node, ..)| *node == WRITER).collect();
     let mut all = Vec::new();
-    for (request, reply) in crowd.take_replies() {
+    for (request, reply) in sim.take_replies() {
         let Reply::Probed { arrivals } = reply else { panic!("{reply:?}") };
         let (_, stamp, began) = written[request.0 as usize];
         for arrival in arrivals {
-            let held = changes.iter().find(|(node, held, _)| name(*node) == arrival.node && held >= stamp);
-            all.push((arrival, held.expect("only gateways that hold it answer").2 - began));
+            let received = changes.iter().find(|(node, received, _)| name(*node) == arrival.node && received >= stamp);
+            all.push((arrival, received.expect("only gateways that hold it answer").2 - began));
         }
     }
     assert_eq!(all.len(), NODES * PROBES as usize, "every gateway answers every probe");
@@ -53,13 +53,13 @@ fn measure(crowd: &mut ScaleSim) -> Vec<(Arrival, u64)> {
 
 #[test]
 fn on_links_that_are_equal_both_ways_probes_measure_the_true_times() {
-    let mut crowd = crowd(0.0, 0.0);
-    let measured = measure(&mut crowd);
+    let mut sim = crowd(0.0, 0.0);
+    let measured = measure(&mut sim);
     assert!(measured.iter().any(|(arrival, truth)| *truth > 15_000 && arrival.from != Some(name(WRITER))));
     for (arrival, truth) in &measured {
         assert_eq!(arrival.after_us, *truth, "{arrival:?}");
     }
-    let answers = crowd.take_traffic()["PROBE_ANSWER"].0;
+    let answers = sim.take_traffic()["PROBE_ANSWER"].0;
     assert!(answers <= 2 * measured.len() as u64, "{answers} messages for {} arrivals", measured.len());
 }
 
@@ -74,15 +74,15 @@ fn with_jitter_and_loss_the_true_times_are_within_the_error_bound() {
 
 #[test]
 fn a_probe_takes_as_long_as_a_reading_and_nothing_is_sent_afterwards() {
-    let mut crowd = crowd(0.0, 0.0);
-    let measured = measure(&mut crowd);
-    crowd.take_traffic();
-    let due = crowd.now() + 1000;
-    crowd.write_at(due, WRITER, Reading::new(1.0, ScaleSim::wall_at(due)));
-    crowd.run_until(due + 5_000_000);
-    for (node, held) in crowd.take_held().iter().enumerate() {
+    let mut sim = crowd(0.0, 0.0);
+    let measured = measure(&mut sim);
+    sim.take_traffic();
+    let due = sim.now() + 1000;
+    sim.write_at(due, WRITER, Reading::new(1.0, ScaleSim::wall_at(due)));
+    sim.run_until(due + 5_000_000);
+    for (node, received) in sim.take_held().iter().enumerate() {
         let mut probes = measured.iter().filter(|(arrival, _)| arrival.node == name(node));
-        assert!(probes.any(|(arrival, _)| arrival.after_us == held[0].2 - due), "n{node}: {held:?}");
+        assert!(probes.any(|(arrival, _)| arrival.after_us == received[0].2 - due), "n{node}: {received:?}");
     }
-    assert!(!crowd.take_traffic().contains_key("PROBE_ANSWER"));
+    assert!(!sim.take_traffic().contains_key("PROBE_ANSWER"));
 }

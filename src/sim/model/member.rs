@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::model::registry::{Payload, Prints, Registry};
+use crate::model::registry::{Fingerprints, Payload, Registry};
 use sensorctl_core::consensus::{Contents, Documents, Fact, Group, Member as Candidate, Snapshot};
 use sensorctl_core::cx::Cx;
 use sensorctl_core::effect::Effect;
@@ -52,7 +52,7 @@ enum Machine {
 #[derive(Clone)]
 pub struct ModelNode {
     /// Number of the gateway.
-    pub place: u8,
+    pub node_index: u8,
     machine: Machine,
     /// What the gateway still has after a crash.
     pub durable: HardState,
@@ -148,7 +148,7 @@ impl ModelNode {
                 Machine::Top { hierarchy, lead: Lead { leads: false, term: Term(1) } }
             }
         };
-        Self { place: index, machine, durable, unsynced: Vec::new(), writes, at: Mono::ZERO }
+        Self { node_index: index, machine, durable, unsynced: Vec::new(), writes, at: Mono::ZERO }
     }
 
     /// True if the gateway leads its region, and so may campaign (H1).
@@ -169,7 +169,7 @@ impl ModelNode {
     /// Forgets everything that the gateway was relaying.
     pub fn settle(&mut self, registry: &Registry) {
         if let Machine::Top { hierarchy, .. } = &mut self.machine {
-            **hierarchy = Hierarchy::around(registry.region_of(self.place), hierarchy.group().clone());
+            **hierarchy = Hierarchy::around(registry.region_of(self.node_index), hierarchy.group().clone());
         }
     }
 
@@ -183,18 +183,18 @@ impl ModelNode {
     }
 
     /// Fingerprints of everything that decides what the gateway will do.
-    pub fn prints(&self, registry: &Registry) -> Prints {
+    pub fn fingerprints(&self, registry: &Registry) -> Fingerprints {
         let mut encoder = registry.encoder();
         self.group().encode_state(&self.writes, &mut encoder);
         encoder.hard(&self.durable);
         self.unsynced.iter().for_each(|(_, hard)| encoder.hard(hard));
-        registry.prints(&encoder.tokens, &encoder.unordered)
+        registry.fingerprints(&encoder.tokens, &encoder.unordered)
     }
 
     /// True if this message can still change anything in the gateway, now or after a crash. The search drops all other
     /// messages, so that fewer states differ. Answers to outdated messages count as lost. A voter that is behind learns
     /// of newer terms from the messages of their leaders.
-    pub fn minds(&self, payload: &Payload) -> bool {
+    pub fn is_affected_by(&self, payload: &Payload) -> bool {
         let hard = self.group().hard();
         let durable = &self.durable;
         let message = match payload {
@@ -225,8 +225,8 @@ impl ModelNode {
     }
 
     /// The gateway receives something that was sent to it.
-    pub fn hear(&self, registry: &mut Registry, parcel: u32) -> StepResult {
-        match &registry.parcels[parcel as usize].payload {
+    pub fn receive(&self, registry: &mut Registry, packet: u32) -> StepResult {
+        match &registry.packets[packet as usize].payload {
             Payload::Message(message) => {
                 let message = message.clone();
                 self.act(registry, None, |machine, cx, known| machine.group_mut(cx).on_message(cx, known, &message))
@@ -234,12 +234,12 @@ impl ModelNode {
             Payload::Relayed { asker, message } => {
                 let asker = *asker;
                 let message = message.clone();
-                self.hear_relayed(registry, asker, message)
+                self.receive_relayed(registry, asker, message)
             }
             Payload::Answer { via, message } => {
                 let via = registry.voters[*via as usize].clone();
                 let asker = self.group().me().node.clone();
-                let answer = answer_of(registry, self.place, asker, vec![message.clone().into()]);
+                let answer = answer_of(registry, self.node_index, asker, vec![message.clone().into()]);
                 self.act(registry, None, |machine, cx, known| {
                     let Machine::Top { hierarchy, lead } = machine else { return };
                     let answers = hierarchy.on_relay_answer(cx.now.mono, &via, answer);
@@ -260,12 +260,13 @@ impl ModelNode {
 
     /// Receives a request from another region through a relay. The first two gateways of a region relay it themselves;
     /// the others get it through the first. The production relay code decides what to forward.
-    fn hear_relayed(&self, registry: &mut Registry, asker: u8, message: AgreementMessage) -> StepResult {
-        let all = registry.neighbours(self.place).map(|index| registry.voters[index as usize].node.clone()).collect();
+    fn receive_relayed(&self, registry: &mut Registry, asker: u8, message: AgreementMessage) -> StepResult {
+        let all =
+            registry.neighbours(self.node_index).map(|index| registry.voters[index as usize].node.clone()).collect();
         let asker = registry.voters[asker as usize].clone();
         let question = Relay { asker: asker.node.clone(), seq: SEQ, to: all, message: message.into() };
-        let via = relay_of(registry, self.place);
-        let (from, question) = if via == self.place {
+        let via = relay_of(registry, self.node_index);
+        let (from, question) = if via == self.node_index {
             (asker, question)
         } else {
             let mut relay = relay_at(registry, via);
@@ -353,7 +354,7 @@ impl ModelNode {
     /// before that, even if they are gone now.
     pub fn remove(&self, registry: &mut Registry, voter: u8) -> StepResult {
         let unwanted = BTreeSet::from([registry.voters[voter as usize].node.clone()]);
-        let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.place as usize);
+        let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.node_index as usize);
         let answers: Vec<HeartbeatAck> = others.map(|(_, voter)| self.answer(registry, voter, None)).collect();
         let snapshot = self.snapshot();
         self.act(registry, None, |machine, cx, known| {
@@ -423,14 +424,14 @@ impl ModelNode {
     fn act(
         &self,
         registry: &mut Registry,
-        come: Option<Hash>,
+        arrived: Option<Hash>,
         act: impl FnOnce(&mut Machine, &mut Cx<'_>, &mut KnownDocuments<'_>),
     ) -> StepResult {
         let mut next = self.clone();
         let mut rng = Rng::new(1);
         let mut fx = Vec::new();
         let group = next.group();
-        let own = [Some(group.accepted().hash()), group.committed().map(Document::hash), come];
+        let own = [Some(group.accepted().hash()), group.committed().map(Document::hash), arrived];
         let now = at(next.at + STEP);
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut next.writes, fx: &mut fx };
         let mut known = KnownDocuments { registry, stored: own.into_iter().flatten().collect() };
@@ -458,7 +459,7 @@ impl ModelNode {
                 _ => {}
             }
         }
-        let sent = facts.into_iter().flat_map(|fact| route(registry, next.place, fact)).collect();
+        let sent = facts.into_iter().flat_map(|fact| route(registry, next.node_index, fact)).collect();
         StepResult { member: next, sent, claims }
     }
 }
@@ -477,19 +478,19 @@ fn addressed(fact: Fact) -> Vec<hierarchy::Fact> {
 fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> {
     match fact {
         hierarchy::Fact::Send { to, message: Message::Agreement(message) } => {
-            let to = registry.place(&to).zip(modelled(message));
-            to.map(|(to, message)| registry.parcel(to, Payload::Message(message))).into_iter().collect()
+            let to = registry.node_index(&to).zip(modelled(message));
+            to.map(|(to, message)| registry.packet(to, Payload::Message(message))).into_iter().collect()
         }
         hierarchy::Fact::Send { message: Message::Relay(RelayMessage::Relay(relay)), .. } => {
             ask(registry, index, &relay)
         }
         hierarchy::Fact::Send { to, message: Message::Relay(RelayMessage::RelayAnswer(answer)) } => {
-            let Some(asker) = registry.place(&answer.asker) else { return Vec::new() };
+            let Some(asker) = registry.node_index(&answer.asker) else { return Vec::new() };
             let answers =
-                if to == answer.asker { answer.answers } else { brought_back(registry, index, &to, asker, answer) };
+                if to == answer.asker { answer.answers } else { relayed_answer(registry, index, &to, asker, answer) };
             let messages = answers.iter().filter_map(|carried| modelled(carried.in_agreement()?.clone()));
             let via = relay_of(registry, index);
-            messages.map(|message| registry.parcel(asker, Payload::Answer { via, message })).collect()
+            messages.map(|message| registry.packet(asker, Payload::Answer { via, message })).collect()
         }
         hierarchy::Fact::Send {
             message:
@@ -505,8 +506,8 @@ fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> 
             ..
         } => Vec::new(),
         hierarchy::Fact::Group(Fact::Fetch { hash, from, .. }) => {
-            let from = registry.place(&from);
-            from.map(|from| registry.parcel(index, Payload::Content { from, hash })).into_iter().collect()
+            let from = registry.node_index(&from);
+            from.map(|from| registry.packet(index, Payload::Content { from, hash })).into_iter().collect()
         }
         hierarchy::Fact::Group(_) => Vec::new(),
     }
@@ -520,9 +521,9 @@ fn ask(registry: &mut Registry, index: u8, relay: &Relay) -> Vec<u32> {
     }
     let message = relay.message.in_agreement().cloned().and_then(modelled);
     let Some(message) = message else { return Vec::new() };
-    let to: Vec<u8> = relay.to.iter().filter_map(|to| registry.place(to)).collect();
-    let asker = registry.place(&relay.asker).unwrap_or(index);
-    to.into_iter().map(|to| registry.parcel(to, Payload::Relayed { asker, message: message.clone() })).collect()
+    let to: Vec<u8> = relay.to.iter().filter_map(|to| registry.node_index(to)).collect();
+    let asker = registry.node_index(&relay.asker).unwrap_or(index);
+    to.into_iter().map(|to| registry.packet(to, Payload::Relayed { asker, message: message.clone() })).collect()
 }
 
 /// The message as the model keeps it; `None` if the model leaves it out. Answers to heartbeats are left out, and so are
@@ -562,10 +563,10 @@ fn facts_of(relay: &mut Hierarchy) -> Vec<hierarchy::Fact> {
 
 /// What a relay returns after a voter has responded. It forwards the request, collects responses, and returns those it
 /// has.
-fn brought_back(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answer: RelayAnswer) -> Vec<Carried> {
+fn relayed_answer(registry: &Registry, voter: u8, relay: &NodeId, asker: u8, answer: RelayAnswer) -> Vec<Carried> {
     let voter = &registry.voters[voter as usize];
     let asker = &registry.voters[asker as usize];
-    let via = registry.place(relay).expect("the relay takes part");
+    let via = registry.node_index(relay).expect("the relay takes part");
     let mut relay = relay_at(registry, via);
     let beat = Heartbeat {
         group: registry.group.clone(),

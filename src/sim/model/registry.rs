@@ -11,14 +11,14 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::AgreementMessage;
 
 /// Fingerprints of one thing, one for each renaming of the gateways.
-pub type Prints = Box<[u128]>;
+pub type Fingerprints = Box<[u128]>;
 
 /// Something that was sent to a gateway.
-pub struct Parcel {
+pub struct Packet {
     /// Number of the receiver.
     pub to: u8,
     pub payload: Payload,
-    pub prints: Prints,
+    pub fingerprints: Fingerprints,
 }
 
 /// What was sent.
@@ -43,15 +43,15 @@ pub struct Registry {
     regions: usize,
     voters_each: usize,
     /// Everything that was ever sent.
-    pub parcels: Vec<Parcel>,
+    pub packets: Vec<Packet>,
     /// All renamings. Each one gives the new number of every gateway.
     renamings: Vec<Vec<u8>>,
     /// The index of each document in `contents`.
     documents: BTreeMap<Hash, u32>,
     /// Every document with its fingerprints. Other code refers to a document by its index here.
     contents: Vec<(Document, Vec<u64>)>,
-    /// The index in `parcels` of each fingerprint.
-    parcel_numbers: BTreeMap<u128, u32>,
+    /// The index in `packets` of each fingerprint.
+    packet_numbers: BTreeMap<u128, u32>,
 }
 
 impl Registry {
@@ -68,11 +68,11 @@ impl Registry {
             group,
             regions,
             voters_each: voters,
-            parcels: Vec::new(),
+            packets: Vec::new(),
             renamings,
             documents: BTreeMap::new(),
             contents: Vec::new(),
-            parcel_numbers: BTreeMap::new(),
+            packet_numbers: BTreeMap::new(),
         }
     }
 
@@ -82,7 +82,7 @@ impl Registry {
     }
 
     /// Number of a gateway, if it takes part.
-    pub fn place(&self, node: &NodeId) -> Option<u8> {
+    pub fn node_index(&self, node: &NodeId) -> Option<u8> {
         self.voters.iter().position(|voter| voter.node == *node).map(|index| index as u8)
     }
 
@@ -127,19 +127,19 @@ impl Registry {
             return;
         }
         let header = document.header();
-        let all = header.voters.iter().filter_map(|voter| self.place(&voter.node));
+        let all = header.voters.iter().filter_map(|voter| self.node_index(&voter.node));
         let voters = all.fold(0, |all, index| all | 1 << index);
         let parent = header.parent.and_then(|parent| self.documents.get(&parent)).copied();
         let tokens = [
             Token::Number(header.index.get()),
             Token::Number(header.taken_at.time.bits()),
-            self.place(&header.proposer).map_or(Token::Number(0), Token::Node),
+            self.node_index(&header.proposer).map_or(Token::Number(0), Token::Node),
             parent.map_or(Token::Number(0), Token::Document),
             Token::Nodes(voters),
         ];
-        let prints = (0..self.renamings()).map(|renaming| self.print(&tokens, renaming) as u64).collect();
+        let fingerprints = (0..self.renamings()).map(|renaming| self.fingerprint(&tokens, renaming) as u64).collect();
         self.documents.insert(document.hash(), self.contents.len() as u32);
-        self.contents.push((document.clone(), prints));
+        self.contents.push((document.clone(), fingerprints));
     }
 
     /// An empty description of a state.
@@ -148,15 +148,15 @@ impl Registry {
     }
 
     /// Fingerprints of a described state under every renaming.
-    pub fn prints(&self, tokens: &[Token], unordered: &[Vec<Token>]) -> Prints {
-        let print = |renaming: usize| {
-            let items = unordered.iter().map(|item| self.print(item, renaming).rotate_left(64));
-            items.fold(self.print(tokens, renaming), u128::wrapping_add)
+    pub fn fingerprints(&self, tokens: &[Token], unordered: &[Vec<Token>]) -> Fingerprints {
+        let fingerprint = |renaming: usize| {
+            let items = unordered.iter().map(|item| self.fingerprint(item, renaming).rotate_left(64));
+            items.fold(self.fingerprint(tokens, renaming), u128::wrapping_add)
         };
-        (0..self.renamings()).map(print).collect()
+        (0..self.renamings()).map(fingerprint).collect()
     }
 
-    fn print(&self, tokens: &[Token], renaming: usize) -> u128 {
+    fn fingerprint(&self, tokens: &[Token], renaming: usize) -> u128 {
         let names = &self.renamings[renaming];
         let mut bytes = Vec::with_capacity(9 * tokens.len());
         for token in tokens {
@@ -180,7 +180,7 @@ impl Registry {
     }
 
     /// Number of something that is sent.
-    pub fn parcel(&mut self, to: u8, payload: Payload) -> u32 {
+    pub fn packet(&mut self, to: u8, payload: Payload) -> u32 {
         let mut encoder = self.encoder();
         match &payload {
             // The message is the same, whichever gateway relays it.
@@ -199,10 +199,10 @@ impl Registry {
             }
         }
         tokens.push(Token::Node(to));
-        let prints = self.prints(&tokens, &[]);
-        *self.parcel_numbers.entry(prints[0]).or_insert_with(|| {
-            self.parcels.push(Parcel { to, payload, prints });
-            self.parcels.len() as u32 - 1
+        let fingerprints = self.fingerprints(&tokens, &[]);
+        *self.packet_numbers.entry(fingerprints[0]).or_insert_with(|| {
+            self.packets.push(Packet { to, payload, fingerprints });
+            self.packets.len() as u32 - 1
         })
     }
 
@@ -218,7 +218,7 @@ impl Registry {
 
 impl Names for Registry {
     fn node(&self, node: &NodeId) -> u8 {
-        self.place(node).unwrap_or(63)
+        self.node_index(node).unwrap_or(63)
     }
 
     fn document(&self, hash: &Hash) -> u32 {

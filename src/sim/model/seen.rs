@@ -13,24 +13,24 @@ impl Seen {
     }
 
     /// Adds a fingerprint. Returns false if it was there already.
-    pub fn insert(&mut self, print: u128) -> bool {
+    pub fn insert(&mut self, fingerprint: u128) -> bool {
         if 4 * self.len >= 3 * self.slots.len() {
             self.grow();
         }
         // Zero means free, so the fingerprint 0 counts as 1.
-        let print = print.max(1);
-        let slot = self.slot_of(print);
+        let fingerprint = fingerprint.max(1);
+        let slot = self.slot_of(fingerprint);
         let new = self.slots[slot] == 0;
-        self.slots[slot] = print;
+        self.slots[slot] = fingerprint;
         self.len += usize::from(new);
         new
     }
 
     /// The slot of a fingerprint, or the free slot for it.
-    fn slot_of(&self, print: u128) -> usize {
+    fn slot_of(&self, fingerprint: u128) -> usize {
         let mask = self.slots.len() - 1;
-        let mut slot = print as usize & mask;
-        while self.slots[slot] != 0 && self.slots[slot] != print {
+        let mut slot = fingerprint as usize & mask;
+        while self.slots[slot] != 0 && self.slots[slot] != fingerprint {
             slot = (slot + 1) & mask;
         }
         slot
@@ -39,9 +39,9 @@ impl Seen {
     fn grow(&mut self) {
         let double = vec![0; 2 * self.slots.len()];
         let old = std::mem::replace(&mut self.slots, double);
-        for print in old.into_iter().filter(|print| *print != 0) {
-            let slot = self.slot_of(print);
-            self.slots[slot] = print;
+        for fingerprint in old.into_iter().filter(|fingerprint| *fingerprint != 0) {
+            let slot = self.slot_of(fingerprint);
+            self.slots[slot] = fingerprint;
         }
     }
 }
@@ -52,7 +52,7 @@ mod tests {
     use sensorctl_core::rng::Rng;
 
     #[test]
-    fn what_was_seen_is_known_and_what_was_not_is_new() {
+    fn insert_reports_whether_a_fingerprint_is_new() {
         let (mut seen, mut rng, mut other) = (Seen::new(), Rng::new(1), Rng::new(1));
         let draw = |rng: &mut Rng| u128::from(rng.bits()) << 64 | u128::from(rng.bits());
         assert!((0..50_000).all(|_| seen.insert(draw(&mut rng))), "through several doublings");

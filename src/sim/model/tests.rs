@@ -29,18 +29,18 @@ fn walked(bounds: &Bounds, what: &[&str]) -> ModelReport {
 }
 
 #[test]
-fn one_term_and_one_checkpoint_are_walked_to_the_end() {
+fn one_term_and_one_checkpoint_are_explored_exhaustively() {
     let report = walked(&small(), &["elections", "commits"]);
     assert_eq!(walk(&small(), &mut |_| ()), report, "the same walk twice");
 }
 
 #[test]
-fn crashes_that_take_open_writes_are_walked_to_the_end() {
+fn crashes_that_take_open_writes_are_explored_exhaustively() {
     walked(&Bounds { crashes: 1, late_writes: 1, checkpoints: 0, ..small() }, &["crashes", "elections", "raised"]);
 }
 
 #[test]
-fn voters_that_come_and_voters_that_go_are_walked_to_the_end() {
+fn voters_that_come_and_voters_that_go_are_explored_exhaustively() {
     walked(&Bounds { additions: 1, ..small() }, &["additions", "commits"]);
     walked(&Bounds { removals: 1, ..small() }, &["removals", "commits"]);
 }
@@ -60,7 +60,7 @@ fn top() -> Bounds {
 }
 
 #[test]
-fn three_regions_of_one_and_their_relays_are_walked_to_the_end() {
+fn three_regions_of_one_and_their_relays_are_explored_exhaustively() {
     walked(&Bounds { voters: 1, checkpoints: 1, ..top() }, &["elections", "commits"]);
     walked(&Bounds { voters: 1, terms: 2, crashes: 1, ..top() }, &["elections", "commits", "crashes"]);
 }
@@ -75,7 +75,7 @@ fn regions_of_three_change_their_leaders_in_the_middle_of_a_vote() {
 }
 
 #[test]
-fn what_the_model_does_not_know_it_refuses() {
+fn unsupported_bounds_are_refused() {
     assert_eq!(top().check(), Ok(()));
     assert_eq!(Bounds { voters: 4, ..top() }.check(), Err(BoundsError::Voters(4)));
     assert_eq!(Bounds { removals: 1, ..top() }.check(), Err(BoundsError::Changes));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::model::member::{Claim, ModelNode, StepResult};
-use crate::model::registry::{Payload, Prints, Registry};
+use crate::model::registry::{Fingerprints, Payload, Registry};
 use crate::model::seen::Seen;
 use crate::model::{Bounds, ModelReport};
 use crate::oracles::is_quorum;
@@ -48,7 +48,7 @@ struct History {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Step {
-    Hear(u32),
+    Receive(u32),
     TimeOut,
     Propose,
     Remove(u8),
@@ -85,16 +85,16 @@ pub fn walk(bounds: &Bounds, on_progress: &mut dyn FnMut(&ModelReport)) -> Model
     let first = walk.first();
     walk.run(first, on_progress);
     walk.report.members = walk.members.len() as u64;
-    walk.report.messages = walk.registry.parcels.len() as u64;
+    walk.report.messages = walk.registry.packets.len() as u64;
     walk.report
 }
 
 struct Walk<'a> {
     bounds: &'a Bounds,
     registry: Registry,
-    members: Vec<(ModelNode, Prints)>,
+    members: Vec<(ModelNode, Fingerprints)>,
     member_numbers: BTreeMap<u128, u32>,
-    histories: Vec<(History, Prints)>,
+    histories: Vec<(History, Fingerprints)>,
     history_numbers: BTreeMap<u128, u32>,
     /// For each state of a gateway, the results of its steps.
     outcomes: Vec<BTreeMap<u32, Rc<[Outcome]>>>,
@@ -156,7 +156,7 @@ impl<'a> Walk<'a> {
                         stack.push((next, Some(Rc::new(link)), depth + 1));
                     }) {
                         let last = Link { index, step, late, before: path.clone() };
-                        self.report.violation = Some((broken, self.in_words(Some(&Rc::new(last)))));
+                        self.report.violation = Some((broken, self.describe_path(Some(&Rc::new(last)))));
                         return;
                     }
                 }
@@ -217,8 +217,8 @@ impl<'a> Walk<'a> {
                 _ => {}
             }
         }
-        let received = state.sent.iter().filter(|sent| self.registry.parcels[**sent as usize].to == index);
-        steps.extend(received.map(|sent| Step::Hear(*sent)));
+        let received = state.sent.iter().filter(|sent| self.registry.packets[**sent as usize].to == index);
+        steps.extend(received.map(|sent| Step::Receive(*sent)));
         steps
     }
 
@@ -226,7 +226,7 @@ impl<'a> Walk<'a> {
     fn voter_of_epoch(&self, state: &State) -> Option<u8> {
         let (_, first) =
             self.histories[state.history as usize].0.committed.iter().find(|(index, _)| index.epoch() > 0)?;
-        self.registry.place(&self.registry.document(first).header().proposer)
+        self.registry.node_index(&self.registry.document(first).header().proposer)
     }
 
     /// Takes a step, checks it, and gives every new state to `found`.
@@ -260,15 +260,15 @@ impl<'a> Walk<'a> {
             if spent.late_writes > self.bounds.late_writes {
                 continue;
             }
-            let news = outcome.sent.iter().filter(|sent| state.sent.binary_search(sent).is_err());
-            let news: Vec<u32> = news.copied().collect();
-            let silent = news.is_empty() && outcome.claims.is_empty();
+            let newly_sent = outcome.sent.iter().filter(|sent| state.sent.binary_search(sent).is_err());
+            let newly_sent: Vec<u32> = newly_sent.copied().collect();
+            let silent = newly_sent.is_empty() && outcome.claims.is_empty();
             if silent && outcome.member == number && spent == state.spent {
                 continue;
             }
             let mut next = State { spent, ..state.clone() };
             next.members[index as usize] = outcome.member;
-            for sent in news {
+            for sent in newly_sent {
                 self.check_sent(&next, index, sent).map_err(|broken| (broken, outcome.late))?;
                 if let Err(at) = next.sent.binary_search(&sent) {
                     next.sent.insert(at, sent);
@@ -278,7 +278,7 @@ impl<'a> Walk<'a> {
             for claim in &outcome.claims {
                 self.check_claim(&mut next, index, claim).map_err(|broken| (broken, outcome.late))?;
             }
-            if self.seen.insert(self.print(&next)) {
+            if self.seen.insert(self.fingerprint(&next)) {
                 self.report.states += 1;
                 self.note(step, &outcome.claims, spent.additions > state.spent.additions);
                 found(next, outcome.late);
@@ -290,9 +290,9 @@ impl<'a> Walk<'a> {
     /// Drops the messages that cannot change their receivers any more.
     fn forget(&self, state: &mut State) {
         state.sent.retain(|sent| {
-            let parcel = &self.registry.parcels[*sent as usize];
-            let number = state.members[parcel.to as usize];
-            self.members[number as usize].0.minds(&parcel.payload)
+            let packet = &self.registry.packets[*sent as usize];
+            let number = state.members[packet.to as usize];
+            self.members[number as usize].0.is_affected_by(&packet.payload)
         });
     }
 
@@ -320,7 +320,7 @@ impl<'a> Walk<'a> {
     /// Results of a step of a gateway. Computed once, then remembered.
     fn remembered(&mut self, number: u32, step: Step) -> Rc<[Outcome]> {
         let code = match step {
-            Step::Hear(parcel) => 32 + parcel,
+            Step::Receive(packet) => 32 + packet,
             Step::TimeOut => 0,
             Step::Propose => 1,
             Step::Sync => 2,
@@ -337,7 +337,7 @@ impl<'a> Walk<'a> {
         let member = &self.members[number as usize].0;
         let registry = &mut self.registry;
         let result = match step {
-            Step::Hear(parcel) => member.hear(registry, parcel),
+            Step::Receive(packet) => member.receive(registry, packet),
             Step::TimeOut => member.time_out(registry),
             Step::Propose => member.propose(registry),
             Step::Remove(voter) => member.remove(registry, voter),
@@ -346,7 +346,7 @@ impl<'a> Walk<'a> {
             Step::LeadRegion => member.lead_region(registry, true),
             Step::LoseRegion => member.lead_region(registry, false),
             Step::Crash => {
-                let member = ModelNode::recover(registry, member.place, member.durable.clone());
+                let member = ModelNode::recover(registry, member.node_index, member.durable.clone());
                 StepResult { member, sent: Vec::new(), claims: Vec::new() }
             }
             Step::Add => unreachable!("the result depends on other gateways too"),
@@ -364,8 +364,9 @@ impl<'a> Walk<'a> {
     fn add(&mut self, state: &State, index: u8) -> (StepResult, bool) {
         let leader = &self.members[state.members[index as usize] as usize].0;
         let others = state.members.iter().map(|number| &self.members[*number as usize].0);
-        let follow = others.filter(|other| other.place != index && other.durable.term == leader.durable.term);
-        let answers: Vec<(u8, Option<Position>)> = follow.map(|other| (other.place, other.durable.committed)).collect();
+        let follow = others.filter(|other| other.node_index != index && other.durable.term == leader.durable.term);
+        let answers: Vec<(u8, Option<Position>)> =
+            follow.map(|other| (other.node_index, other.durable.committed)).collect();
         let newcomer = state.members.len() as u8 - 1;
         leader.add(&mut self.registry, newcomer, &answers)
     }
@@ -390,35 +391,35 @@ impl<'a> Walk<'a> {
 
     fn number_member(&mut self, mut member: ModelNode) -> u32 {
         member.settle(&self.registry);
-        let prints = member.prints(&self.registry);
-        *self.member_numbers.entry(prints[0]).or_insert_with(|| {
-            self.members.push((member, prints));
+        let fingerprints = member.fingerprints(&self.registry);
+        *self.member_numbers.entry(fingerprints[0]).or_insert_with(|| {
+            self.members.push((member, fingerprints));
             self.outcomes.push(BTreeMap::new());
             self.members.len() as u32 - 1
         })
     }
 
     fn number_history(&mut self, history: History) -> u32 {
-        let prints = self.registry.prints(&self.registry.past(&history.committed, &history.leaders), &[]);
-        *self.history_numbers.entry(prints[0]).or_insert_with(|| {
-            self.histories.push((history, prints));
+        let fingerprints = self.registry.fingerprints(&self.registry.past(&history.committed, &history.leaders), &[]);
+        *self.history_numbers.entry(fingerprints[0]).or_insert_with(|| {
+            self.histories.push((history, fingerprints));
             self.histories.len() as u32 - 1
         })
     }
 
     /// The smallest fingerprint of a state under all renamings. It is a sum, so the order of gateways and messages does
     /// not matter.
-    fn print(&self, state: &State) -> u128 {
+    fn fingerprint(&self, state: &State) -> u128 {
         let spent = state.spent;
         let few = [spent.crashes, spent.late_writes, spent.additions, spent.removals, spent.region_leaders, 0, 0, 0];
         let spent = u128::from(u64::from_le_bytes(few));
-        let print = |renaming: usize| {
+        let fingerprint = |renaming: usize| {
             let members = state.members.iter().map(|number| self.members[*number as usize].1[renaming]);
-            let sent = state.sent.iter().map(|sent| self.registry.parcels[*sent as usize].prints[renaming]);
+            let sent = state.sent.iter().map(|sent| self.registry.packets[*sent as usize].fingerprints[renaming]);
             let history = self.histories[state.history as usize].1[renaming];
             members.chain(sent).fold(history, u128::wrapping_add)
         };
-        let least = (0..self.registry.renamings()).map(print).min().expect("the identity renaming exists");
+        let least = (0..self.registry.renamings()).map(fingerprint).min().expect("the identity renaming exists");
         least.wrapping_add(spent.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835))
     }
 
@@ -433,38 +434,41 @@ impl<'a> Walk<'a> {
     /// Checks something that was sent. C1, C2 and C4: votes and acknowledgements are durable before they are sent, and
     /// a voter votes once per term. H1 and H3: only a region leader asks at the top, and a relay does not change what a
     /// voter says.
-    fn check_sent(&self, state: &State, place: u8, sent: u32) -> Result<(), Broken> {
-        let parcel = &self.registry.parcels[sent as usize];
-        let durable = self.durable(state, place);
-        let Some(message) = message_in(&parcel.payload) else { return Ok(()) };
-        if !message.is_said_by(&self.registry.voters[place as usize]) {
-            return Err(format!("a relay changes an answer of n{place} to {message:?}"));
+    fn check_sent(&self, state: &State, node_index: u8, sent: u32) -> Result<(), Broken> {
+        let packet = &self.registry.packets[sent as usize];
+        let durable = self.durable(state, node_index);
+        let Some(message) = message_in(&packet.payload) else { return Ok(()) };
+        if !message.is_said_by(&self.registry.voters[node_index as usize]) {
+            return Err(format!("a relay changes an answer of n{node_index} to {message:?}"));
         }
-        let asks = matches!(
+        let is_request = matches!(
             message,
             AgreementMessage::Heartbeat(_)
                 | AgreementMessage::ElectionRequest(_)
                 | AgreementMessage::CheckpointPropose(_)
         );
-        if asks && !self.member(state, place).leads() {
-            return Err(format!("n{place} does not lead its region, and sends {message:?}"));
+        if is_request && !self.member(state, node_index).leads() {
+            return Err(format!("n{node_index} does not lead its region, and sends {message:?}"));
         }
         match message {
             AgreementMessage::ElectionVote(vote) if vote.granted && !vote.pre => {
-                let candidate = &self.registry.voters[parcel.to as usize];
+                let candidate = &self.registry.voters[packet.to as usize];
                 let voted = durable.voted_for.as_ref() == Some(candidate) && durable.term == vote.term;
                 if !voted && durable.term <= vote.term {
-                    return Err(format!("n{place} grants term {} to n{} before it is durable", vote.term, parcel.to));
+                    return Err(format!(
+                        "n{node_index} grants term {} to n{} before it is durable",
+                        vote.term, packet.to
+                    ));
                 }
-                let other = state.sent.iter().map(|sent| &self.registry.parcels[*sent as usize]).find(|other| {
+                let other = state.sent.iter().map(|sent| &self.registry.packets[*sent as usize]).find(|other| {
                     let same = |other: &ElectionVote| other.voter == vote.voter && other.term == vote.term;
                     let grants = |m: &ElectionVote| m.granted && !m.pre && same(m);
                     matches!(message_in(&other.payload), Some(AgreementMessage::ElectionVote(m)) if grants(m))
-                        && other.to != parcel.to
+                        && other.to != packet.to
                 });
                 match other {
                     Some(other) => {
-                        Err(format!("n{place} votes for n{} and n{} in term {}", other.to, parcel.to, vote.term))
+                        Err(format!("n{node_index} votes for n{} and n{} in term {}", other.to, packet.to, vote.term))
                     }
                     None => Ok(()),
                 }
@@ -472,7 +476,7 @@ impl<'a> Walk<'a> {
             AgreementMessage::CheckpointAck(CheckpointAck { accepted: true, term, index, .. })
                 if durable.accepted.pair() < (*term, *index) =>
             {
-                Err(format!("n{place} acknowledges {index} of term {term} before it is durable"))
+                Err(format!("n{node_index} acknowledges {index} of term {term} before it is durable"))
             }
             _ => Ok(()),
         }
@@ -484,7 +488,7 @@ impl<'a> Walk<'a> {
         let voters = member.group().accepted().voters_in(&self.registry.group).expect("a document of this group");
         let me = &self.registry.voters[index as usize];
         let voted = |voter: &Voter| {
-            let durable = self.durable(state, self.registry.place(&voter.node).expect("every voter takes part"));
+            let durable = self.durable(state, self.registry.node_index(&voter.node).expect("every voter takes part"));
             durable.term > term || (durable.term == term && durable.voted_for.as_ref() == Some(me))
         };
         match is_quorum(&voters, voted) {
@@ -499,20 +503,20 @@ impl<'a> Walk<'a> {
 
     /// Checks a claim. There is one leader per term and one document per index, each document follows the one before,
     /// and a committed document is durable on a quorum.
-    fn check_claim(&mut self, state: &mut State, place: u8, claim: &Claim) -> Result<(), Broken> {
+    fn check_claim(&mut self, state: &mut State, node_index: u8, claim: &Claim) -> Result<(), Broken> {
         if let Claim::Leads(term) = claim {
-            self.check_leader(state, place, *term)?;
+            self.check_leader(state, node_index, *term)?;
         }
         let mut history = self.histories[state.history as usize].0.clone();
         match claim {
             Claim::Raised => return Ok(()),
             Claim::Leads(term) => match history.leaders.iter().find(|(known, _)| known == term) {
-                Some((_, first)) if *first != place => {
-                    return Err(format!("n{first} and n{place} lead in term {term}"));
+                Some((_, first)) if *first != node_index => {
+                    return Err(format!("n{first} and n{node_index} lead in term {term}"));
                 }
                 Some(_) => return Ok(()),
                 None => {
-                    history.leaders.push((*term, place));
+                    history.leaders.push((*term, node_index));
                     history.leaders.sort_unstable();
                 }
             },
@@ -544,8 +548,8 @@ impl<'a> Walk<'a> {
                 }
                 let voters = document.voters_in(&self.registry.group).expect("a document of this group");
                 let holds = |voter: &Voter| {
-                    let place = self.registry.place(&voter.node).expect("every voter takes part");
-                    self.durable(state, place).accepted.pair() >= (*term, position.index)
+                    let node_index = self.registry.node_index(&voter.node).expect("every voter takes part");
+                    self.durable(state, node_index).accepted.pair() >= (*term, position.index)
                 };
                 let is_by_top = position.index.epoch() > 0 && position.index == position.index.epoch_start();
                 if !is_by_top && !is_quorum(&voters, holds) {
@@ -559,12 +563,12 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    fn in_words(&self, path: Option<&Rc<Link>>) -> Vec<String> {
+    fn describe_path(&self, path: Option<&Rc<Link>>) -> Vec<String> {
         let mut steps = Vec::new();
         let mut at = path;
         while let Some(link) = at {
             let what = match link.step {
-                Step::Hear(parcel) => match &self.registry.parcels[parcel as usize].payload {
+                Step::Receive(packet) => match &self.registry.packets[packet as usize].payload {
                     Payload::Message(message) => format!("receives {message:?}"),
                     Payload::Relayed { message, .. } => format!("receives through a relay {message:?}"),
                     Payload::Answer { via, message } => format!("receives through n{via} the answer {message:?}"),

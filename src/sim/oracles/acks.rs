@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_that_promises_too_much_is_seen() {
+    fn an_acknowledgement_that_promises_too_much_is_detected() {
         let (mut store, mut merges) = (Store::default(), Merges::default());
         assert_eq!(acked(Ack::Memory, &store, &merges, false), Ok(()));
         for ack in [Ack::Disk, Ack::Peers(1), Ack::Checkpoint] {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_write_that_is_lost_is_seen() {
+    fn a_durable_write_that_is_lost_is_detected() {
         let mut store = Store::default();
         store.own.insert(key().channel, KeyedEntry::new(&key(), &entry(5)));
         let mut acks = Acks::default();

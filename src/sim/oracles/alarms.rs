@@ -54,10 +54,10 @@ impl Alarms {
         };
         for alarm in &alarms.alarms {
             let Some(number) = alarm.number.map(|number| (region.clone(), number)) else { continue };
-            let meant = (alarm.rule.clone(), alarm.about.clone());
-            let known = self.named.entry(number.clone()).or_insert_with(|| meant.clone());
-            if *known != meant {
-                return Err(format!("alarm {number:?} was {known:?}, and is {meant:?} in document {index}"));
+            let identity = (alarm.rule.clone(), alarm.about.clone());
+            let known = self.named.entry(number.clone()).or_insert_with(|| identity.clone());
+            if *known != identity {
+                return Err(format!("alarm {number:?} was {known:?}, and is {identity:?} in document {index}"));
             }
             for (to, delivery) in &alarm.told {
                 let done = self.done.entry((number.clone(), to.clone())).or_insert((index, delivery.news));
@@ -134,7 +134,7 @@ mod tests {
     use sensorctl_core::ledger::document::Header;
     use sensorctl_core::time::Wall;
 
-    fn alarm(rule: &str, told: u64) -> Alarm {
+    fn alarm(rule: &str, notified: u64) -> Alarm {
         Alarm {
             rule: rule.into(),
             about: About::default(),
@@ -147,7 +147,7 @@ mod tests {
             seen: None,
             news: 1,
             news_at: None,
-            told: BTreeMap::from([("duty".into(), Delivery { news: told, ..Delivery::default() })]),
+            told: BTreeMap::from([("duty".into(), Delivery { news: notified, ..Delivery::default() })]),
             ..Alarm::default()
         }
     }
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_with_two_meanings_and_a_forgotten_message_are_seen() {
+    fn a_number_with_two_meanings_and_a_forgotten_message_are_detected() {
         let mut alarms = Alarms::default();
         assert_eq!(alarms.committed(&saying(1, alarm("warm", 1))), Ok(()));
         assert!(alarms.committed(&saying(2, alarm("cold", 1))).unwrap_err().contains("7) was"));
@@ -167,13 +167,13 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_twice_or_never_is_seen() {
+    fn a_message_that_comes_twice_or_never_is_detected() {
         let mut alarms = Alarms::default();
         assert_eq!(alarms.committed(&saying(1, alarm("warm", 0))), Ok(()));
         assert!(alarms.untold().is_some());
         let [main, other] = ["main", "other"].map(|region| RegionId::new(region).unwrap());
         let by = NodeId::new("a").unwrap();
-        let letter = Notification {
+        let notification = Notification {
             by,
             region: None,
             id: "7".into(),
@@ -181,11 +181,11 @@ mod tests {
             unconfirmed: false,
             alarm: alarm("warm", 0),
         };
-        assert_eq!(alarms.sent(&letter, &other, (0, 1), |_| false), Ok(()));
+        assert_eq!(alarms.sent(&notification, &other, (0, 1), |_| false), Ok(()));
         assert!(alarms.untold().is_some(), "that was another alarm 7");
-        assert_eq!(alarms.sent(&letter, &main, (0, 1), |_| false), Ok(()));
+        assert_eq!(alarms.sent(&notification, &main, (0, 1), |_| false), Ok(()));
         assert_eq!(alarms.untold(), None);
-        assert_eq!(alarms.sent(&letter, &main, (0, 2), |first| first == (0, 1)), Ok(()));
-        assert!(alarms.sent(&letter, &main, (0, 2), |_| false).is_err());
+        assert_eq!(alarms.sent(&notification, &main, (0, 2), |first| first == (0, 1)), Ok(()));
+        assert!(alarms.sent(&notification, &main, (0, 2), |_| false).is_err());
     }
 }

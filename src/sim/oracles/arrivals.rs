@@ -137,11 +137,11 @@ mod tests {
         arrivals.held(4_000, 1, &key("near"), &entry(6, Scope::Region));
         arrivals.held(5_000, 1, &key("near"), &entry(7, Scope::Region));
         arrivals.held(9_000, 2, &key("far"), &entry(5, Scope::Global));
-        let place = |region, born| Origin { region, born };
-        let places = [place("a", Some(0)), place("a", Some(0)), place("b", Some(0)), place("b", None)];
-        arrivals.settle(2_000_000, &places);
+        let origin = |region, born| Origin { region, born };
+        let origins = [origin("a", Some(0)), origin("a", Some(0)), origin("b", Some(0)), origin("b", None)];
+        arrivals.settle(2_000_000, &origins);
         assert_eq!(arrivals.near, Times::default(), "too early to count");
-        arrivals.settle(20_000_000, &places);
+        arrivals.settle(20_000_000, &origins);
         assert_eq!(
             arrivals.near,
             Times { all_us: vec![3_000], missed: 1 },

@@ -57,9 +57,9 @@ impl Hierarchy {
 
     /// A voter gives an answer at the top.
     pub fn said(&mut self, message: &Carried) {
-        let print = print(message);
-        if self.said.insert(print) {
-            self.announced_age.push_back(print);
+        let fingerprint = fingerprint(message);
+        if self.said.insert(fingerprint) {
+            self.announced_age.push_back(fingerprint);
         }
         if self.announced_age.len() > ANNOUNCED_MAX
             && let Some(old) = self.announced_age.pop_front()
@@ -73,7 +73,7 @@ impl Hierarchy {
     /// # Errors
     /// If the voter has never given this answer.
     pub fn passed_on(&self, relay: &Voter, message: &Carried) -> OracleResult {
-        if self.said.contains(&print(message)) {
+        if self.said.contains(&fingerprint(message)) {
             Ok(())
         } else {
             Err(format!("{} relays an answer that the voter never gave: {message:?}", relay.node))
@@ -140,7 +140,7 @@ impl Hierarchy {
     }
 }
 
-fn print(message: &Carried) -> u64 {
+fn fingerprint(message: &Carried) -> u64 {
     xxh3_64(&serde_json::to_vec(message).expect("messages are JSON"))
 }
 
@@ -158,7 +158,7 @@ mod tests {
     use sensorctl_core::notice::StepDown;
 
     #[test]
-    fn a_campaign_of_somebody_who_leads_no_region_is_seen() {
+    fn a_top_campaign_by_a_non_leader_is_detected() {
         let (mut oracle, a) = (Hierarchy::default(), voter("a", 1));
         assert!(oracle.speaks(&GroupId::Top, &a).is_err());
         oracle.told(&a, &Notice::BecameLeader { group: main_group(), term: Term(1) });
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_that_answers_for_its_voters_is_seen() {
+    fn a_relay_that_answers_for_its_voters_is_detected() {
         let mut oracle = Hierarchy::default();
         let ack = |round| {
             let (group, term, round, voter) = (GroupId::Top, Term(1), Round(round), voter("a", 1));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_without_a_quorum_of_durable_votes_is_seen() {
+    fn a_leader_without_a_quorum_of_durable_votes_is_detected() {
         let (genesis, a) = (document(0, None, "abc"), voter("a", 'a' as u128));
         let hard = HardState { term: Term(1), voted_for: Some(a.clone()), ..HardState::new(genesis.hash()) };
         let mut store = Store { hard: vec![(main_group(), hard.clone())], ..Store::default() };
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_region_that_falls_or_is_not_committed_is_seen() {
+    fn a_region_that_falls_or_is_not_committed_is_detected() {
         let one = document(1, None, "abc");
         let two = document(2, Some(&one), "abc");
         let mut ledger = Ledger::default();
@@ -203,10 +203,10 @@ mod tests {
             let at = Position { index: committed.header().index, hash: committed.hash() };
             ledger.committed(&main_group(), at).unwrap();
         }
-        let global = |index: u64, parent: Option<Hash>, named: &Document| {
+        let global = |index: u64, parent: Option<Hash>, referenced: &Document| {
             let at = RegionCheckpoint {
-                index: named.header().index,
-                hash: named.hash(),
+                index: referenced.header().index,
+                hash: referenced.hash(),
                 taken_at: Hlc::ZERO,
                 counts: Counts::default(),
                 stale_ms: None,

@@ -192,14 +192,14 @@ impl History {
     /// A history replica confirms segments. Fails if it claims one as durable that it has not written and that is in no
     /// block.
     pub(crate) fn confirmed(&self, keeper: &Voter, confirm: &HistoryConfirm) -> OracleResult {
-        let HistoryConfirm { chain, places, medium } = confirm;
+        let HistoryConfirm { chain, places: origins, medium } = confirm;
         if *medium == Medium::Memory || chain.node == keeper.node {
             return Ok(());
         }
         let covered = self.covered.get(chain).copied().unwrap_or_default();
         let is_durable =
             |position| position <= covered || self.copied.contains(&(keeper.clone(), chain.clone(), position));
-        match places.iter().find(|position| !is_durable(**position)) {
+        match origins.iter().find(|position| !is_durable(**position)) {
             Some(position) => {
                 Err(format!("{} confirms {position:?} of {}, which is not on its disk", keeper.node, chain.node))
             }
@@ -317,9 +317,9 @@ fn adds_up(past: &MemoryHistory, header: &Header, kind: Kind, rows: &[u8]) -> Or
     }
     samples.values_mut().for_each(series::resolve);
     let span = if kind == Kind::Hour { Span::Hour } else { Span::Minute };
-    let is_meant = |row: &Row| (header.from..=header.to).contains(&row.from);
+    let is_covered = |row: &Row| (header.from..=header.to).contains(&row.from);
     let mut right: Table = samples.into_iter().map(|(source, all)| (source, series::rows(&all, span))).collect();
-    right.values_mut().for_each(|rows| rows.retain(is_meant));
+    right.values_mut().for_each(|rows| rows.retain(is_covered));
     right.retain(|_, rows| !rows.is_empty());
     match series::unpack_rows(rows, |_, _| true) {
         Ok(found) if found == right => Ok(()),
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invented_value_and_a_second_chain_are_seen() {
+    fn an_invented_value_and_a_second_chain_are_detected() {
         let (mut history, mut past) = (told(0), MemoryHistory::default());
         assert!(history.kept(&past, &[block(1, Header::no_parent(), 2.0)]).unwrap_err().contains("no sensor"));
         let mut history = told(0);
@@ -392,19 +392,19 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_names_another_block_than_was_sealed_is_seen() {
+    fn a_document_that_names_another_block_than_was_sealed_is_detected() {
         let mut history = told(0);
         let first = block(1, Header::no_parent(), 1.0);
         assert_eq!(history.kept(&MemoryHistory::default(), std::slice::from_ref(&first)), Ok(()));
         let Keep::Block(first) = first else { unreachable!("it is a block") };
         let (Voter { node, store }, id) = (first.chain(), first.header.id());
-        let named = |number, id| {
+        let referenced = |number, id| {
             let chain = Chain { node: node.clone(), store, number, id };
             let sample = crate::oracles::samples::document(1, None, "a");
             Document::seal(sensorctl_core::ledger::document::Header { history: vec![chain], ..sample.header().clone() })
         };
-        assert_eq!(history.named(&named(1, id)), Ok(()));
-        assert!(history.named(&named(1, Hash::of(b"x"))).is_err() && history.named(&named(2, id)).is_err());
+        assert_eq!(history.named(&referenced(1, id)), Ok(()));
+        assert!(history.named(&referenced(1, Hash::of(b"x"))).is_err() && history.named(&referenced(2, id)).is_err());
     }
 
     #[test]

@@ -63,7 +63,7 @@ mod tests {
     use crate::oracles::samples::{main_group, voter};
 
     #[test]
-    fn a_second_leader_of_a_term_is_seen() {
+    fn a_second_leader_of_a_term_is_detected() {
         let mut leaders = Leaders::default();
         let (a, b) = (voter("a", 1), voter("b", 2));
         assert_eq!(leaders.became(&main_group(), Term(1), &a), Ok(()));
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn two_documents_proposed_at_one_index_of_a_term_are_seen() {
+    fn two_documents_proposed_at_one_index_of_a_term_are_detected() {
         let mut leaders = Leaders::default();
         let at = |bytes: &[u8]| Position { index: Index(3), hash: Hash::of(bytes) };
         assert_eq!(leaders.proposes(&main_group(), Term(1), at(b"x")), Ok(()));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fork_is_seen() {
+    fn a_fork_is_detected() {
         let (one, other) = (document(1, None, "abc"), document(1, None, "ab"));
         let mut ledger = Ledger::default();
         assert_eq!(ledger.committed(&main_group(), at(&one)), Ok(false));
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_names_another_parent_is_seen() {
+    fn a_document_that_names_another_parent_is_detected() {
         let (one, other) = (document(1, None, "abc"), document(1, None, "ab"));
         let two = document(2, Some(&other), "abc");
         for order in [[&one, &two], [&two, &one]] {
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_that_was_taken_no_later_than_the_one_before_it_is_seen() {
+    fn a_document_that_was_taken_no_later_than_the_one_before_it_is_detected() {
         let (first, mut ledger) = (document(2, None, "abc"), Ledger::default());
         assert_eq!(ledger.document(&first), Ok(()));
         assert_eq!(ledger.document(&document(3, Some(&first), "abc")), Ok(()));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rollback_is_seen() {
+    fn a_rollback_is_detected() {
         let (one, mut ledger) = (document(1, None, "abc"), Ledger::default());
         let two = document(2, Some(&one), "abc");
         assert_eq!(ledger.durable(StoreId(1), &main_group(), Some(at(&two))), Ok(()));

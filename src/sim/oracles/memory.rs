@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_quiet_gateway_is_within_bounds() {
-        let held = Footprint {
+        let footprint = Footprint {
             entries: 20,
             origins: 3,
             members: 2,
@@ -91,34 +91,34 @@ mod tests {
             bodies: 2,
             ..Footprint::default()
         };
-        assert_eq!(within(SIZE, &held), Ok(()));
+        assert_eq!(within(SIZE, &footprint), Ok(()));
     }
 
     #[test]
-    fn whatever_grows_beyond_its_bound_is_named() {
+    fn whatever_grows_beyond_its_bound_is_reported() {
         type Grow = fn(&mut Footprint, usize);
         let all: [(&str, Grow); 16] = [
-            ("entries", |held, n| held.entries = n),
-            ("outboxes", |held, n| held.outbox = n),
-            ("origins", |held, n| held.origins = n),
-            ("members", |held, n| held.members = n),
-            ("doubted", |held, n| held.doubted = n),
-            ("dials", |held, n| held.dials = n),
-            ("links", |held, n| held.links = n),
-            ("repairs", |held, n| held.repairs = n),
-            ("documents", |held, n| held.documents = n),
-            ("bodies", |held, n| held.bodies = n),
-            ("fetches", |held, n| held.fetches = n),
-            ("gaps", |held, n| held.gaps = n),
-            ("requests", |held, n| held.requests = n),
-            ("unwritten", |held, n| held.unwritten = n),
-            ("held messages", |held, n| held.held = n),
-            ("relayed", |held, n| held.relayed = n),
+            ("entries", |footprint, n| footprint.entries = n),
+            ("outboxes", |footprint, n| footprint.outbox = n),
+            ("origins", |footprint, n| footprint.origins = n),
+            ("members", |footprint, n| footprint.members = n),
+            ("doubted", |footprint, n| footprint.doubted = n),
+            ("dials", |footprint, n| footprint.dials = n),
+            ("links", |footprint, n| footprint.links = n),
+            ("repairs", |footprint, n| footprint.repairs = n),
+            ("documents", |footprint, n| footprint.documents = n),
+            ("bodies", |footprint, n| footprint.bodies = n),
+            ("fetches", |footprint, n| footprint.fetches = n),
+            ("gaps", |footprint, n| footprint.gaps = n),
+            ("requests", |footprint, n| footprint.requests = n),
+            ("unwritten", |footprint, n| footprint.unwritten = n),
+            ("held messages", |footprint, n| footprint.held = n),
+            ("relayed", |footprint, n| footprint.relayed = n),
         ];
         for (what, grow) in all {
-            let mut held = Footprint::default();
-            grow(&mut held, 1_000);
-            let verdict = within(SIZE, &held).unwrap_err();
+            let mut footprint = Footprint::default();
+            grow(&mut footprint, 1_000);
+            let verdict = within(SIZE, &footprint).unwrap_err();
             assert!(verdict.contains(what), "{what}: {verdict}");
         }
     }

@@ -63,10 +63,10 @@ impl Merges {
         self.held.get(member)?.get(key).map(|entry| entry.stamp)
     }
 
-    /// Number of gateways, without `besides`, that have ever held this stamp of a key or a newer one.
-    pub fn holders(&self, besides: usize, key: &Key, stamp: Hlc) -> usize {
+    /// Number of gateways, without `except`, that have ever held this stamp of a key or a newer one.
+    pub fn holders(&self, except: usize, key: &Key, stamp: Hlc) -> usize {
         let holds = |ever: &BTreeMap<Key, Hlc>| ever.get(key).is_some_and(|stored| *stored >= stamp);
-        self.ever.iter().enumerate().filter(|(member, ever)| *member != besides && holds(ever)).count()
+        self.ever.iter().enumerate().filter(|(member, ever)| *member != except && holds(ever)).count()
     }
 
     /// An operator had an origin forgotten: older entries of it may follow.
@@ -95,7 +95,7 @@ mod tests {
     use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]
-    fn a_merge_that_goes_back_is_seen() {
+    fn a_merge_that_goes_back_is_detected() {
         let key = Key::new(NodeId::new("a").unwrap(), Channel::new("t").unwrap());
         let entry = |stamp| Entry { value: Value::of(&1), stamp: Hlc::from_bits(stamp), scope: Scope::Global };
         let mut merges = Merges::default();

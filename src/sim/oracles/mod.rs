@@ -261,8 +261,8 @@ impl Oracles {
 pub(crate) fn is_quorum(voters: &Voters, agrees: impl Fn(&Voter) -> bool) -> bool {
     let mut regions = (0, 0);
     for all in voters.regions().values() {
-        let saying = all.iter().filter(|voter| agrees(voter)).count();
-        regions.0 += usize::from(saying > all.len() / 2);
+        let agreeing = all.iter().filter(|voter| agrees(voter)).count();
+        regions.0 += usize::from(agreeing > all.len() / 2);
         regions.1 += 1;
     }
     regions.0 > regions.1 / 2

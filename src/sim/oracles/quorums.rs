@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_before_it_is_durable_is_seen() {
+    fn an_acknowledgement_before_it_is_durable_is_detected() {
         let one = document(1, None, "abc");
         let a = voter("a", 'a' as u128);
         let mut hard = HardState::new(one.hash());

@@ -50,7 +50,7 @@ mod tests {
     use sensorctl_core::id::Hash;
 
     #[test]
-    fn a_stale_read_is_seen() {
+    fn a_stale_read_is_detected() {
         let at = |index| Position { index: Index(index), hash: Hash::of(b"x") };
         let mut reads = Reads::default();
         reads.committed(&main_group(), at(4));

@@ -38,8 +38,8 @@ impl AgreedRules {
             return Err(format!("{at} has rules {} after {}", set.number, newest.1));
         }
         *newest = (*newest).max((header.index, set.number));
-        let meant = set.fusion(&Rules::default(), &[])?;
-        match header.fused.as_ref().filter(|fused| fused.params.sensors != meant.params().sensors) {
+        let expected = set.fusion(&Rules::default(), &[])?;
+        match header.fused.as_ref().filter(|fused| fused.params.sensors != expected.params().sensors) {
             Some(_) => Err(format!("{at} names rules {}, and its estimates were made with others", set.number)),
             None => Ok(()),
         }
@@ -83,7 +83,7 @@ mod tests {
     use sensorctl_core::time::Wall;
 
     #[test]
-    fn two_sets_of_one_number_and_a_way_back_are_seen() {
+    fn conflicting_rule_sets_and_rollbacks_are_detected() {
         let set = |by: &str| RuleSet::default().next(Vec::new(), Wall::default(), by.into(), String::new());
         let with = |index, set: RuleSet| {
             Document::seal(Header { rules: Some(set.into()), ..document(index, None, "a").header().clone() })

@@ -129,8 +129,8 @@ impl Spread {
 
     /// Longest time between two commits of the top, or of any region, in milliseconds.
     pub fn gap_ms(&self, top: bool) -> Option<f64> {
-        let of = self.commits.iter().filter(|(group, _)| (**group == GroupId::Top) == top);
-        of.map(|(_, (_, longest))| *longest as f64 / 1e3).max_by(f64::total_cmp)
+        let commits = self.commits.iter().filter(|(group, _)| (**group == GroupId::Top) == top);
+        commits.map(|(_, (_, longest))| *longest as f64 / 1e3).max_by(f64::total_cmp)
     }
 
     /// Average number of copies of an update that each other gateway received by push, for origins whose trees are
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_floods_is_counted_apart_until_its_tree_is_learned() {
+    fn flooded_updates_are_counted_separately_until_the_tree_is_learned() {
         use sensorctl_core::message::gossip::SensorUpdate;
         use sensorctl_core::state::entry::{KeyedEntry, Scope};
 

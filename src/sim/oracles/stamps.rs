@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_used_twice_is_seen() {
+    fn a_stamp_used_twice_is_detected() {
         let mut stamps = Stamps::default();
         assert_eq!(stamps.written(&entry("t", 1, "x")), Ok(()));
         assert_eq!(stamps.written(&entry("t", 1, "x")), Ok(()), "the same write again");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_write_with_an_earlier_stamp_is_seen() {
+    fn a_later_write_with_an_earlier_stamp_is_detected() {
         let (mut stamps, a) = (Stamps::default(), NodeId::new("a").unwrap());
         stamps.asked(1, &a);
         assert_eq!(stamps.answered(1, &[Hlc::from_bits(7), Hlc::from_bits(8)]), Ok(()));

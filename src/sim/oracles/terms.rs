@@ -47,7 +47,7 @@ mod tests {
     use sensorctl_core::id::Hash;
 
     #[test]
-    fn a_falling_term_is_seen() {
+    fn a_falling_term_is_detected() {
         let mut terms = Terms::default();
         assert_eq!(terms.durable(StoreId(1), &main_group(), Term(3)), Ok(()));
         assert_eq!(terms.durable(StoreId(2), &main_group(), Term(1)), Ok(()));
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deposed_leader_that_speaks_on_is_seen() {
+    fn a_deposed_leader_that_keeps_sending_is_detected() {
         let hard = HardState { term: Term(4), ..HardState::new(Hash::of(b"genesis")) };
         let store = Store { hard: vec![(main_group(), hard)], ..Store::default() };
         assert_eq!(still_in(&store, &main_group(), Term(4)), Ok(()));

@@ -65,8 +65,8 @@ impl Traffic {
     /// Megabytes a day of the median region, of the metered ones if there are any.
     pub fn uplink_mb_per_day(&self, counted: Duration) -> Option<f64> {
         let any_metered = self.uplinks.values().any(|(is_metered, _)| *is_metered);
-        let meant = self.uplinks.values().filter(|(is_metered, _)| *is_metered == any_metered);
-        let mut all: Vec<u64> = meant.map(|(_, bytes)| *bytes).collect();
+        let selected = self.uplinks.values().filter(|(is_metered, _)| *is_metered == any_metered);
+        let mut all: Vec<u64> = selected.map(|(_, bytes)| *bytes).collect();
         all.sort_unstable();
         all.get(all.len() / 2).map(|bytes| *bytes as f64 / 1e6 * DAY.div_duration_f64(counted))
     }

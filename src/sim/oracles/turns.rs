@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn two_that_are_away_by_turn_are_seen_if_they_are_of_one_region() {
+    fn overlapping_restart_leases_in_one_region_are_detected() {
         let [main, other] = ["main", "other"].map(|region| RegionId::new(region).unwrap());
         let mut turns = Turns::default();
         assert_eq!(turns.taken(1, &main, 0, 100), Ok(()));

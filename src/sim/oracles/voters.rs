@@ -121,7 +121,7 @@ mod tests {
     use sensorctl_core::rng::Rng;
 
     #[test]
-    fn a_newcomer_that_holds_too_little_is_seen() {
+    fn a_newcomer_that_holds_too_little_is_detected() {
         let (group, newcomer) = (main_group(), voter("d", 4));
         let at = |index| Position { index: Index(index), hash: Hash::of(b"x") };
         let mut seen = Configurations::default();
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_for_somebody_whom_an_operator_removed_is_seen() {
+    fn a_vote_for_somebody_whom_an_operator_removed_is_detected() {
         let first = document(1, None, "abc");
         let removing = |voters: &str| {
             let header = document(2, Some(&first), voters).header().clone();
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn two_voters_changed_at_once_are_seen() {
+    fn two_voters_changed_at_once_are_detected() {
         let one = document(1, None, "abc");
         let mut seen = Configurations::default();
         assert_eq!(seen.document(&one), Ok(()));

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_vote_in_a_term_is_seen() {
+    fn a_second_vote_in_a_term_is_detected() {
         let mut votes = Votes::default();
         let (b, c) = (voter("b", 2), voter("c", 3));
         assert_eq!(votes.durable(StoreId(1), &main_group(), &hard(1, Some(&b))), Ok(()));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_told_before_it_is_durable_is_seen() {
+    fn a_vote_sent_before_it_is_durable_is_detected() {
         let mut votes = Votes::default();
         let (a, b) = (voter("a", 1), voter("b", 2));
         let mut store = Store { hard: vec![(main_group(), hard(1, None))], ..Store::default() };

@@ -7,7 +7,7 @@ use sensorctl_core::hlc::Hlc;
 use sensorctl_core::state::entry::Key;
 
 /// Time that an entry may need to reach all gateways, in microseconds.
-const ON_ITS_WAY_US: u64 = 1_000_000;
+const PROPAGATION_US: u64 = 1_000_000;
 
 /// For each key its writes in their order, each with stamp and time.
 #[derive(Debug, Default)]
@@ -19,7 +19,7 @@ impl Written {
         let writes = self.0.entry(key.clone()).or_default();
         writes.push_back((stamp, now));
         // Of the writes that must have arrived by now, only the newest matters.
-        while writes.get(1).is_some_and(|(_, at)| at + ON_ITS_WAY_US <= now) {
+        while writes.get(1).is_some_and(|(_, at)| at + PROPAGATION_US <= now) {
             writes.pop_front();
         }
     }
@@ -28,7 +28,7 @@ impl Written {
     /// newer entry has not had the time to arrive everywhere.
     pub fn may_lag(&self, now: u64, key: &Key, stored: Option<Hlc>) -> bool {
         let Some(writes) = self.0.get(key) else { return false };
-        let settled = writes.iter().rev().find(|(_, at)| at + ON_ITS_WAY_US <= now);
+        let settled = writes.iter().rev().find(|(_, at)| at + PROPAGATION_US <= now);
         settled.is_none_or(|(stamp, _)| stored >= Some(*stamp))
     }
 }

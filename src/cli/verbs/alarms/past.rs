@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output::{Column, duration_ms, print_note, text, value_text};
 use crate::print::{output, time};
-use crate::verbs::alarms::replay::{Rang, Trial};
+use crate::verbs::alarms::replay::{Firing, Trial};
 use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::alarm::rule::{Checked, When};
@@ -280,7 +280,7 @@ fn wall(time: Timestamp) -> Wall {
     Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0))
 }
 
-fn row(region: &RegionId, rang: Rang, end: Wall) -> Row {
+fn row(region: &RegionId, rang: Firing, end: Wall) -> Row {
     let until = rang.until;
     Row {
         alarm: rang.rule,

@@ -28,12 +28,12 @@ pub struct Trial<'a> {
     /// How far the replay has advanced; `None` before the first reading.
     at: Option<Wall>,
     alarms: Alarms,
-    rang: BTreeMap<u64, Rang>,
+    rang: BTreeMap<u64, Firing>,
 }
 
 /// One firing of an alarm.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Rang {
+pub struct Firing {
     /// Its rule.
     pub rule: String,
     /// The subject of the alarm.
@@ -64,30 +64,30 @@ impl<'a> Trial<'a> {
 
     /// Adds a reading. Readings arrive in time order.
     pub fn put(&mut self, record: Record) {
-        self.go_to(record.reading.time);
+        self.advance_to(record.reading.time);
         self.replay.push(record);
     }
 
     /// Advances to `time`, then switches to this step length.
     pub fn change_step(&mut self, time: Wall, step: Duration) {
         if self.at.is_some() {
-            self.go_to(time);
+            self.advance_to(time);
             self.at = Some(time);
         }
         self.step = step;
     }
 
     /// Evaluates every step before `time`.
-    fn go_to(&mut self, time: Wall) {
+    fn advance_to(&mut self, time: Wall) {
         let mut at = *self.at.get_or_insert(time);
         while at < time {
-            self.judge(at);
+            self.evaluate(at);
             at = at + self.step;
         }
         self.at = Some(at);
     }
 
-    fn judge(&mut self, at: Wall) {
+    fn evaluate(&mut self, at: Wall) {
         let mut changes = Vec::new();
         self.replay.step(at + Duration::from_millis(1), |record| changes.push(record.to_entry()));
         let readings = self.replay.readings();
@@ -103,7 +103,7 @@ impl<'a> Trial<'a> {
         self.before = readings;
         for alarm in &self.alarms.alarms {
             let Some(number) = alarm.number else { continue };
-            let rang = self.rang.entry(number).or_insert_with(|| Rang {
+            let rang = self.rang.entry(number).or_insert_with(|| Firing {
                 rule: alarm.rule.clone(),
                 about: alarm.about.clone(),
                 from: alarm.rang.unwrap_or(at),
@@ -115,9 +115,9 @@ impl<'a> Trial<'a> {
     }
 
     /// Advances to the end and returns all firings.
-    pub fn finish(mut self, end: Wall) -> Vec<Rang> {
-        self.go_to(end);
-        self.judge(end);
+    pub fn finish(mut self, end: Wall) -> Vec<Firing> {
+        self.advance_to(end);
+        self.evaluate(end);
         self.rang.into_values().collect()
     }
 }
@@ -130,7 +130,7 @@ mod tests {
     use sensorctl_shell::api::rfc3339;
 
     #[test]
-    fn a_past_with_two_warm_hours_and_a_silence_rings_three_times() {
+    fn a_history_with_two_warm_hours_and_a_gap_fires_three_times() {
         let rule = Rule {
             name: "warm".into(),
             sensor: Some("gw-1:temp".into()),

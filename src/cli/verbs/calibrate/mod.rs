@@ -98,7 +98,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     if let Some(pattern) = &args.against {
         let is_angle = groups.iter().all(|group| group.kind == "direction");
         let mut found = read_reference(&client, &period, pattern, is_angle).await?;
-        groups = vec![beside(groups, &found)?];
+        groups = vec![group_matching_reference(groups, &found)?];
         if groups[0].kind == "direction" && !is_angle {
             found = read_reference(&client, &period, pattern, true).await?;
         }
@@ -179,10 +179,10 @@ fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow]
     let now = current.time.parse().unwrap_or_else(|_| Timestamp::now());
     let parts = || current.estimates.iter().flat_map(|group| &group.contributions);
     for rule in report.sensors.iter_mut().filter_map(|row| row.record.as_mut()) {
-        let is_it = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
-        let part = parts().find(|part| is_it(&part.node, &part.channel) && part.reason.as_deref() != Some("stale"));
+        let is_match = |node: &str, channel: &str| rule.sensors.split_once(':') == Some((node, channel));
+        let part = parts().find(|part| is_match(&part.node, &part.channel) && part.reason.as_deref() != Some("stale"));
         let read = part.and_then(|part| now.checked_sub(Duration::from_millis(part.age_ms)).ok()).unwrap_or(now);
-        let last = before.iter().find(|row| is_it(&row.node, &row.channel));
+        let last = before.iter().find(|row| is_match(&row.node, &row.channel));
         let last = last.and_then(|row| date::parse(row.date.as_deref()?));
         let last = last.and_then(|at| Timestamp::from_millisecond(at.as_millis() as i64).ok()).unwrap_or_default();
         if from.is_some_and(|from| from < last) {
@@ -280,7 +280,7 @@ async fn read_reference(
 }
 
 /// The group that measures the same quantity as the reference.
-fn beside(mut groups: Vec<EstimateRow>, reference: &Reference) -> Result<EstimateRow, CliError> {
+fn group_matching_reference(mut groups: Vec<EstimateRow>, reference: &Reference) -> Result<EstimateRow, CliError> {
     let unit = reference.series.unit.as_deref();
     groups.retain(|group| between(group.unit.as_deref(), unit).is_some());
     let last = |name: &str| name.rsplit([':', '/']).next().map(str::to_owned);

@@ -75,15 +75,15 @@ impl Report {
 
 /// A sensor's record and whether it holds, on one line.
 pub fn describe(row: &CalibrationRow) -> String {
-    let made: Vec<&str> = [&row.date, &row.origin].into_iter().flatten().map(String::as_str).collect();
-    let made = if made.is_empty() { String::new() } else { format!(" ({})", made.join(", ")) };
+    let provenance: Vec<&str> = [&row.date, &row.origin].into_iter().flatten().map(String::as_str).collect();
+    let provenance = if provenance.is_empty() { String::new() } else { format!(" ({})", provenance.join(", ")) };
     let state = match (&row.note, row.holds) {
         (Some(note), false) => format!("; NO LONGER HOLDS: {note}. `sensorctl calibrate` renews it"),
         (Some(note), true) => format!("; {note}"),
         (None, _) => String::new(),
     };
     let offset = amount(row.offset, row.unit.as_deref());
-    format!("{}:{} is calibrated: gain {}, offset {offset}{made}{state}", row.node, row.channel, row.gain)
+    format!("{}:{} is calibrated: gain {}, offset {offset}{provenance}{state}", row.node, row.channel, row.gain)
 }
 
 fn amount(value: f64, unit: Option<&str>) -> String {
@@ -101,10 +101,10 @@ mod tests {
             CalibrationRow { node, channel, unit, offset: -0.7, gain: 1.0, holds: true, ..CalibrationRow::default() };
         assert_eq!(describe(&row), "gw-1:a/temp is calibrated: gain 1, offset -0.7 °C");
         let (date, note) = (Some("2026-01-02".into()), Some("drift: 2 °C above the others for 6 h".into()));
-        let said = describe(&CalibrationRow { date, note, holds: false, ..row });
+        let text = describe(&CalibrationRow { date, note, holds: false, ..row });
         assert!(
-            said.contains("°C (2026-01-02); NO LONGER HOLDS: drift: 2 °C") && said.ends_with("renews it"),
-            "{said}"
+            text.contains("°C (2026-01-02); NO LONGER HOLDS: drift: 2 °C") && text.ends_with("renews it"),
+            "{text}"
         );
     }
 }

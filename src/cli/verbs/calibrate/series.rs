@@ -39,8 +39,8 @@ impl Period {
         is_angle: bool,
     ) -> Result<BTreeMap<String, Series>, CliError> {
         let mut spans = Spans::default();
-        let is_whole = !is_angle && self.each(client, pattern, true, |row| spans.take(self, row, false)).await?;
-        if !is_whole {
+        let is_complete = !is_angle && self.each(client, pattern, true, |row| spans.take(self, row, false)).await?;
+        if !is_complete {
             // A sensor that is marked as drifting is the one that needs a new record, and means may leave its readings out.
             let mut single = Spans::default();
             self.each(client, pattern, false, |row| single.take(self, row, is_angle)).await?;

@@ -8,7 +8,7 @@ mod recompute;
 mod show;
 mod verify;
 
-pub use verify::{Ledger, Naming, ledger};
+pub use verify::{CheckpointId, Ledger, ledger};
 
 use std::time::Duration;
 
@@ -78,12 +78,12 @@ impl Group {
         let Some(region) = self.group.as_deref().filter(|group| *group != "top") else { return Ok(client) };
         let region = region.strip_prefix("region:").unwrap_or(region);
         let status: Status = client.get("/v1/status", TIMEOUT).await?;
-        asking_region(&client, &status, region)
+        client_for_region(&client, &status, region)
     }
 }
 
 /// A client that asks nodes of a region.
-fn asking_region(client: &Client, status: &Status, region: &str) -> Result<Client, CliError> {
+fn client_for_region(client: &Client, status: &Status, region: &str) -> Result<Client, CliError> {
     if !status.regions.iter().any(|known| known.id == region) {
         let known: Vec<&str> = status.regions.iter().map(|known| known.id.as_str()).collect();
         return Err(CliError::usage(format!("there is no region {region}"))
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_genesis_was_taken_at_no_time() {
+    fn only_a_genesis_has_no_timestamp() {
         assert_eq!(taken_at(0, "1970-01-01T00:00:00.000Z"), "-");
         let time = "2026-11-25T22:15:27.898Z";
         assert_eq!(taken_at(7, time), time::date_time(time));

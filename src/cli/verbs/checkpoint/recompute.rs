@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::verbs::checkpoint::{TIMEOUT, asking_region};
+use crate::verbs::checkpoint::{TIMEOUT, client_for_region};
 use sensorctl_core::fusion::document::{Fused, Summary, summarize_again, verify};
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document::{Document, Header};
@@ -126,7 +126,7 @@ impl Regions {
         if self.silent.contains(region) {
             return Err(RecomputeError::Missing(self.without.get(region).cloned().unwrap_or_default()));
         }
-        let region_client = asking_region(&self.client, status, region.as_str())
+        let region_client = client_for_region(&self.client, status, region.as_str())
             .map_err(|error| RecomputeError::Missing(error.message))?;
         let mut why = String::new();
         let mut silent = true;

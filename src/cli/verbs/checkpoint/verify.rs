@@ -61,14 +61,14 @@ struct Chain {
     /// Regions of the newest document, which the next document's estimates cover.
     regions: BTreeSet<RegionId>,
     /// The newest checkpoint.
-    newest: Option<Naming>,
+    newest: Option<CheckpointId>,
     /// Chains of sealed readings, and the checkpoints that name them.
-    named: Vec<(document::Chain, Naming)>,
+    named: Vec<(document::Chain, CheckpointId)>,
 }
 
 /// Identifies a checkpoint, so that users can compare it with their records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Naming {
+pub struct CheckpointId {
     /// Its index in the ledger.
     pub index: u64,
     /// SHA-256 of its document.
@@ -80,9 +80,9 @@ pub struct Naming {
 /// A ledger without a break.
 pub struct Ledger {
     /// Its newest checkpoint.
-    pub newest: Option<Naming>,
+    pub newest: Option<CheckpointId>,
     /// The chains of sealed readings that its checkpoints name, oldest checkpoint first.
-    pub named: Vec<(document::Chain, Naming)>,
+    pub named: Vec<(document::Chain, CheckpointId)>,
 }
 
 /// Verifies the ledger of the queried gateway's region, or reports where it breaks.
@@ -101,8 +101,8 @@ impl Chain {
     fn add(&mut self, document: &Document, index: Index) -> Result<(), String> {
         let header = document.header();
         // Old checkpoints are pruned: the one after a gap references the last retained one.
-        let is_thinned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
-        if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !is_thinned) {
+        let follows_pruned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
+        if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !follows_pruned) {
             if index != last.next() {
                 return Err(format!("checkpoint {} follows {}", index.get(), last.get()));
             }
@@ -123,9 +123,9 @@ impl Chain {
         }
         let hash = document.hash().to_string();
         let taken_at = rfc3339(header.taken_at.time.wall());
-        let naming = Naming { index: index.get(), hash, taken_at };
-        self.named.extend(header.history.iter().map(|chain| (chain.clone(), naming.clone())));
-        self.newest = Some(naming);
+        let checkpoint_id = CheckpointId { index: index.get(), hash, taken_at };
+        self.named.extend(header.history.iter().map(|chain| (chain.clone(), checkpoint_id.clone())));
+        self.newest = Some(checkpoint_id);
         self.checked += 1;
         Ok(())
     }
@@ -223,32 +223,32 @@ async fn check(
     row: &CheckpointRow,
     bodies: bool,
 ) -> Result<Result<(), String>, CliError> {
-    let place = row.index;
+    let row_index = row.index;
     let bytes = client.get_bytes(&format!("/v1/documents/{}", row.hash), TIMEOUT).await?;
     let found = Hash::of(&bytes);
     if found.to_string() != row.hash {
-        return Ok(Err(format!("checkpoint {place} hashes to {}, not to {}", found.short(), &row.hash[..12])));
+        return Ok(Err(format!("checkpoint {row_index} hashes to {}, not to {}", found.short(), &row.hash[..12])));
     }
     let text = String::from_utf8_lossy(&bytes);
     let document = match Document::parse(&text) {
         Ok(document) => document,
-        Err(error) => return Ok(Err(format!("checkpoint {place}: {error}"))),
+        Err(error) => return Ok(Err(format!("checkpoint {row_index}: {error}"))),
     };
     // A region that came later begins with the global document that added it, whose own index is another.
     let group: Option<GroupId> = row.group.parse().ok();
     let index = group.as_ref().and_then(|group| document.index_in(group));
-    if index != Some(Index(place)) {
-        return Ok(Err(format!("checkpoint {place} says it is {}", document.header().index.get())));
+    if index != Some(Index(row_index)) {
+        return Ok(Err(format!("checkpoint {row_index} says it is {}", document.header().index.get())));
     }
     let present = document.header().all_regions().map(|(region, _)| region.clone()).collect();
     let before = std::mem::replace(&mut chain.regions, present);
-    if let Err(why) = chain.add(&document, Index(place)) {
+    if let Err(why) = chain.add(&document, Index(row_index)) {
         return Ok(Err(why));
     }
     let stored = match (bodies && row.body_held, document.header().body) {
         // The oldest readings go at each commit, so these may have gone since the list was made.
         (true, Some(body)) => {
-            let bytes = client.get_if_kept(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
+            let bytes = client.get_unless_pruned(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
             bytes.map(|bytes| (body, bytes))
         }
         _ => None,
@@ -257,14 +257,14 @@ async fn check(
         let found = Hash::of(&bytes);
         if found != body {
             return Ok(Err(format!(
-                "readings of checkpoint {place} hash to {}, not to {}",
+                "readings of checkpoint {row_index} hash to {}, not to {}",
                 found.short(),
                 body.short()
             )));
         }
         match estimates(&document, &bytes) {
             Ok(checked) => chain.estimates_checked += checked,
-            Err(why) => return Ok(Err(format!("checkpoint {place}: {why}"))),
+            Err(why) => return Ok(Err(format!("checkpoint {row_index}: {why}"))),
         }
         chain.bodies_checked += 1;
     }
@@ -279,7 +279,7 @@ async fn check(
         };
         match checked {
             Ok(checked) => chain.estimates_checked += checked,
-            Err(why) => return Ok(Err(format!("checkpoint {place}: {why}"))),
+            Err(why) => return Ok(Err(format!("checkpoint {row_index}: {why}"))),
         }
     }
     Ok(Ok(()))

@@ -34,7 +34,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
     let leaving = client.of_gateway(&status, node);
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     while Instant::now() < deadline {
-        let Ok(mut unreplicated) = Unreplicated::held_by(&leaving, &remaining).await else {
+        let Ok(mut unreplicated) = Unreplicated::stored_on(&leaving, &remaining).await else {
             eprintln!("{id} does not list its history: what no other gateway holds is removed with it");
             return Ok(());
         };
@@ -52,7 +52,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
 
 impl Unreplicated {
     /// What a gateway holds, except for the readings of the `remaining` gateways, which have their own.
-    async fn held_by(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
+    async fn stored_on(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
         let is_at_risk = |origin: &str| remaining.iter().all(|node| node.id != origin);
         // Tails first, so that a segment that is sealed meanwhile is found in its block.
         let mut tails: Tails = gateway.get("/v1/history/tails", REQUEST_TIMEOUT).await?;

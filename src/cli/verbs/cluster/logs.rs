@@ -87,9 +87,9 @@ pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
             file.seek(std::io::SeekFrom::Start(*position)).await?;
             file.read_to_string(&mut text).await?;
             // An incomplete line waits for the next poll.
-            let whole = text.rfind('\n').map_or(0, |end| end + 1);
-            *position += whole as u64;
-            fresh.extend(text[..whole].lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
+            let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
+            *position += complete_len as u64;
+            fresh.extend(text[..complete_len].lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
         }
         let mut out = std::io::stdout().lock();
         by_time(fresh).iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_several_gateways_stand_as_they_were_written() {
+    fn log_lines_of_several_gateways_are_merged_by_time() {
         let line = |(node, line): &(&'static str, &str)| Line { node, line: (*line).to_owned() };
         let lines = [
             ("gw-1", "2026-01-09T06:00:01.000001Z  INFO a"),

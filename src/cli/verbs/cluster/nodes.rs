@@ -92,7 +92,7 @@ pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&s
     let node = files::local_node(&config, index, &root);
     files::write_node(&config, index, &node)?;
     let running = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
-    keys::let_in(&Client::new(Target { addrs: running, cluster: Some(cluster.name.clone()) }), &node).await?;
+    keys::admit(&Client::new(Target { addrs: running, cluster: Some(cluster.name.clone()) }), &node).await?;
     run_node(&node, &[]).await?;
     cluster.config = config.to_toml();
     cluster.nodes.push(node.clone());

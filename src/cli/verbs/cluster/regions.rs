@@ -54,7 +54,7 @@ pub struct RemoveRegionArgs {
 
 /// A client for the selected cluster, local or remote.
 fn any_client(cx: &Context, requested: &ClusterName) -> Result<Client, CliError> {
-    if cx.is_elsewhere(requested.name.as_deref())? {
+    if cx.is_remote(requested.name.as_deref())? {
         cx.client()
     } else {
         client(&cx.local_cluster(requested.name.as_deref())?)
@@ -79,7 +79,7 @@ pub async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
 pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let name = args.named.name.as_deref();
-    let elsewhere = cx.is_elsewhere(name)? || cx.local_cluster(name)?.is_part_of_fleet();
+    let elsewhere = cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet();
     let client = any_client(cx, &args.named)?;
     let known = status::ask(&client).await?;
     let is_added = |status: &Status| status.regions.iter().any(|known| known.id == *region);
@@ -166,7 +166,7 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
 }
 
 /// Retries until the region is removed: the top leader may belong to it, and then steps down.
-async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
+async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliError> {
     let path = format!("/v1/regions/{region}");
     let mut response: Result<serde_json::Value, RequestError> =
         client.try_command(Method::DELETE, &path, None::<&()>, COMMIT_TIMEOUT).await;
@@ -190,10 +190,9 @@ async fn take_out(client: &Client, region: &str) -> Result<(), CliError> {
 /// its key.
 async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let status: Status = client.get("/v1/status", COMMIT_TIMEOUT).await?;
-    let is_shown_there =
-        |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);
+    let is_listed = |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);
     let mut gateways = remove::roster(client).await?;
-    gateways.retain(|gateway| gateway.region.as_deref() == Some(region) || is_shown_there(&gateway.id));
+    gateways.retain(|gateway| gateway.region.as_deref() == Some(region) || is_listed(&gateway.id));
     gateways.sort_by_key(|gateway| gateway.id == status.answered_by);
     Ok(gateways.into_iter().map(|gateway| gateway.id).collect())
 }
@@ -202,11 +201,11 @@ pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError
     let region = &args.region;
     let client = any_client(cx, &args.named)?;
     let gateways = gateways_of(&client, region).await?;
-    take_out(&client, region).await?;
+    remove_with_retries(&client, region).await?;
     let name = args.named.name.as_deref();
-    if cx.is_elsewhere(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
+    if cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet() {
         for gateway in &gateways {
-            remove::keep_out(&client, gateway).await?;
+            remove::revoke_key(&client, gateway).await?;
         }
         eprintln!("region {region} is removed; stop its gateways on their machines");
         return Ok(());
@@ -215,12 +214,12 @@ pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError
     let nodes: Vec<&LocalNode> = cluster.nodes.iter().filter(|node| node.region == *region).collect();
     process::stop(&nodes).await;
     for gateway in gateways.iter().chain(nodes.iter().map(|node| &node.id)).collect::<BTreeSet<_>>() {
-        remove::keep_out(&client, gateway).await?;
+        remove::revoke_key(&client, gateway).await?;
     }
     let data = remove::drop_nodes(cx, &mut cluster, |node| node.region == *region)?;
     eprintln!("region {region} is removed, and its {} gateways are stopped", data.len());
     if !data.is_empty() {
-        eprintln!("their data stays in {}", remove::shown(&data));
+        eprintln!("their data stays in {}", remove::format_folders(&data));
     }
     Ok(())
 }

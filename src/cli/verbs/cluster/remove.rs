@@ -44,31 +44,31 @@ pub struct RemoveArgs {
 }
 
 pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
-    if cx.is_elsewhere(args.named.name.as_deref())? {
-        return elsewhere(&cx.client()?, &args).await;
+    if cx.is_remote(args.named.name.as_deref())? {
+        return remove_remote(&cx.client()?, &args).await;
     }
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
     let Ok(node) = cluster.node(&args.node_id).cloned() else {
         // Others of this machine's cluster may run on other machines.
-        return elsewhere(&client(&cluster), &args).await;
+        return remove_remote(&client(&cluster), &args).await;
     };
     if !args.force {
         handover::wait(&client(&cluster), &node.id).await?;
     }
-    take_vote(&client(&cluster), &node.id).await?;
-    keep_out(&client(&cluster), &node.id).await?;
+    remove_voter(&client(&cluster), &node.id).await?;
+    revoke_key(&client(&cluster), &node.id).await?;
     process::stop(&[&node]).await;
     let others = client(&cluster);
     forget(&others, &node.id).await?;
-    until_led(&others, &node.id).await?;
+    wait_for_leader(&others, &node.id).await?;
     let data = drop_nodes(cx, &mut cluster, |other| other.id == node.id)?;
-    eprintln!("{} is removed; its data stays in {}", node.id, shown(&data));
+    eprintln!("{} is removed; its data stays in {}", node.id, format_folders(&data));
     Ok(())
 }
 
 /// Removes a gateway whose program this machine cannot stop.
-async fn elsewhere(client: &Client, args: &RemoveArgs) -> Result<(), CliError> {
+async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliError> {
     let id = args.node_id.as_str();
     let status: Status = client.get("/v1/status", GONE_TIMEOUT).await?;
     let is_on_roster = roster(client).await?.iter().any(|gateway| gateway.id == id);
@@ -96,9 +96,9 @@ async fn elsewhere(client: &Client, args: &RemoveArgs) -> Result<(), CliError> {
         }
         return remove_member(client, &status, id).await;
     }
-    take_vote(client, id).await?;
+    remove_voter(client, id).await?;
     forget(client, id).await?;
-    until_led(client, id).await?;
+    wait_for_leader(client, id).await?;
     eprintln!("{id} is removed, with its readings");
     Ok(())
 }
@@ -125,26 +125,26 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
         && is_alive
         && (region.voters > 1 || is_local)
     {
-        let response = if is_local { client.clone() } else { client.of_region(status, &region.id) };
-        let taken = take_vote(&response, id).await;
+        let region_client = if is_local { client.clone() } else { client.of_region(status, &region.id) };
+        let vote_removal = remove_voter(&region_client, id).await;
 
         // A stolen gateway of a site may refuse.
         if is_local {
-            taken?;
+            vote_removal?;
         }
     }
-    keep_out(client, id).await?;
+    revoke_key(client, id).await?;
     if is_local && !has_majority {
         eprintln!("{id} is shut out; its vote and readings stay while its region has no majority");
         return Ok(());
     }
     if is_local && !is_alive {
-        until_led(client, id).await?;
-        take_vote(client, id).await?;
+        wait_for_leader(client, id).await?;
+        remove_voter(client, id).await?;
     }
     forget(client, id).await?;
     if status.leader.as_deref() == Some(id) {
-        until_led(client, id).await?;
+        wait_for_leader(client, id).await?;
     }
     eprintln!("{id} is removed, with its readings");
     Ok(())
@@ -156,19 +156,19 @@ fn client(cluster: &LocalCluster) -> Client {
     Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })
 }
 
-async fn take_vote(client: &Client, id: &str) -> Result<(), CliError> {
+async fn remove_voter(client: &Client, id: &str) -> Result<(), CliError> {
     let path = format!("/v1/voters/{id}");
     client.command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await.map(|_| ())
 }
 
 /// Makes all gateways of a closed cluster disconnect this one and refuse it from now on.
-pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> {
+pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError> {
     if !tokens::is_closed(client).await? {
         return Ok(());
     }
     let path = format!("/v1/gateways/{id}");
     // First, since the gateway that answers may be the one that is removed.
-    let made = tokens::made_by(client, id).await?;
+    let issued = tokens::made_by(client, id).await?;
     if let Err(error) =
         client.try_command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await
         && !error.is("not_found")
@@ -177,7 +177,7 @@ pub(super) async fn keep_out(client: &Client, id: &str) -> Result<(), CliError> 
     }
     // Its tokens for gateways end with it. Programs may depend on the others.
     let retained: Vec<String> =
-        made.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
+        issued.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
     if !retained.is_empty() {
         eprintln!("these tokens that {id} made are still valid: {}", printable(&retained.join(", ")));
         eprintln!("if {id} may be in the wrong hands, revoke them: sensorctl token rm --made-by {id}");
@@ -211,7 +211,7 @@ pub async fn forget(client: &Client, id: &str) -> Result<(), CliError> {
 }
 
 /// Waits until a gateway other than `gone` leads, so that the next command finds a leader.
-async fn until_led(client: &Client, gone: &str) -> Result<(), CliError> {
+async fn wait_for_leader(client: &Client, gone: &str) -> Result<(), CliError> {
     let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
@@ -259,6 +259,6 @@ fn set_aside(node: &LocalNode) -> Result<PathBuf, CliError> {
 }
 
 /// Folders, for people.
-pub fn shown(folders: &[PathBuf]) -> String {
+pub fn format_folders(folders: &[PathBuf]) -> String {
     folders.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -60,7 +60,7 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
     check_file(node, set)?;
     process::stop(&[node]).await;
     let began = Clock::default().now().mono;
-    keys::let_back(cluster, node).await?;
+    keys::readmit(cluster, node).await?;
     run_node(node, set).await?;
     let took = Clock::default().now().mono.since(began);
     eprintln!("{} runs again after {}", node.id, duration_ms(took.as_millis() as u64));

@@ -269,7 +269,7 @@ pub fn notes(row: &EstimateRow) -> String {
         INCONSISTENT => {
             notes.push("INCONSISTENT: the sensors contradict each other, and who is right cannot be told".to_owned())
         }
-        "insufficient" => notes.push(nothing(row).to_owned()),
+        "insufficient" => notes.push(no_estimate_reason(row).to_owned()),
         _ => {}
     }
     if row.value.is_some() {
@@ -306,7 +306,7 @@ pub fn notes(row: &EstimateRow) -> String {
 const LISTED_MAX: usize = 4;
 
 /// Why there is no estimate.
-fn nothing(row: &EstimateRow) -> &'static str {
+fn no_estimate_reason(row: &EstimateRow) -> &'static str {
     match (row.kind.as_str(), row.n) {
         (_, 0) => "no fresh reading",
         _ if row.derived.is_some() => "an input is missing or ambiguous, has no value, or has a unit that does not fit",
@@ -361,7 +361,7 @@ fn line(row: &EstimateRow) -> String {
 type Part<'a> = (&'a ContributionRow, &'a EstimateRow);
 
 /// How many sigma a value is away.
-fn off_text(residual: f64) -> String {
+fn residual_text(residual: f64) -> String {
     if residual.abs() < 1e6 { format!("{residual:+.1} sigma") } else { format!("{residual:+.1e} sigma") }
 }
 
@@ -379,7 +379,7 @@ fn parts<'a>() -> [Column<Part<'a>>; 9] {
             or_dash(part.sigma.map(|sigma| value_text(rounded(sigma), None)))
         }),
         number("weight", |(part, _)| format!("{:.1}%", part.weight * 100.0)),
-        number("off by", |(part, _)| or_dash(part.residual.map(off_text))),
+        number("off by", |(part, _)| or_dash(part.residual.map(residual_text))),
         number("age", |(part, _)| duration_ms(part.age_ms)),
         text("baseline", |(part, of)| {
             or_dash(part.diagnosis.as_ref().and_then(|row| diagnosis::baseline_text(row, of.unit.as_deref())))
@@ -452,10 +452,10 @@ mod tests {
 
     #[test]
     fn every_verdict_is_in_words() {
-        let said = |why: &str| notes(&EstimateRow { rejected: vec![rejected(why, None)], unnamed: 3, ..temp() });
-        assert_eq!(said("drift"), "4 rejected: gw-7:lobby/temp (drift) and 3 more");
-        assert!(said("unit hPa").contains("(measures in hPa)") && said("no unit").contains("(has no unit)"));
-        assert!(said("failed").contains("(gives no value)"));
+        let notes_for = |why: &str| notes(&EstimateRow { rejected: vec![rejected(why, None)], unnamed: 3, ..temp() });
+        assert_eq!(notes_for("drift"), "4 rejected: gw-7:lobby/temp (drift) and 3 more");
+        assert!(notes_for("unit hPa").contains("(measures in hPa)") && notes_for("no unit").contains("(has no unit)"));
+        assert!(notes_for("failed").contains("(gives no value)"));
         let none = |kind: &str, n: u64| {
             notes(&EstimateRow { status: "insufficient".into(), kind: kind.into(), n, ..EstimateRow::default() })
         };

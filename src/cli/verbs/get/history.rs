@@ -88,7 +88,7 @@ pub(super) async fn run(
     since: Timestamp,
 ) -> Result<(), CliError> {
     let mut pages = Pages::new(client, &selection.pattern, past, since);
-    let mut whole: Option<HistoryPage> = None;
+    let mut merged: Option<HistoryPage> = None;
     let mut any = false;
     let mut has_rows = false;
     let mut columns = Vec::new();
@@ -106,9 +106,9 @@ pub(super) async fn run(
                 let rows = if any { table.split_once('\n').map(|(_, rows)| rows) } else { Some(&*table) };
                 rows.map_or(Ok(()), |rows| writeln!(out, "{rows}"))?;
             }
-            Format::Json => match &mut whole {
-                Some(whole) => whole.rows.extend(page.rows),
-                None => whole = Some(page),
+            Format::Json => match &mut merged {
+                Some(merged) => merged.rows.extend(page.rows),
+                None => merged = Some(page),
             },
             Format::Ndjson => {
                 let lines: String =
@@ -123,7 +123,7 @@ pub(super) async fn run(
         }
         any = true;
     }
-    if let Some(page) = whole {
+    if let Some(page) = merged {
         let page = HistoryPage {
             next: None,
             silent: pages.silent.clone(),
@@ -154,7 +154,7 @@ fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
         return COLUMNS.to_vec();
     }
     let may_have = |has: fn(&HistoryRow) -> bool| first.next.is_some() || first.rows.iter().any(has);
-    let mut columns = SUMMED_UP.to_vec();
+    let mut columns = ROLLUP_COLUMNS.to_vec();
     if may_have(|row| row.summary.as_deref().is_some_and(|it| it != "mean")) {
         columns[3] = number("value", mean);
         columns.insert(4, text("is", |row| row.summary.clone().unwrap_or_default()));
@@ -180,7 +180,7 @@ fn mean(row: &HistoryRow) -> String {
     or_dash(row.value.map(|value| value_text(value, row.sigma)))
 }
 
-const SUMMED_UP: &[Column<HistoryRow>] = &[
+const ROLLUP_COLUMNS: &[Column<HistoryRow>] = &[
     text("from", |row| time::date_time(&row.time)),
     text("node", |row| row.node.clone()),
     text("channel", |row| row.channel.clone()),

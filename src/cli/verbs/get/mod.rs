@@ -70,18 +70,18 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
     })?;
     // Of many regions, only those that are missing are worth a line.
     let is_listed = cx.format.is_for_people() && readings.forwarded.len() <= REGIONS_LISTED;
-    for way in readings.forwarded.iter().filter(|way| is_listed || way.node.is_none()) {
-        let age = way.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
-        match (&way.node, &way.error) {
+    for route in readings.forwarded.iter().filter(|route| is_listed || route.node.is_none()) {
+        let age = route.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
+        match (&route.node, &route.error) {
             (Some(node), _) => {
-                print_note(&format!("{} of region {} from {node}{age}", counted(way.readings), way.region))
+                print_note(&format!("{} of region {} from {node}{age}", count_text(route.readings), route.region))
             }
             (None, why) => {
-                print_note(&format!("region {} did not answer: {}", way.region, why.as_deref().unwrap_or("?")));
+                print_note(&format!("region {} did not answer: {}", route.region, why.as_deref().unwrap_or("?")));
             }
         }
     }
-    if readings.forwarded.iter().any(|way| way.node.is_none()) {
+    if readings.forwarded.iter().any(|route| route.node.is_none()) {
         // The missing region has been reported above.
         return Err(CliError::silent(Kind::Unreachable));
     }
@@ -95,7 +95,7 @@ pub use sensorctl_core::spelling::encode;
 
 /// Columns of readings.
 pub const COLUMNS: &[Column<ReadingRow>] = &[
-    text("node", whose),
+    text("node", gateway_label),
     text("channel", |row| row.channel.clone()),
     number("value", |row| or_dash(row.value.map(|value| value_text(value, row.sigma)))),
     text("unit", |row| row.unit.clone().unwrap_or_default()),
@@ -109,14 +109,14 @@ pub const COLUMNS: &[Column<ReadingRow>] = &[
 ];
 
 /// The gateway; in brackets its state if it is not alive, because its readings may look good and are old.
-fn whose(reading: &ReadingRow) -> String {
+fn gateway_label(reading: &ReadingRow) -> String {
     match reading.liveness.as_deref() {
         None | Some("alive") => reading.node.clone(),
         Some(other) => format!("{} ({other})", reading.node),
     }
 }
 
-fn counted(readings: u64) -> String {
+fn count_text(readings: u64) -> String {
     if readings == 1 { "1 reading".into() } else { format!("{readings} readings") }
 }
 

@@ -95,7 +95,7 @@ pub struct Selection<'a> {
     pub since: Timestamp,
     pub until: Option<Timestamp>,
     /// Selects the rows to correct.
-    pub is_meant: &'a dyn Fn(&HistoryRow) -> bool,
+    pub is_selected: &'a dyn Fn(&HistoryRow) -> bool,
 }
 
 impl Selection<'_> {
@@ -118,7 +118,7 @@ impl Selection<'_> {
                     "start it, or end the period before that time; `sensorctl remove NAME` is for one that is gone",
                 ));
             }
-            page.rows.retain(self.is_meant);
+            page.rows.retain(self.is_selected);
             if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {
                 let message = format!(
                     "of {} at {} only means are kept, which cannot be corrected",
@@ -237,7 +237,7 @@ pub fn millis(row: &HistoryRow) -> Option<i64> {
 
 pub async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliError> {
     let StrikeArgs { pattern, since, until, common } = args;
-    let selection = Selection { pattern: &pattern, since, until: Some(until), is_meant: &|_| true };
+    let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &|_| true };
     strike_out(cx, &selection, &format!("struck out {pattern} from {since} until {until}"), &common).await
 }
 
@@ -246,7 +246,7 @@ impl CorrectionArgs {
         Self { reason: None, dry_run }
     }
 
-    fn what(&self, what: &str) -> String {
+    fn description(&self, what: &str) -> String {
         self.reason.as_ref().map_or_else(|| what.to_owned(), |reason| format!("{what}: {reason}"))
     }
 }
@@ -262,7 +262,7 @@ pub async fn strike_out(
     args: &CorrectionArgs,
 ) -> Result<(), CliError> {
     let client = cx.client()?;
-    let what = args.what(what);
+    let what = args.description(what);
     let affected = selection.count(&client).await?;
     if !args.dry_run {
         let mut corrector = Corrector { client: &client, what: &what, ids: BTreeMap::new() };
@@ -276,7 +276,7 @@ pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
     let since = args.since.unwrap_or_default();
     // What is measured from now on is not renamed.
     let until = Some(Timestamp::now() + Duration::from_secs(1));
-    let selection = Selection { pattern: &args.old, since, until, is_meant: &|_| true };
+    let selection = Selection { pattern: &args.old, since, until, is_selected: &|_| true };
     let affected = selection.count(&client).await?;
     let [old] = &affected[..] else {
         let names: Vec<String> = affected.iter().take(5).map(|it| format!("{}:{}", it.node, it.channel)).collect();
@@ -290,7 +290,7 @@ pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
     }
     let target = format!("{node}:{channel}");
     selection.each(&client, async |rows| refuse_clashes(&client, &target, &rows).await).await?;
-    let what = args.common.what(&format!("renamed {}:{} to {target}", old.node, old.channel));
+    let what = args.common.description(&format!("renamed {}:{} to {target}", old.node, old.channel));
     if args.common.dry_run {
         return report(cx, &what, &affected, true);
     }
@@ -316,7 +316,7 @@ async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> R
     let values: BTreeMap<&str, Option<f64>> = rows.iter().map(|row| (row.time.as_str(), row.value)).collect();
     let clashes = |row: &HistoryRow| values.get(row.time.as_str()).is_some_and(|value| *value != row.value);
     let selection =
-        Selection { pattern: target, since, until: Some(last + Duration::from_millis(1)), is_meant: &clashes };
+        Selection { pattern: target, since, until: Some(last + Duration::from_millis(1)), is_selected: &clashes };
     let refuse = async |rows: Vec<HistoryRow>| {
         let Some(row) = rows.first() else { return Ok(()) };
         let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::verbs::checkpoint::Naming;
+use crate::verbs::checkpoint::CheckpointId;
 use sensorctl_core::id::{Hash, Voter};
 use sensorctl_core::series::Header;
 use sensorctl_shell::api::rfc3339;
@@ -47,20 +47,20 @@ impl BrokenBlock {
 #[derive(Debug, Default)]
 pub struct Proof {
     /// Its blocks, newest first, and the first checkpoint that proves each.
-    pub blocks: Vec<(Header, Option<Naming>)>,
+    pub blocks: Vec<(Header, Option<CheckpointId>)>,
     /// Those that are missing or altered.
     pub broken: Vec<BrokenBlock>,
 }
 
 /// Walks a chain from its newest block down. `referenced` are the ids that checkpoints have for its blocks, oldest checkpoint
 /// first.
-pub fn prove(chain: &Voter, headers: Vec<Header>, referenced: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> Proof {
+pub fn prove(chain: &Voter, headers: Vec<Header>, referenced: &BTreeMap<u64, Vec<(Hash, CheckpointId)>>) -> Proof {
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
     let numbers: BTreeSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();
     let mut proof = Proof::default();
     let mut above = None::<(u64, Option<Hash>)>;
-    let mut since: Option<Naming> = None;
+    let mut since: Option<CheckpointId> = None;
     for number in numbers.into_iter().rev() {
         if let Some((gap, _)) = above.filter(|(above, _)| *above - 1 > number) {
             proof.broken.push(BrokenBlock::missing(chain, gap - 1, "it is missing".to_owned()));
@@ -132,14 +132,17 @@ mod tests {
     }
 
     /// Each of these blocks is referenced by the checkpoint with the same number.
-    fn named(headers: &[Header], numbers: &[u64]) -> BTreeMap<u64, Vec<(Hash, Naming)>> {
-        let by = |index| Naming { index, hash: String::new(), taken_at: String::new() };
+    fn references_to(headers: &[Header], numbers: &[u64]) -> BTreeMap<u64, Vec<(Hash, CheckpointId)>> {
+        let by = |index| CheckpointId { index, hash: String::new(), taken_at: String::new() };
         numbers.iter().map(|n| (*n, vec![(headers[*n as usize - 1].id(), by(*n))])).collect()
     }
 
     /// Returns each block's number with the checkpoint that proves it, and the broken blocks.
-    fn proved(headers: Vec<Header>, named: &BTreeMap<u64, Vec<(Hash, Naming)>>) -> (Vec<(u64, Option<u64>)>, Vec<u64>) {
-        let Proof { blocks, broken } = prove(&chain(), headers, named);
+    fn proved(
+        headers: Vec<Header>,
+        references: &BTreeMap<u64, Vec<(Hash, CheckpointId)>>,
+    ) -> (Vec<(u64, Option<u64>)>, Vec<u64>) {
+        let Proof { blocks, broken } = prove(&chain(), headers, references);
         let blocks = blocks.iter().map(|(header, by)| (header.number, by.as_ref().map(|by| by.index))).collect();
         (blocks, broken.iter().map(|broken| broken.block).collect())
     }
@@ -147,25 +150,25 @@ mod tests {
     #[test]
     fn a_block_is_proved_by_the_first_checkpoint_that_names_it_or_a_later_one() {
         let all = headers(5);
-        let proved = proved(all.clone(), &named(&all, &[2, 4]));
+        let proved = proved(all.clone(), &references_to(&all, &[2, 4]));
         assert_eq!(proved, (vec![(5, None), (4, Some(4)), (3, Some(4)), (2, Some(2)), (1, Some(2))], vec![]));
     }
 
     #[test]
-    fn what_is_altered_or_missing_is_found_and_proves_nothing_before_it() {
+    fn an_altered_or_missing_block_is_reported_and_proves_no_earlier_block() {
         let all = headers(5);
-        let named = named(&all, &[1, 4]);
+        let references = references_to(&all, &[1, 4]);
         let mut forged = all.clone();
         forged[2].payload = Hash::of(b"abd");
-        assert_eq!(proved(forged, &named), (vec![(5, None), (4, Some(4)), (2, None), (1, Some(1))], vec![3]));
+        assert_eq!(proved(forged, &references), (vec![(5, None), (4, Some(4)), (2, None), (1, Some(1))], vec![3]));
         let mut forged = all.clone();
         forged[3].count = 2;
-        let why = &prove(&chain(), forged, &named).broken[0].why;
+        let why = &prove(&chain(), forged, &references).broken[0].why;
         assert_eq!(why, "its header is not the one that checkpoint 4 names");
         let without = |number: u64| all.iter().filter(|header| header.number != number).cloned().collect::<Vec<_>>();
-        assert_eq!(proved(without(3), &named).1, [3]);
-        assert_eq!(proved(without(1), &named).1, [1]);
-        assert_eq!(proved(all[..3].to_vec(), &named).1, [4], "the end was cut off");
+        assert_eq!(proved(without(3), &references).1, [3]);
+        assert_eq!(proved(without(1), &references).1, [1]);
+        assert_eq!(proved(all[..3].to_vec(), &references).1, [4], "the end was cut off");
         assert_eq!(proved(all[1..].to_vec(), &BTreeMap::new()).1, [1]);
     }
 }

@@ -16,7 +16,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, or_dash, print_note, text, wide};
 use crate::print::progress::{Progress, bar};
 use crate::print::{output, time};
-use crate::verbs::checkpoint::{Ledger, Naming, ledger};
+use crate::verbs::checkpoint::{CheckpointId, Ledger, ledger};
 use crate::verbs::history::proof::{BrokenBlock, Proof, prove};
 use crate::verbs::history::replaced::{self, Payload, Replaced};
 use crate::verbs::history::tails::{incomplete, tails};
@@ -32,7 +32,7 @@ use sensorctl_shell::api::model::{BlockChains, BlockHeaders, DamagedBlock, Statu
 use sensorctl_shell::api::rfc3339;
 
 /// The ids that checkpoints have for the blocks of a chain, by number.
-type BlockIds = BTreeMap<u64, Vec<(Hash, Naming)>>;
+type BlockIds = BTreeMap<u64, Vec<(Hash, CheckpointId)>>;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -55,7 +55,7 @@ struct Verified {
     schema: &'static str,
     ok: bool,
     /// The newest checkpoint of the ledger, which was checked down to its beginning.
-    checkpoint: Option<Naming>,
+    checkpoint: Option<CheckpointId>,
     chains: Vec<Row>,
     broken: Vec<BrokenBlock>,
     /// Gateways whose blocks could not be fetched.
@@ -94,7 +94,7 @@ struct Row {
     blocks: u64,
     readings: u64,
     /// The first checkpoint that proves all of them.
-    unaltered_since: Option<Naming>,
+    unaltered_since: Option<CheckpointId>,
     /// Blocks with wanted readings that no checkpoint names yet.
     unnamed_blocks: u64,
     unnamed_readings: u64,
@@ -199,7 +199,7 @@ async fn verify_region(
     region: Option<&str>,
     wanted: &Selection,
     verified: &mut Verified,
-) -> Result<Option<Naming>, CliError> {
+) -> Result<Option<CheckpointId>, CliError> {
     let tails = tails(client).await?.0;
     verified
         .corrections
@@ -208,7 +208,7 @@ async fn verify_region(
     let silent = incomplete(client, &wanted.home).await;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
-    let Ledger { newest, named } = ledger(cx, region).await?.map_err(|why| {
+    let Ledger { newest, named: references } = ledger(cx, region).await?.map_err(|why| {
         CliError::failed(format!("the ledger proves nothing, because it is broken: {why}"))
             .hint("`sensorctl checkpoint verify --node` asks another gateway for its ledger")
     })?;
@@ -226,21 +226,21 @@ async fn verify_region(
         verified.broken.push(BrokenBlock::missing(chain, number, why));
     }
     let stored: BTreeSet<Voter> = chains.keys().cloned().collect();
-    for (chain, by) in named {
+    for (chain, by) in references {
         let ids = chains.entry(Voter { node: chain.node, store: chain.store }).or_default();
         ids.entry(chain.number).or_default().push((chain.id, by));
     }
     let mut payloads = BTreeMap::<&NodeId, Vec<Payload>>::new();
-    for (chain, named) in &chains {
+    for (chain, references) in &chains {
         if !stored.contains(chain) {
-            verified.broken.extend(lost(wanted, chain, named));
+            verified.broken.extend(lost(wanted, chain, references));
             continue;
         }
         match headers(client, chain).await {
             Ok(headers) => {
                 let raw = headers.iter().filter(|header| header.kind == Sort::Raw && wanted.overlaps(header));
                 payloads.entry(&chain.node).or_default().extend(raw.map(Payload::block));
-                let proof = prove(chain, headers, named);
+                let proof = prove(chain, headers, references);
                 let row = check(client, wanted, chain, proof, verified).await?;
                 if row.blocks + row.unnamed_blocks + row.headers_only > 0 {
                     verified.chains.push(row);
@@ -260,7 +260,7 @@ async fn verify_region(
     for (origin, payloads) in payloads {
         let fetch = async |header: &Header| {
             let chain = Voter { node: header.node.clone(), store: header.store };
-            let payload = client.get_if_kept(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            let payload = client.get_unless_pruned(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
             Ok(payload.filter(|payload| header.holds(payload)))
         };
         let is_own = |node: &NodeId, channel: &Channel| node == origin && wanted.names(node, channel);
@@ -306,7 +306,7 @@ async fn check(
     let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
     // A correction is recorded when it is made, which is after the time that it is about.
     for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
-        let payload = client.get_if_kept(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?;
+        let payload = client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?;
         listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
     }
     // An old loss does not matter to what came later. The block just before may have been moved out of the time.
@@ -316,7 +316,8 @@ async fn check(
     let all = blocks.len() as u64;
     for (done, (header, by)) in (1..).zip(blocks) {
         progress.show(&format!("verifying {} {} {done} of {all}", chain.node, bar(done, all)));
-        let Some(payload) = client.get_if_kept(&format!("{}/{}", path(chain), header.number), TIMEOUT).await? else {
+        let Some(payload) = client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?
+        else {
             row.headers_only += u64::from(header.kind == Sort::Raw);
             continue;
         };
@@ -372,7 +373,7 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     for Replaced { node, channel, readings, first, last } in &verified.replaced {
         print_note(&format!(
             "replaced by later writes: {} of {node}:{channel} from {} to {}; `get` shows the originals in its notes",
-            counted(*readings, "reading"),
+            count_text(*readings, "reading"),
             time::date_time(first),
             time::date_time(last)
         ));
@@ -380,16 +381,16 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
     for ListedCorrection { time, node, record } in &verified.corrections {
         print_note(&format!("corrected {} on {node} by {}: {}", time::date_time(time), record.by, record.what));
     }
-    let sum = |of: fn(&Row) -> u64| verified.chains.iter().map(of).sum::<u64>();
+    let sum = |field: fn(&Row) -> u64| verified.chains.iter().map(field).sum::<u64>();
     let blocks = sum(|row| row.blocks);
     let unnamed = sum(|row| row.unnamed_blocks);
     let headers_only = sum(|row| row.headers_only);
     let newest = verified.chains.iter().filter_map(|row| row.unaltered_since.as_ref()).max_by_key(|by| by.index);
     match newest {
-        Some(Naming { index, hash, taken_at }) => print_note(&format!(
+        Some(CheckpointId { index, hash, taken_at }) => print_note(&format!(
             "proved: {} in {} are unaltered since checkpoint {index} ({}) of {}, or longer",
-            counted(sum(|row| row.readings), "reading"),
-            counted(blocks, "block"),
+            count_text(sum(|row| row.readings), "reading"),
+            count_text(blocks, "block"),
             &hash[..hash.len().min(12)],
             time::date_time(taken_at)
         )),
@@ -397,21 +398,21 @@ fn print_verdict(verified: &Verified, pattern: &str, is_for_people: bool) {
         None => print_note(&format!("proved: nothing yet; no checkpoint names a block with readings of {pattern}")),
     }
     if unnamed > 0 {
-        let readings = counted(sum(|row| row.unnamed_readings), "reading");
+        let readings = count_text(sum(|row| row.unnamed_readings), "reading");
         print_note(&format!(
             "not proved yet: {readings} in {}, which the next checkpoints name",
-            counted(unnamed, "block")
+            count_text(unnamed, "block")
         ));
     }
     if headers_only > 0 {
         print_note(&format!(
             "no longer kept: the readings of {}; only headers are left",
-            counted(headers_only, "block")
+            count_text(headers_only, "block")
         ));
     }
     print_note("what was measured since the last full hour may be in no block yet");
 }
 
-fn counted(count: u64, what: &str) -> String {
+fn count_text(count: u64, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }

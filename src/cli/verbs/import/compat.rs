@@ -58,7 +58,7 @@ pub(super) async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -
 ///
 /// Needed for the first and second 0.1.0, which have no `ack=mirrored`.
 async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
-    let client = cx.client()?.settled().await?.0;
+    let client = cx.client()?.pinned().await?.0;
     let response =
         client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
     if response.await.is_err_and(|error| error.message.contains("is none of")) {

@@ -143,8 +143,8 @@ fn fingerprint(row: &Row) -> u32 {
     hash((numbers, &reading.unit, reading.quality, &reading.note)) as u32
 }
 
-fn hash(of: impl Hash) -> u64 {
+fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
-    of.hash(&mut hasher);
+    value.hash(&mut hasher);
     hasher.finish()
 }

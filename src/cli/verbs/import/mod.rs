@@ -120,7 +120,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(describe)?;
         return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
     }
-    refused.sum_up();
+    refused.print_summary();
     if args.dry_run {
         plan.print(cx)?;
         return refused.end();
@@ -134,7 +134,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     if plan.is_empty() && refused.0 == 0 {
         return Err(describe("no column has readings; nothing was written".to_owned()));
     }
-    let client = cx.client()?.settled().await?.0;
+    let client = cx.client()?.pinned().await?.0;
     let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
     let is_compact = upload::is_supported(&client).await;
     let read = if is_compact { read_batches } else { compat::read_lines };
@@ -194,7 +194,7 @@ impl Refused {
         }
     }
 
-    fn sum_up(&self) {
+    fn print_summary(&self) {
         if self.0 > LISTED_MAX {
             print_note(&format!("{} more rows cannot be read", self.0 - LISTED_MAX));
         }

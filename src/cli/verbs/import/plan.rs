@@ -28,7 +28,7 @@ pub struct Plan {
     assumed_timezone: Option<String>,
     channels: Vec<Planned>,
     /// Columns in no channel.
-    left_out: Vec<Left>,
+    left_out: Vec<SkippedColumn>,
     /// Channels whose integers are rounded, a sentence each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rounded: Vec<String>,
@@ -53,7 +53,7 @@ struct Planned {
 }
 
 #[derive(Serialize)]
-struct Left {
+struct SkippedColumn {
     column: String,
     why: String,
 }
@@ -105,13 +105,13 @@ impl Plan {
         })?;
         let found = conflicts.check(source)?;
         source.conflicts.extend(found);
-        let named = |(channel, planned): (Channel, Planned)| {
+        let with_name = |(channel, planned): (Channel, Planned)| {
             let column = source.origin(&channel);
             Planned { column, channel: channel.to_string(), ..planned }
         };
         channels.sort_by(|a, b| a.0.cmp(&b.0));
-        let channels: Vec<Planned> = channels.into_iter().map(named).collect();
-        let left_out = source.left_out().into_iter().map(|left| Left { column: left.name, why: left.why });
+        let channels: Vec<Planned> = channels.into_iter().map(with_name).collect();
+        let left_out = source.left_out().into_iter().map(|left| SkippedColumn { column: left.name, why: left.why });
         Ok(Self {
             schema: "sensorctl/import-plan/v1",
             readings: channels.iter().map(|planned| planned.readings).sum(),

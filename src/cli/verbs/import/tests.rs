@@ -55,39 +55,42 @@ fn a_conflict_among_unsorted_rows_is_found_in_whichever_share_it_falls() {
 
 #[test]
 fn what_get_writes_as_csv_reaches_the_gateway_unchanged() {
-    let of = |value| Reading::new(value, Wall::from_millis(1_500_000_000_123));
+    let reading_of = |value| Reading::new(value, Wall::from_millis(1_500_000_000_123));
     let text = |text: &str| Some(text.to_owned());
     let readings = [
-        ("unit/p", Reading { unit: text("hPa"), sigma: Some(0.125), ..of(0.1 + 0.2) }),
+        ("unit/p", Reading { unit: text("hPa"), sigma: Some(0.125), ..reading_of(0.1 + 0.2) }),
         (
             "-x/温度(2)",
-            Reading { unit: text("-"), quality: Quality::Uncertain, note: text("=1, \"a\"; b "), ..of(-1.234) },
+            Reading { unit: text("-"), quality: Quality::Uncertain, note: text("=1, \"a\"; b "), ..reading_of(-1.234) },
         ),
-        ("dead", Reading { value: None, quality: Quality::Bad, ..of(0.0) }),
-        ("42", Reading { quality: Quality::Bad, note: text("'quoted'"), unit: text("C"), ..of(1.5e300) }),
+        ("dead", Reading { value: None, quality: Quality::Bad, ..reading_of(0.0) }),
+        ("42", Reading { quality: Quality::Bad, note: text("'quoted'"), unit: text("C"), ..reading_of(1.5e300) }),
     ];
     let rows: String = readings.iter().map(|(channel, reading)| exported("gw-1", channel, reading, None)).collect();
     let (_file, source) = opened(&format!("{}\n{rows}", history_csv::HEADER.trim_end()), &[]);
     let mut source = source.unwrap();
 
     let now = Wall::from_millis(1_700_000_000_000);
-    let taken: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
+    let parsed: Vec<_> = all(&mut source).iter().map(|row| read_line(&line(row), now).unwrap()).collect();
     let mut batch = ImportBatch::default();
     all(&mut source).iter().for_each(|row| batch.add(&row.channel, wall(row.time_ms), &row.reading));
-    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), taken);
-    assert_eq!(taken, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
+    assert_eq!(ImportBatch::read(&batch.take_json(), now).unwrap(), parsed);
+    assert_eq!(parsed, readings.map(|(channel, reading)| (channel.parse().unwrap(), reading)));
     assert_eq!(source.remarks(), [""; 0]);
 }
 
 #[test]
 fn an_export_of_two_gateways_or_of_summaries_is_not_taken_for_one_sensor() {
-    let of = |ms| Reading::new(1.0, Wall::from_millis(ms));
+    let reading_of = |ms| Reading::new(1.0, Wall::from_millis(ms));
     let header = history_csv::HEADER.trim_end();
-    let two =
-        format!("{header}\n{}{}", exported("gw-1", "a/t", &of(1000), None), exported("gw-2", "a/t", &of(2000), None));
+    let two = format!(
+        "{header}\n{}{}",
+        exported("gw-1", "a/t", &reading_of(1000), None),
+        exported("gw-2", "a/t", &reading_of(2000), None)
+    );
     assert!(checked(&two, &[]).unwrap_err().contains("--sensor-column \"node\""));
     assert_eq!(checked(&two, &["node"]).unwrap(), ["gw-1/a/t 1", "gw-2/a/t 1"]);
-    let summary = format!("{header}\n{}", exported("gw-1", "a/t", &of(1000), Some(60)));
+    let summary = format!("{header}\n{}", exported("gw-1", "a/t", &reading_of(1000), Some(60)));
     assert!(checked(&summary, &[]).unwrap_err().contains("without --every"));
 }
 
@@ -102,7 +105,7 @@ fn a_recording_is_in_utc_and_keeps_its_missing_values() {
 }
 
 #[test]
-fn an_integer_that_is_rounded_is_named() {
+fn an_integer_that_is_rounded_is_reported() {
     let (_file, source) = opened("time,a,b\n2024-03-01T10:00Z,9007199254740993,9007199254740994\n", &[]);
     let remark = "a: integers above 2^53 are rounded, as 9007199254740993 to 9007199254740992 (1 in all)";
     assert_eq!(source.unwrap().remarks(), [remark]);
@@ -154,8 +157,8 @@ fn checked(table: &str, sensor_columns: &[&str]) -> Result<Vec<String>, String> 
     let (_file, source) = opened(table, sensor_columns);
     let (mut source, mut refused) = (source?, None);
     Plan::of(&mut source, |why| refused = refused.take().or(Some(why)))?;
-    let shown = |row: &Row| format!("{} {}", row.channel, row.reading.value.unwrap());
-    refused.map_or_else(|| Ok(all(&mut source).iter().map(shown).collect()), Err)
+    let format_row = |row: &Row| format!("{} {}", row.channel, row.reading.value.unwrap());
+    refused.map_or_else(|| Ok(all(&mut source).iter().map(format_row).collect()), Err)
 }
 
 fn exported(node: &str, channel: &str, reading: &Reading, count: Option<u64>) -> String {

@@ -79,7 +79,7 @@ pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dr
     let Some((since, until)) = imported.span() else {
         return Err(CliError::usage(format!("{}: no column has readings; nothing was changed", file.display())));
     };
-    let client = cx.client()?.settled().await?.0;
+    let client = cx.client()?.pinned().await?.0;
     let writer: StreamReply = client.command(Method::POST, "/v1/readings/stream", None::<&()>, DISK_TIMEOUT).await?;
     let pattern = format!("{}:**", writer.node);
     let overlap = Overlap::load(&Overlap::path(cx, &writer.node, plan)).unwrap_or_else(|| {
@@ -94,7 +94,7 @@ pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dr
     let is_added = |row: &HistoryRow| {
         imported.has(row) && !imported.index_of(row).is_some_and(|index| overlap.contains(&row.channel, index))
     };
-    let selection = Selection { pattern: &pattern, since, until: Some(until), is_meant: &is_added };
+    let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &is_added };
     let what = format!("undid the import of {}", file.file_name().unwrap_or_default().display());
     correct::strike_out(cx, &selection, &what, &CorrectionArgs::new(dry_run)).await
 }

@@ -6,7 +6,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
 use crate::client::Client;
-use crate::client::retry::{Patience, is_away};
+use crate::client::retry::{Reconnect, is_transient};
 use crate::error::{CliError, chain};
 use sensorctl_shell::api::import::ImportBatch;
 use sensorctl_shell::api::model::StreamReply;
@@ -25,9 +25,9 @@ pub async fn is_supported(client: &Client) -> bool {
 
 /// Returns the last answer, with the number of all readings.
 pub async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
-    let patience = Patience::default();
+    let reconnect = Reconnect::default();
     let deliver = async |body: Vec<u8>| match attempt(client, &body).await {
-        Err(error) if is_away(&error) => patience.until_back(&error, async || attempt(client, &body).await).await,
+        Err(error) if is_transient(&error) => reconnect.retry(&error, async || attempt(client, &body).await).await,
         done => done,
     };
     let mut in_flight = FuturesUnordered::new();

@@ -29,7 +29,7 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// to its data directory.
 pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     let (Some(source), Some(dir)) = (&config.access.token, &config.data_dir) else { return Ok(false) };
-    if is_in(dir)? {
+    if is_member(dir)? {
         return Ok(false);
     }
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
@@ -50,7 +50,7 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
 }
 
 /// Whether the gateway with this data directory is in a cluster.
-fn is_in(dir: &Path) -> Result<bool, CliError> {
+fn is_member(dir: &Path) -> Result<bool, CliError> {
     if seed::exists(dir) {
         return Ok(true);
     }

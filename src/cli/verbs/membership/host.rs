@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_and_names_are_taken_and_ports_are_not() {
+    fn a_host_is_an_address_or_name_without_a_port() {
         let with_port = |text: &str| text.parse::<Host>().map(|host| host.with_port(7401)).ok();
         assert_eq!(with_port("Hub.Example.org").as_deref(), Some("hub.example.org:7401"));
         assert_eq!(with_port("2001:db8::1").as_deref(), Some("[2001:db8::1]:7401"));

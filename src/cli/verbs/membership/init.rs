@@ -15,7 +15,7 @@ use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
 use crate::verbs::membership::join::until;
-use crate::verbs::membership::{Gateway, is_new, nursery, print_location};
+use crate::verbs::membership::{Gateway, is_new, print_location, staging_dir};
 use crate::verbs::token;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Welcome};
@@ -23,7 +23,7 @@ use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::clock::Clock;
 
 /// Timeout for the first gateway to elect itself.
-const LEADS_WITHIN: Duration = Duration::from_secs(15);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
 pub struct InitArgs {
@@ -53,7 +53,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
             return Err(CliError::failed(why).hint("set one with --address IP; 127.0.0.1 is for this machine alone"));
         }
     };
-    let data = nursery(cx, &args.cluster)?;
+    let data = staging_dir(cx, &args.cluster)?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let assignment = Assignment { node: args.name.clone(), region: None };
     let line = Line::new(Grant::Gateway(assignment), &args.name, Clock::new(0).now().wall);
@@ -72,7 +72,7 @@ pub async fn run(cx: &Context, args: InitArgs) -> Result<(), CliError> {
     };
     let node = Gateway { welcome, host, port: args.port, data, metered: false }.start(cx).await?;
     let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(args.cluster.clone()) });
-    until(&client, LEADS_WITHIN, |status| status.leader.is_some()).await?;
+    until(&client, LEADER_TIMEOUT, |status| status.leader.is_some()).await?;
     print_note(&format!("cluster {} runs, with {}; other machines need a token to come in", args.cluster, args.name));
     print_location(&node);
     token::for_gateway(&client, &token::GatewayArgs::default()).await

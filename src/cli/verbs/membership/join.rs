@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::print::output::print_note;
 use crate::print::time;
 use crate::verbs::membership::host::Host;
-use crate::verbs::membership::{Gateway, nursery, print_location, rejoin};
+use crate::verbs::membership::{Gateway, print_location, rejoin, staging_dir};
 use crate::verbs::status;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::roster::{NotAdmitted, Welcome};
@@ -24,7 +24,7 @@ use sensorctl_shell::api::model::Status;
 use std::path::{Path, PathBuf};
 
 /// How long the new gateway may take to meet the others.
-const MEETS_WITHIN: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -64,10 +64,10 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         return Err(CliError::usage("this token is for clients of the API")
             .hint("for a gateway: sensorctl token gateway; to use this one: sensorctl context add NAME TOKEN"));
     }
-    let data = nursery(cx, &token.id().short())?;
+    let data = staging_dir(cx, &token.id().short())?;
     let identity = Identity::open(&data).map_err(|error| CliError::failed(error.to_string()))?;
     let (welcome, ip) = if args.rejoin {
-        ask_again(cx, &token, args.name, &identity, &data).await?
+        request_readmission(cx, &token, args.name, &identity, &data).await?
     } else {
         let joined = transport::join(&token, args.name, args.region, &identity).await;
         let (welcome, _, from) = joined.map_err(|error| refused(&error))?;
@@ -85,7 +85,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     let has_region =
         |status: &Status| status.regions.iter().any(|known| known.id == region.as_str() && known.leader.is_some());
     let status =
-        until(&client, MEETS_WITHIN, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
+        until(&client, JOIN_TIMEOUT, |status| others(status) > 0 && status.leader.is_some() && has_region(status))
             .await?;
     let others = others(&status);
     println!("{node} is in {name}, with {others} {}", if others == 1 { "other" } else { "others" });
@@ -98,13 +98,13 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Requests readmission of this machine's gateway. The new key in `nursery` is deleted if the old one is still valid.
-async fn ask_again(
+/// Requests readmission of this machine's gateway. The new key in `staging_dir` is deleted if the old one is still valid.
+async fn request_readmission(
     cx: &Context,
     token: &Token,
     name: Option<NodeId>,
     new: &Identity,
-    nursery: &Path,
+    staging_dir: &Path,
 ) -> Result<(Welcome, IpAddr), CliError> {
     let cluster = cx.local_cluster(None)?;
     let node = match (name, &cluster.nodes[..]) {
@@ -115,21 +115,21 @@ async fn ask_again(
     let old = Identity::open(&node.dir.join("data")).map_err(|error| CliError::failed(error.to_string()))?;
     let answer = rejoin::ask(token, &rejoin::load(node)?.params, new, &old).await.map_err(|error| refused(&error))?;
     if answer.keeps_key {
-        std::fs::remove_dir_all(nursery)?;
-        std::fs::create_dir(nursery)?;
+        std::fs::remove_dir_all(staging_dir)?;
+        std::fs::create_dir(staging_dir)?;
     }
     Ok((answer.welcome, answer.ip))
 }
 
 /// Waits until the gateway's status satisfies the predicate.
-pub async fn until(client: &Client, limit: Duration, is_so: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
+pub async fn until(client: &Client, limit: Duration, condition: impl Fn(&Status) -> bool) -> Result<Status, CliError> {
     let mut wrong = String::new();
     let poll = async {
         let mut ticks = tokio::time::interval(POLL_INTERVAL);
         loop {
             ticks.tick().await;
             match status::ask(client).await {
-                Ok(status) if is_so(&status) => return status,
+                Ok(status) if condition(&status) => return status,
                 Ok(status) => wrong = status.reasons.join("; "),
                 Err(error) => wrong = error.message,
             }

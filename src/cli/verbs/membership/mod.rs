@@ -32,7 +32,7 @@ use sensorctl_shell::config::sources::{SourceConfig, SystemSource};
 /// Number of ports above the first to try.
 const PORTS_TRIED: u16 = 90;
 /// Offset of the API port from the peer port.
-const API_ABOVE: u16 = 100;
+const API_PORT_OFFSET: u16 = 100;
 
 /// A gateway that is about to run on this machine.
 struct Gateway {
@@ -114,7 +114,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     let (host, port) = backup.addr.rsplit_once(':').ok_or_else(damaged)?;
     let host = host.trim_matches(['[', ']']).parse().map_err(|_| damaged())?;
     let port = Some(port.parse::<NonZeroU16>().map_err(|_| damaged())?.get());
-    let data = nursery(cx, &cluster)?;
+    let data = staging_dir(cx, &cluster)?;
     let voters = [(region.clone(), vec![node.clone()])].into();
     let welcome = Welcome {
         cluster,
@@ -135,7 +135,7 @@ fn print_location(node: &LocalNode) {
 }
 
 /// A folder for the key of a gateway that has no name yet. The same `purpose` gets the same folder, and so the same key.
-fn nursery(cx: &Context, purpose: &str) -> Result<PathBuf, CliError> {
+fn staging_dir(cx: &Context, purpose: &str) -> Result<PathBuf, CliError> {
     let dir = cx.home.cluster_dir(".joining").join(purpose);
     std::fs::create_dir_all(&dir)
         .map_err(|error| CliError::because(format!("cannot write {}", dir.display()), &error))?;
@@ -158,12 +158,12 @@ pub fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), CliErro
     let listen = |ip: IpAddr, port: u16| TcpListener::bind((ip, port)).is_ok();
     let is_free = |port: &u16| {
         let peers = if ip.is_loopback() { ip } else { Ipv4Addr::UNSPECIFIED.into() };
-        listen(peers, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_ABOVE))
+        listen(peers, *port) && listen(Ipv4Addr::LOCALHOST.into(), port.saturating_add(API_PORT_OFFSET))
     };
     let last = if wanted.is_some() { first } else { first.saturating_add(PORTS_TRIED) };
-    let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_ABOVE)));
+    let found = (first..=last).find(is_free).map(|port| (port, port.saturating_add(API_PORT_OFFSET)));
     found.ok_or_else(|| {
-        CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_ABOVE)))
+        CliError::failed(format!("port {first}, or {} for its API, is in use", first.saturating_add(API_PORT_OFFSET)))
             .hint("choose another with --port")
     })
 }

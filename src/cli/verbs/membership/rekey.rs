@@ -17,7 +17,7 @@ use sensorctl_shell::api::model::GatewayKeys;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the others may take to accept the new key.
-const USED_WITHIN: Duration = Duration::from_secs(30);
+const ACCEPT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -32,7 +32,7 @@ pub async fn run(cx: &Context, args: RekeyArgs) -> Result<(), CliError> {
     let id = &args.node_id;
     let client = cx.client_for(Some(id))?;
     client.command::<serde_json::Value>(Method::POST, "/v1/rekey", None::<&()>, TIMEOUT).await?;
-    let own = if cx.is_elsewhere(None)? { None } else { cx.local_cluster(None).ok() };
+    let own = if cx.is_remote(None)? { None } else { cx.local_cluster(None).ok() };
     let own = own.filter(|cluster| !cluster.in_process);
     let Some(node) = own.and_then(|cluster| cluster.node(id).ok().cloned()) else {
         print_note(&format!("{id} takes its new key when it starts again: restart its program, where it runs"));
@@ -58,7 +58,7 @@ async fn until_used(client: &Client, node: &LocalNode) -> Result<(), CliError> {
             }
         }
     };
-    tokio::time::timeout(USED_WITHIN, poll).await.map_err(|_| {
+    tokio::time::timeout(ACCEPT_TIMEOUT, poll).await.map_err(|_| {
         let why = format!("{} runs with its new key, but no other gateway has accepted it yet", node.id);
         CliError::unreachable(why)
             .hint("until then both keys are valid; `sensorctl status` shows which gateways are alive")

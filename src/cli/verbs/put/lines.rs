@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
-use crate::client::retry::{Patience, is_away};
+use crate::client::retry::{Reconnect, is_transient};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::print::output;
@@ -32,17 +32,17 @@ use sensorctl_shell::formats::json::{BATCH_MAX, untimed_channel, with_time};
 use sensorctl_shell::formats::lines::{Line, Lines};
 
 /// Bytes that are read at a time.
-const PIECE_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// Bytes of a batch, more or less.
 const BATCH_BYTES: usize = 1 << 20;
 /// If a batch is not acknowledged within this time, the next is sent concurrently.
-const BESIDE_AFTER: Duration = Duration::from_millis(100);
+const PIPELINE_AFTER: Duration = Duration::from_millis(100);
 /// Batches that may wait to be confirmed.
 const WAITING_MAX: usize = 16;
 /// How much longer an answer may take than the gateway may wait for its acknowledgement.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The gateway reports its time to the second. Within this difference the local clock may be more accurate.
-const CLOCKS_DIFFER_MS: i64 = 2000;
+const CLOCK_SKEW_MS: i64 = 2000;
 /// The gateway's message for a normal end of input.
 const ALL_READ: &str = "all was read";
 
@@ -70,7 +70,7 @@ struct BatchOutcome {
 
 /// Sends lines of standard input until they end, with this query, and shows what is refused.
 pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<(), CliError> {
-    let input = stream::unfold((tokio::io::stdin(), vec![0; PIECE_BYTES]), |(mut stdin, mut buffer)| async {
+    let input = stream::unfold((tokio::io::stdin(), vec![0; CHUNK_BYTES]), |(mut stdin, mut buffer)| async {
         let read = match stdin.read(&mut buffer).await {
             Ok(0) => return None,
             Ok(read) => Ok(buffer[..read].to_vec()),
@@ -99,26 +99,26 @@ pub async fn send(
     input: impl Stream<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), CliError> {
     // All lines go to one gateway: their channels are its own.
-    let (client, answer) = cx.client()?.settled().await?;
+    let (client, answer) = cx.client()?.pinned().await?;
     let path = format!("/v1/readings/stream?{query}");
-    let patience = Patience::default();
-    let way = BatchSender { client, path, timeout, patience, ahead_ms: Cell::new(0) };
-    way.compare_clocks(&answer);
+    let reconnect = Reconnect::default();
+    let batch_sender = BatchSender { client, path, timeout, reconnect, ahead_ms: Cell::new(0) };
+    batch_sender.compare_clocks(&answer);
     let mut lines = Lines::default();
-    let mut arrivals = Arrivals::after(way.now());
+    let mut arrivals = Arrivals::after(batch_sender.now());
     let mut batch = Batch::default();
     let mut total = Total::default();
     let mut input = pin!(input);
     let mut waiting = FuturesUnordered::new();
-    let mut late = pin!(sleep(BESIDE_AFTER));
+    let mut late = pin!(sleep(PIPELINE_AFTER));
     let mut has_ended = false;
     let mut is_late = false;
     loop {
         // Send one request even without lines, to learn the gateway's name.
         let has_more = !batch.numbers.is_empty() || has_ended && waiting.is_empty() && total.reply.is_none();
         if has_more && (waiting.is_empty() || is_late) {
-            waiting.push(way.deliver(std::mem::take(&mut batch)));
-            late.as_mut().reset(Instant::now() + BESIDE_AFTER);
+            waiting.push(batch_sender.deliver(std::mem::take(&mut batch)));
+            late.as_mut().reset(Instant::now() + PIPELINE_AFTER);
             is_late = false;
         }
         if has_ended && waiting.is_empty() {
@@ -129,7 +129,7 @@ pub async fn send(
             read = input.next(), if !has_ended && !batch.is_full() => match read {
                 Some(read) => {
                     lines.add(&read.map_err(|error| CliError::because("the input cannot be read", &error))?);
-                    let timed = assign_times(lines.by_ref().collect(), &mut arrivals, way.now()).await;
+                    let timed = assign_times(lines.by_ref().collect(), &mut arrivals, batch_sender.now()).await;
                     if let Err((line, error)) = batch.add(timed) {
                         total.refuse(&RefusedLines { line, to: None, error });
                         // A program that ends no line would be read for ever.
@@ -138,7 +138,7 @@ pub async fn send(
                 }
                 None => {
                     // What is left is shorter than the longest line.
-                    let _ = batch.add(assign_times(lines.end().into_iter().collect(), &mut arrivals, way.now()).await);
+                    let _ = batch.add(assign_times(lines.end().into_iter().collect(), &mut arrivals, batch_sender.now()).await);
                     has_ended = true;
                 }
             },
@@ -178,7 +178,7 @@ struct BatchSender {
     client: Client,
     path: String,
     timeout: Duration,
-    patience: Patience,
+    reconnect: Reconnect,
     /// How far the clock here is ahead of the gateway's.
     ahead_ms: Cell<i64>,
 }
@@ -193,16 +193,16 @@ impl BatchSender {
         let date = answer.headers().get(DATE).and_then(|date| rfc2822::parse(date.to_str().ok()?).ok());
         let ahead = date.map_or(0, |date| Timestamp::now().as_millisecond() - date.timestamp().as_millisecond());
         // Following each rounding error would assign the same timestamps again.
-        if (ahead - self.ahead_ms.get()).abs() > CLOCKS_DIFFER_MS {
-            self.ahead_ms.set(if ahead.abs() > CLOCKS_DIFFER_MS { ahead } else { 0 });
+        if (ahead - self.ahead_ms.get()).abs() > CLOCK_SKEW_MS {
+            self.ahead_ms.set(if ahead.abs() > CLOCK_SKEW_MS { ahead } else { 0 });
         }
     }
 
     /// Sends a batch until the gateway has confirmed it.
     async fn deliver(&self, batch: Batch) -> Result<BatchOutcome, CliError> {
         match self.attempt(&batch).await {
-            Err(error) if is_away(&error) => {
-                self.patience.until_back(&error, async || self.attempt(&batch).await).await
+            Err(error) if is_transient(&error) => {
+                self.reconnect.retry(&error, async || self.attempt(&batch).await).await
             }
             done => done,
         }
@@ -220,7 +220,9 @@ impl BatchSender {
                 CliError::because("this version of sensorctl does not understand the answer", &error)
             })?;
             match answer {
-                Answer::Refused(lines) if is_passing(&lines.error) => return Err(CliError::unreachable(lines.error)),
+                Answer::Refused(lines) if is_transient_refusal(&lines.error) => {
+                    return Err(CliError::unreachable(lines.error));
+                }
                 Answer::Refused(RefusedLines { line, to, error }) => {
                     let line = batch.number(line);
                     let to = to.map(|to| batch.number(to));
@@ -245,7 +247,7 @@ async fn assign_times(lines: Vec<Line>, arrivals: &mut Arrivals, now: Wall) -> V
 }
 
 /// Whether a refusal is transient: the gateway is overloaded, shutting down or starting.
-fn is_passing(error: &str) -> bool {
+fn is_transient_refusal(error: &str) -> bool {
     if error == RefusedCommand::HistoryBehind.to_string() {
         return true;
     }
@@ -272,7 +274,7 @@ impl Total {
 
     fn refuse(&mut self, refused: &RefusedLines) {
         self.refused += refused.to.map_or(1, |to| to - refused.line + 1);
-        output::print_note(&words(refused));
+        output::print_note(&refusal_text(refused));
     }
 
     fn conclude(self, cx: &Context) -> Result<(), CliError> {
@@ -296,7 +298,7 @@ pub(crate) fn report(cx: &Context, reply: &StreamReply) -> Result<(), CliError> 
     if refused > 0 { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
-fn words(refused: &RefusedLines) -> String {
+fn refusal_text(refused: &RefusedLines) -> String {
     match refused.to {
         None => format!("line {}: {}", refused.line, refused.error),
         Some(to) => format!("lines {} to {to}: {}", refused.line, refused.error),

@@ -63,14 +63,14 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
         return Err(CliError::usage(format!("--timeout {} is not between 0 and 120", args.timeout)));
     }
     if args.lines {
-        return lines::run(cx, &asked(&args), Duration::from_secs_f64(args.timeout)).await;
+        return lines::run(cx, &write_query(&args), Duration::from_secs_f64(args.timeout)).await;
     }
     if args.value.is_none() && args.quality.as_deref() != Some("bad") {
         return Err(CliError::usage("the value is missing; if the sensor gave none, pass --quality bad"));
     }
     let client = cx.client()?;
     let timeout = Duration::from_secs_f64(args.timeout);
-    let path = format!("/v1/readings?{}", asked(&args));
+    let path = format!("/v1/readings?{}", write_query(&args));
     let PutArgs {
         channel: Some(channel), value, unit, sigma, quality, note, device, ref ack, timeout: seconds, ..
     } = args
@@ -137,7 +137,7 @@ fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
 }
 
 /// Query of a write.
-fn asked(args: &PutArgs) -> String {
+fn write_query(args: &PutArgs) -> String {
     format!("ack={}&timeout_ms={}", encode(&args.ack), Duration::from_secs_f64(args.timeout).as_millis())
 }
 

@@ -28,8 +28,8 @@ impl Account {
             return Ok(Self(Some(found)));
         }
         make(machine)?;
-        let made = find(&users)?;
-        made.map(|made| Self(Some(made))).ok_or_else(|| {
+        let created = find(&users)?;
+        created.map(|created| Self(Some(created))).ok_or_else(|| {
             CliError::failed(format!("{} has no user {USER}, though useradd has made it", users.display()))
         })
     }
@@ -81,26 +81,26 @@ fn find(users: &Path) -> Result<Option<(u32, u32)>, CliError> {
 /// The ids in a line of `passwd(5)`, if it is that of the user.
 fn ids(line: &str) -> Option<(u32, u32)> {
     let mut fields = line.split(':');
-    let is_meant = fields.next() == Some(USER);
+    let is_selected = fields.next() == Some(USER);
     let user = fields.nth(1)?.parse().ok()?;
     let group = fields.next()?.parse().ok()?;
-    is_meant.then_some((user, group))
+    is_selected.then_some((user, group))
 }
 
 fn make(machine: &Machine) -> Result<(), CliError> {
     let mut command = Command::new("useradd");
     command.args(["--system", "--user-group", "--no-create-home", "--home-dir", DATA_DIR]);
     command.args(["--shell", "/usr/sbin/nologin", "--comment", "Sensor gateway"]);
-    if machine.is_elsewhere {
+    if machine.is_image {
         command.arg("--prefix").arg(machine.root());
     }
     let hint = format!("run it as root (sudo); or make a user {USER} yourself, and run this again");
-    let made = command.arg(USER).stdin(Stdio::null()).output();
-    let made = made.map_err(|error| CliError::because("useradd cannot be run", &error).hint(&hint))?;
-    if made.status.success() {
+    let created = command.arg(USER).stdin(Stdio::null()).output();
+    let created = created.map_err(|error| CliError::because("useradd cannot be run", &error).hint(&hint))?;
+    if created.status.success() {
         Ok(())
     } else {
-        let why = String::from_utf8_lossy(&made.stderr);
+        let why = String::from_utf8_lossy(&created.stderr);
         Err(CliError::failed(format!("user {USER} cannot be made: {}", why.trim())).hint(hint))
     }
 }

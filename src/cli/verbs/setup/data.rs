@@ -38,13 +38,13 @@ const HISTORY: &str = "history";
 /// Lock file that keeps two processes from sharing the directory.
 const LOCK: &str = "lock";
 /// The join response and the key: the last and the first file to be moved.
-const TOLD: &str = "joined.toml";
+const JOINED: &str = "joined.toml";
 const KEY: &str = "identity.pem";
 
 pub struct DataDir {
     path: PathBuf,
     account: Account,
-    is_elsewhere: bool,
+    is_image: bool,
 }
 
 impl DataDir {
@@ -52,12 +52,12 @@ impl DataDir {
     pub fn find_or_make(machine: &Machine, account: Account) -> Result<Self, CliError> {
         let path = machine.path(DATA_DIR);
         if !path.is_dir() {
-            let made = fs::create_dir_all(&path)
+            let created = fs::create_dir_all(&path)
                 .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o750)))
                 .and_then(|()| account.own(&path, false));
-            made.map_err(|error| failed(&path, &error))?;
+            created.map_err(|error| failed(&path, &error))?;
         }
-        Ok(Self { path, account, is_elsewhere: machine.is_elsewhere })
+        Ok(Self { path, account, is_image: machine.is_image })
     }
 
     pub fn path(&self) -> &Path {
@@ -66,7 +66,7 @@ impl DataDir {
 
     /// Whether the gateway belongs to a cluster.
     pub fn is_founded(&self) -> bool {
-        self.path.join(TOLD).exists()
+        self.path.join(JOINED).exists()
     }
 
     /// Begins a closed cluster of this gateway alone, if it belongs to none.
@@ -93,63 +93,67 @@ impl DataDir {
                     (identity.key(), line),
                 ],
             };
-            write_down(&self.path, welcome, false).map_err(|error| failed(&self.path, &error))
+            persist_membership(&self.path, welcome, false).map_err(|error| failed(&self.path, &error))
         })
     }
 
     /// Requests admission to the token's cluster, under this name if the token allows it. Returns this machine's
     /// address as seen from there.
     pub async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
-        let nursery = self.path.join(JOINING);
-        let identity = self.write(|| Identity::open(&nursery).map_err(|error| CliError::failed(chain(&error))))?;
+        let staging_dir = self.path.join(JOINING);
+        let identity = self.write(|| Identity::open(&staging_dir).map_err(|error| CliError::failed(chain(&error))))?;
         let joined = match transport::join(token, Some(name), None, &identity).await {
             // The token says which name it is for.
             Err(JoinError::NotAdmitted(NotAdmitted::Other(_))) => transport::join(token, None, None, &identity).await,
             joined => joined,
         };
-        let (welcome, _, from) = joined.map_err(|error| not_let_in(&error))?;
-        self.write(|| lost::on_joined(&nursery, &welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
-        self.write(|| write_down(&nursery, welcome, token.metered).map_err(|error| failed(&nursery, &error)))?;
+        let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
+        self.write(|| {
+            lost::on_joined(&staging_dir, &welcome, token.metered).map_err(|error| failed(&staging_dir, &error))
+        })?;
+        self.write(|| {
+            persist_membership(&staging_dir, welcome, token.metered).map_err(|error| failed(&staging_dir, &error))
+        })?;
         Ok(from.ip())
     }
 
     /// Like [`DataDir::ask`], for a gateway that belongs or belonged to that cluster.
-    pub async fn ask_again(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
-        let nursery = self.path.join(JOINING);
+    pub async fn request_readmission(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
+        let staging_dir = self.path.join(JOINING);
         let open = |dir| self.write(|| Identity::open(dir).map_err(|error| CliError::failed(chain(&error))));
-        let answer = rejoin::ask(token, params, &open(&nursery)?, &open(&self.path)?)
+        let answer = rejoin::ask(token, params, &open(&staging_dir)?, &open(&self.path)?)
             .await
-            .map_err(|error| not_let_in(&error))?;
+            .map_err(|error| admission_error(&error))?;
         let metered = token.metered || (params.uplink.metered && params.region == answer.welcome.region);
         self.write(|| {
             if answer.keeps_key {
-                fs::copy(self.path.join(KEY), nursery.join(KEY))?;
+                fs::copy(self.path.join(KEY), staging_dir.join(KEY))?;
             }
-            write_json(&nursery.join(READMISSION), &answer.welcome)?;
-            joined::write_with(&nursery, &answer.welcome, metered).map_err(|error| failed(&nursery, &error))
+            write_json(&staging_dir.join(READMISSION), &answer.welcome)?;
+            joined::write_with(&staging_dir, &answer.welcome, metered).map_err(|error| failed(&staging_dir, &error))
         })?;
         Ok(answer.ip)
     }
 
     /// Whether the gateway belongs to the cluster of this token.
-    pub fn is_in(&self, token: &Token) -> Result<bool, CliError> {
+    pub fn is_member(&self, token: &Token) -> Result<bool, CliError> {
         let roster = seed::read(&self.path).map_err(|error| failed(&self.path, &error))?;
         Ok(roster.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
     }
 
     /// Whether another cluster has admitted the gateway and the move is still pending.
-    pub fn is_let_in(&self) -> bool {
-        self.path.join(JOINING).join(TOLD).exists()
+    pub fn is_admitted(&self) -> bool {
+        self.path.join(JOINING).join(JOINED).exists()
     }
 
     /// Moves to the cluster that admitted the gateway. The old state is archived in a folder, and the history is
     /// carried over.
-    pub fn move_over(&self) -> Result<(), CliError> {
+    pub fn switch_cluster(&self) -> Result<(), CliError> {
         // Opening the store takes the same lock.
         drop(self.lock()?);
         self.write(|| readmit(&self.path))?;
         let _lock = self.lock()?;
-        self.write(|| move_over(&self.path).map_err(|error| failed(&self.path, &error)))
+        self.write(|| switch_cluster(&self.path).map_err(|error| failed(&self.path, &error)))
     }
 
     /// Makes sure that no gateway uses the directory.
@@ -170,7 +174,7 @@ impl DataDir {
 
     /// Writes into the directory what belongs to the user of the gateway.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, CliError>) -> Result<T, CliError> {
-        if !self.is_elsewhere {
+        if !self.is_image {
             return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
         }
         // The user may lack access to an image's folder, which nothing else is using.
@@ -178,34 +182,34 @@ impl DataDir {
         let own = |dir: &Path| -> io::Result<()> {
             fs::read_dir(dir)?.try_for_each(|entry| self.account.own(&entry?.path(), false))
         };
-        let nursery = self.path.join(JOINING);
-        let owned = own(&self.path).and_then(|()| if nursery.is_dir() { own(&nursery) } else { Ok(()) });
+        let staging_dir = self.path.join(JOINING);
+        let owned = own(&self.path).and_then(|()| if staging_dir.is_dir() { own(&staging_dir) } else { Ok(()) });
         owned.map_err(|error| failed(&self.path, &error)).map(|()| done)
     }
 }
 
 /// Persists a gateway's cluster membership. It takes effect with the last file.
-fn write_down(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()> {
+fn persist_membership(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Result<()> {
     let roster = std::mem::take(&mut welcome.roster);
     seed::write(dir, &roster.into_iter().collect())?;
     joined::write_with(dir, &welcome, metered)
 }
 
-/// Moves the key of a gateway that joins again, so that [`move_over`] sets nothing aside.
+/// Moves the key of a gateway that joins again, so that [`switch_cluster`] sets nothing aside.
 fn readmit(dir: &Path) -> Result<(), CliError> {
-    let nursery = dir.join(JOINING);
-    let Some(welcome) = read_json(&nursery.join(READMISSION))? else { return Ok(()) };
+    let staging_dir = dir.join(JOINING);
+    let Some(welcome) = read_json(&staging_dir.join(READMISSION))? else { return Ok(()) };
     rejoin::leave_former_cluster(dir, &welcome)?;
-    if nursery.join(KEY).exists() {
-        fs::rename(nursery.join(KEY), dir.join(KEY))?;
+    if staging_dir.join(KEY).exists() {
+        fs::rename(staging_dir.join(KEY), dir.join(KEY))?;
     }
-    Ok(fs::remove_file(nursery.join(READMISSION))?)
+    Ok(fs::remove_file(staging_dir.join(READMISSION))?)
 }
 
-fn move_over(dir: &Path) -> io::Result<()> {
-    let nursery = dir.join(JOINING);
+fn switch_cluster(dir: &Path) -> io::Result<()> {
+    let staging_dir = dir.join(JOINING);
     // The key moves first: without it there, all else in the directory is of the new cluster.
-    if nursery.join(KEY).exists() {
+    if staging_dir.join(KEY).exists() {
         let aside = (1..)
             .map(|n| dir.join(format!("before-{n}")))
             .find(|path| !path.exists())
@@ -218,17 +222,17 @@ fn move_over(dir: &Path) -> io::Result<()> {
                 fs::rename(path, aside.join(name))?;
             }
         }
-        fs::rename(nursery.join(KEY), dir.join(KEY))?;
+        fs::rename(staging_dir.join(KEY), dir.join(KEY))?;
     }
     let mut rest: Vec<_> =
-        fs::read_dir(&nursery)?.map(|entry| entry.map(|entry| entry.file_name())).collect::<Result<_, _>>()?;
-    rest.sort_by_key(|name| name == TOLD);
-    rest.iter().try_for_each(|name| fs::rename(nursery.join(name), dir.join(name)))?;
-    fs::remove_dir(nursery)?;
+        fs::read_dir(&staging_dir)?.map(|entry| entry.map(|entry| entry.file_name())).collect::<Result<_, _>>()?;
+    rest.sort_by_key(|name| name == JOINED);
+    rest.iter().try_for_each(|name| fs::rename(staging_dir.join(name), dir.join(name)))?;
+    fs::remove_dir(staging_dir)?;
     sync_dir(dir)
 }
 
-fn not_let_in(error: &JoinError) -> CliError {
+fn admission_error(error: &JoinError) -> CliError {
     let refusal = refused(error);
     match error {
         JoinError::NotAdmitted(NotAdmitted::NameTaken(node)) => refusal.hint(format!(
@@ -253,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_that_was_interrupted_goes_on() {
+    fn an_interrupted_cluster_switch_resumes() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let write = |name: &str, text: &str| {
@@ -262,21 +266,21 @@ mod tests {
             fs::write(path, text).unwrap();
         };
         let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
-        for (name, text) in [(KEY, "old"), (TOLD, "old"), ("store.redb", "old"), ("history/blocks", "readings")] {
+        for (name, text) in [(KEY, "old"), (JOINED, "old"), ("store.redb", "old"), ("history/blocks", "readings")] {
             write(name, text);
         }
-        let nursery = |name: &str| format!("{JOINING}/{name}");
-        for name in [KEY, "roster.json", TOLD] {
-            write(&nursery(name), "new");
+        let staging_dir = |name: &str| format!("{JOINING}/{name}");
+        for name in [KEY, "roster.json", JOINED] {
+            write(&staging_dir(name), "new");
         }
         // Simulate a crash after the key was moved.
-        move_over(dir).unwrap();
-        for name in ["roster.json", TOLD] {
+        switch_cluster(dir).unwrap();
+        for name in ["roster.json", JOINED] {
             fs::create_dir_all(dir.join(JOINING)).unwrap();
-            fs::rename(dir.join(name), dir.join(nursery(name))).unwrap();
+            fs::rename(dir.join(name), dir.join(staging_dir(name))).unwrap();
         }
-        move_over(dir).unwrap();
-        assert_eq!((read(KEY), read("roster.json"), read(TOLD)), ("new".into(), "new".into(), "new".into()));
+        switch_cluster(dir).unwrap();
+        assert_eq!((read(KEY), read("roster.json"), read(JOINED)), ("new".into(), "new".into(), "new".into()));
         assert_eq!((read("history/blocks"), read("before-1/store.redb")), ("readings".into(), "old".into()));
         assert_eq!((read("store.redb"), dir.join("before-2").exists()), (String::new(), false));
     }

@@ -36,7 +36,7 @@ impl ConfigFile {
         let folder = machine.path(FOLDER);
         let path = folder.join(FILE);
         let mut overrides = Overrides::default();
-        if machine.is_elsewhere {
+        if machine.is_image {
             let dir = format!("node.data_dir={}", machine.path(DATA_DIR).display());
             overrides.add_flag(&dir).map_err(|error| CliError::usage(error.to_string()))?;
         }
@@ -44,8 +44,7 @@ impl ConfigFile {
         if file.path.exists() {
             return Ok((file, false));
         }
-        let (peers, api) =
-            if machine.is_elsewhere { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None)? };
+        let (peers, api) = if machine.is_image { (7401, 7501) } else { free_ports(Ipv4Addr::LOCALHOST.into(), None)? };
         let write = || {
             if !folder.is_dir() {
                 fs::create_dir_all(&folder)?;

@@ -15,7 +15,7 @@ const DIGITS: usize = 4;
 pub struct Machine {
     root: PathBuf,
     /// Whether it is another than the one that this program runs on.
-    pub is_elsewhere: bool,
+    pub is_image: bool,
     /// Whether its gateway is started, too.
     pub is_started: bool,
 }
@@ -23,11 +23,11 @@ pub struct Machine {
 impl Machine {
     /// This machine; or the one whose files are in `root`, where nothing is started.
     pub fn at(root: Option<PathBuf>) -> Result<Self, CliError> {
-        let Some(root) = root else { return Ok(Self { root: "/".into(), is_elsewhere: false, is_started: true }) };
+        let Some(root) = root else { return Ok(Self { root: "/".into(), is_image: false, is_started: true }) };
         let failed = |error| CliError::because(format!("cannot use {}", root.display()), &error);
         fs::create_dir_all(&root).map_err(failed)?;
         let root = root.canonicalize().map_err(failed)?;
-        Ok(Self { is_elsewhere: root != Path::new("/"), root, is_started: false })
+        Ok(Self { is_image: root != Path::new("/"), root, is_started: false })
     }
 
     /// Where a file of it is.
@@ -46,18 +46,18 @@ impl Machine {
         if let Some(name) = std::env::var("SENSORCTL_NODE_ID").ok().and_then(|name| name.parse().ok()) {
             return name;
         }
-        let host = if self.is_elsewhere { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
+        let host = if self.is_image { self.path("etc/hostname") } else { "/proc/sys/kernel/hostname".into() };
         let host = fs::read_to_string(host).unwrap_or_default();
         // machine-id(5): the id is confidential, but a value derived from it may be shown.
         let id = fs::read_to_string(self.path("etc/machine-id")).ok();
         let id =
             id.filter(|id| id.trim().len() == 32).map(|id| Hash::of(format!("sensorctl {}", id.trim()).as_bytes()));
         let digits = id.map_or_else(|| format!("{:016x}", entropy::seed()), |id| id.to_string());
-        named(&host, &digits)
+        name_from_host(&host, &digits)
     }
 }
 
-fn named(host: &str, digits: &str) -> NodeId {
+fn name_from_host(host: &str, digits: &str) -> NodeId {
     let first = host.trim().split('.').next().unwrap_or_default().to_ascii_lowercase();
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' };
     let host: String = first.chars().map(plain).take(HOST_LENGTH_MAX).collect();
@@ -85,7 +85,7 @@ mod tests {
             ("---", "gateway-603f"),
             (&"x".repeat(64), &format!("{}-603f", "x".repeat(50))),
         ] {
-            assert_eq!(named(host, "603f1122").as_str(), name, "{host}");
+            assert_eq!(name_from_host(host, "603f1122").as_str(), name, "{host}");
         }
     }
 }

@@ -60,7 +60,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
 
     let mut reached = None;
     if let Some(token) = token
-        && (args.rejoin || !data.is_in(&token)?)
+        && (args.rejoin || !data.is_member(&token)?)
     {
         if !is_ours {
             file.load()?;
@@ -68,15 +68,15 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
         }
         let name = if data.is_founded() { file.load()?.params.node } else { machine.gateway_name() };
         reached = Some(if args.rejoin {
-            data.ask_again(&token, &file.load()?.params).await?
+            data.request_readmission(&token, &file.load()?.params).await?
         } else {
             data.ask(&token, name).await?
         });
     }
-    let mut changed = data.is_let_in();
+    let mut changed = data.is_admitted();
     if changed {
         service.stop().await?;
-        data.move_over()?;
+        data.switch_cluster()?;
     }
     if is_ours {
         data.found(&machine)?;
@@ -91,12 +91,12 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     if args.run {
         return Err(file.run());
     }
-    if !machine.is_started && !machine.is_elsewhere {
+    if !machine.is_started && !machine.is_image {
         // The unit runs this before each start, and the gateway checks its own configuration next.
         return Ok(());
     }
     let config = check(&file, &data)?;
-    if machine.is_elsewhere && !is_new && !changed {
+    if machine.is_image && !is_new && !changed {
         return Ok(());
     }
     let runs = service.run(is_new, changed, config.api_listen.as_deref()).await?;
@@ -127,7 +127,7 @@ fn check(file: &ConfigFile, data: &DataDir) -> Result<NodeConfig, CliError> {
 /// Prints the state of the gateway and the next steps.
 fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
     let name = &config.params.node;
-    let is = if runs { "is running" } else { "is set up" };
+    let state = if runs { "is running" } else { "is set up" };
     let listens = &config.listen;
     let alone = file::is_loopback(listens);
     let node = match config.api_listen.as_deref() {
@@ -136,9 +136,9 @@ fn print_next_steps(config: &NodeConfig, runs: bool) -> std::io::Result<()> {
     };
     let mut out = std::io::stdout().lock();
     if alone {
-        writeln!(out, "sensorctl {is} as {name}, on this machine only.")?
+        writeln!(out, "sensorctl {state} as {name}, on this machine only.")?
     } else {
-        writeln!(out, "sensorctl {is} as {name}, and other gateways reach it at {}.", config.params.addr)?
+        writeln!(out, "sensorctl {state} as {name}, and other gateways reach it at {}.", config.params.addr)?
     }
     let mut line = |command: &str, what: &str| writeln!(out, "  {command:<42} {what}");
     if runs {

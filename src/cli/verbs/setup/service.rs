@@ -39,7 +39,7 @@ impl Service {
 
     /// Ends the gateway, and waits for that.
     pub async fn stop(&self) -> Result<(), CliError> {
-        if !self.has_systemd || self.shows("LoadState").await? == "not-found" {
+        if !self.has_systemd || self.property("LoadState").await? == "not-found" {
             return Ok(());
         }
         let stopped = systemctl(&["stop", UNIT]).await?;
@@ -52,7 +52,7 @@ impl Service {
         if !self.has_systemd {
             return Ok(false);
         }
-        if self.shows("LoadState").await? == "not-found" {
+        if self.property("LoadState").await? == "not-found" {
             write_unit()?;
         }
         systemctl(&["daemon-reload"]).await?;
@@ -62,7 +62,7 @@ impl Service {
                 return Err(failed("enabled", &enabled));
             }
         }
-        let runs_another = is_another(&self.shows("MainPID").await?);
+        let runs_another = runs_other_binary(&self.property("MainPID").await?);
         if runs_another
             && !changed
             && let Some(api) = api
@@ -81,7 +81,7 @@ impl Service {
                 }
             },
             Err(_) => {
-                let why = self.shows("StatusText").await?;
+                let why = self.property("StatusText").await?;
                 let why = if why.is_empty() { "no reason was reported".to_owned() } else { why };
                 let why = format!("the gateway is not ready after {} s: {why}", READY_WITHIN.as_secs());
                 Err(CliError::unreachable(why).hint(format!("it keeps retrying; its log: {log_command}")))
@@ -89,7 +89,7 @@ impl Service {
         }
     }
 
-    async fn shows(&self, property: &str) -> Result<String, CliError> {
+    async fn property(&self, property: &str) -> Result<String, CliError> {
         let output = systemctl(&["show", "--property", property, "--value", UNIT]).await?;
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
@@ -120,7 +120,7 @@ fn failed(done: &str, output: &Output) -> CliError {
 }
 
 /// Whether the process runs another program than this one: that of a package before the upgrade, for instance.
-fn is_another(pid: &str) -> bool {
+fn runs_other_binary(pid: &str) -> bool {
     let file = |path: String| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let running = file(format!("/proc/{pid}/exe"));
     pid != "0" && running.is_some() && running != file("/proc/self/exe".to_owned())

@@ -36,7 +36,7 @@ struct Value {
 }
 
 /// Reads all numbers of a device.
-pub async fn look(config: &ModbusSource) -> Vec<Register> {
+pub async fn read_all(config: &ModbusSource) -> Vec<Register> {
     modbus::look(config).await.into_iter().map(register).collect()
 }
 
@@ -95,7 +95,7 @@ mod tests {
     use sensorctl_shell::formats::registers::Table;
 
     #[test]
-    fn the_right_type_is_seen() {
+    fn the_correct_register_type_is_among_the_candidates() {
         let described = sensorctl_shell::config::sources::modbus::Register {
             holding: Some(7),
             channel: "boiler".into(),

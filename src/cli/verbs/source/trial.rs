@@ -115,7 +115,7 @@ impl Trial<'_> {
         });
         let mut source = self.outcome(rows.collect(), status);
         if let SourceConfig::Modbus(config) = self.config {
-            source.registers = registers::look(config).await;
+            source.registers = registers::read_all(config).await;
         }
         source
     }
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_says_nothing_is_named() {
+    async fn a_silent_source_is_reported() {
         let silent = tried("kind = 'weather'\nlisten = '127.0.0.1:0'", Some(Duration::ZERO)).await;
         assert!(!silent.ok && silent.error.unwrap().contains("nothing was received"));
     }

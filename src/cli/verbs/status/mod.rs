@@ -103,14 +103,14 @@ async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
         let lags = status.nodes.iter().filter(|node| node.region == region.id).filter_map(|node| node.own.lag_ms);
         region.lag_ms = lags.reduce(f64::max);
     }
-    depose_the_silent(&mut status);
+    clear_stale_leader(&mut status);
     status.reasons.dedup();
     status.healthy = status.reasons.is_empty();
     Ok(status)
 }
 
 /// Clears a leader that is gone or reports that it does not lead, overriding the stale view of others.
-fn depose_the_silent(status: &mut Status) {
+fn clear_stale_leader(status: &mut Status) {
     let Some(leader) = status.leader.clone() else { return };
     let hierarchical = status.mode == "hierarchical";
     let leads =
@@ -118,8 +118,8 @@ fn depose_the_silent(status: &mut Status) {
     // One that is alive and did not answer in time may well lead.
     let silent = |node: &NodeStatus| node.own.role.is_none() && node.liveness == "alive";
     if !status.nodes.iter().any(|node| node.id == leader && (leads(node) || silent(node))) {
-        let whom = if hierarchical { "the regions have" } else { "the cluster has" };
-        status.reasons.push(format!("{whom} no leader since {leader} stopped leading; a new one is being elected"));
+        let subject = if hierarchical { "the regions have" } else { "the cluster has" };
+        status.reasons.push(format!("{subject} no leader since {leader} stopped leading; a new one is being elected"));
         status.leader = None;
     }
 }

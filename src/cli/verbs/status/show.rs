@@ -42,7 +42,7 @@ fn columns<'a>() -> [Column<Row<'a>>; 17] {
         wide(text("api at", |(node, _)| or_dash(node.api.clone()))),
         wide(number("pid", |(node, _)| or_dash(node.own.pid))),
         wide(text("version", |(node, _)| node.version.clone())),
-        wide(text("neighbours", |(node, _)| or_dash(node.own.neighbours.as_deref().map(named)))),
+        wide(text("neighbours", |(node, _)| or_dash(node.own.neighbours.as_deref().map(neighbours_text)))),
     ]
 }
 
@@ -64,11 +64,11 @@ pub fn print(format: Format, status: &Status) -> Result<(), CliError> {
     }
     let width = wrap::width().unwrap_or(usize::MAX);
     if let Some(faults) = faults(status) {
-        writeln!(out, "{}", wrap::folded(&faults, width).join("\n"))?;
+        writeln!(out, "{}", wrap::wrap_lines(&faults, width).join("\n"))?;
     }
     let config_notes = status.nodes.iter().filter_map(|node| node.own.config_note.as_ref());
-    for note in rejected(status).iter().chain(&ringing(status)).chain(&status.notes).chain(config_notes) {
-        writeln!(out, "{}", wrap::folded(&printable(note), width).join("\n"))?;
+    for note in rejected(status).iter().chain(&firing_alarms(status)).chain(&status.notes).chain(config_notes) {
+        writeln!(out, "{}", wrap::wrap_lines(&printable(note), width).join("\n"))?;
     }
     if status.healthy {
         writeln!(out, "\x1b[32mhealthy\x1b[0m")?
@@ -83,11 +83,11 @@ fn reasons(status: &Status, wide: bool, width: usize) -> String {
     let margin = " ".repeat("unhealthy: ".len());
     let width = width.saturating_sub(margin.len());
     let reasons = if fleet::is_large(status) && !wide { fleet::grouped(status) } else { status.reasons.clone() };
-    let lines = reasons.iter().flat_map(|reason| wrap::folded(&printable(reason), width));
+    let lines = reasons.iter().flat_map(|reason| wrap::wrap_lines(&printable(reason), width));
     lines.collect::<Vec<_>>().join(&format!("\n{margin}"))
 }
 
-fn ringing(status: &Status) -> Option<String> {
+fn firing_alarms(status: &Status) -> Option<String> {
     let rules: Vec<String> = status.ringing.keys().cloned().collect();
     let count = match status.ringing.values().sum::<u64>() {
         0 => return None,
@@ -218,7 +218,7 @@ fn table<'a>(status: &'a Status, nodes: impl IntoIterator<Item = &'a NodeStatus>
     output::table(&columns(), &rows, wide)
 }
 
-fn named(neighbours: &[String]) -> String {
+fn neighbours_text(neighbours: &[String]) -> String {
     let (listed, more) = neighbours.split_at(neighbours.len().min(NEIGHBOURS_LISTED));
     let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
     format!("{}{more}", listed.join(" "))
@@ -232,9 +232,9 @@ mod tests {
     #[test]
     fn few_neighbours_are_named_and_the_others_counted() {
         let names = |n: usize| (1..=n).map(|n| format!("gw-{n}")).collect::<Vec<_>>();
-        assert_eq!(named(&names(0)), "");
-        assert_eq!(named(&names(2)), "gw-1 gw-2");
-        assert_eq!(named(&names(10)), "gw-1 gw-2 gw-3 gw-4 gw-5 gw-6 gw-7 gw-8 and 2 more");
+        assert_eq!(neighbours_text(&names(0)), "");
+        assert_eq!(neighbours_text(&names(2)), "gw-1 gw-2");
+        assert_eq!(neighbours_text(&names(10)), "gw-1 gw-2 gw-3 gw-4 gw-5 gw-6 gw-7 gw-8 and 2 more");
     }
 
     /// A gateway whose every column is as wide as it usually gets.
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn reasons_stand_below_each_other_and_move_no_cursor() {
+    fn reasons_are_escaped_and_printed_one_per_line() {
         let reasons_of = |width| {
             let all = ["gw-3 is dead", "gw-2: source a fails: \x1b[2J"].map(str::to_owned).to_vec();
             reasons(&Status { reasons: all, ..status("flat") }, false, width)

@@ -9,7 +9,7 @@ use ratatui::text::{Line, Span, Text};
 use ratatui::widgets::{Block, Borders, Cell, Paragraph, Row, Sparkline, Table};
 
 use crate::print::output::{NONE, duration_ms, or_dash, value_text};
-use crate::print::wrap::folded;
+use crate::print::wrap::wrap_lines;
 use crate::verbs::fuse;
 use crate::verbs::top::readings::Trend;
 use crate::verbs::top::{Focus, Top};
@@ -62,7 +62,7 @@ impl Top {
         let all: Vec<_> = problem.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
         let mut lines = Vec::new();
         for (i, (why, color)) in all.iter().enumerate() {
-            let folded = folded(why, width);
+            let folded = wrap_lines(why, width);
             if lines.len() + folded.len() + usize::from(i + 1 < all.len()) > REASONS_MAX && i > 0 {
                 lines.push(Line::from(format!(" {} more: `sensorctl status` shows all", all.len() - i)).fg(*color));
                 break;
@@ -142,18 +142,18 @@ impl Top {
     }
 
     fn draw_readings(&mut self, frame: &mut Frame<'_>, area: Rect) {
-        let mut shown = self.readings.shown();
+        let mut visible = self.readings.visible();
         // Those of the chosen gateway first.
         let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
-        shown.sort_by_key(|shown| Some(shown.row.node.as_str()) != chosen);
+        visible.sort_by_key(|visible| Some(visible.row.node.as_str()) != chosen);
         let liveness_by_node: BTreeMap<&str, &str> =
             self.status.nodes.iter().map(|node| (node.id.as_str(), node.liveness.as_str())).collect();
         let now_us = machine_micros();
-        let rows: Vec<[String; 6]> = shown
+        let rows: Vec<[String; 6]> = visible
             .iter()
-            .map(|shown| {
-                texts(shown, liveness_by_node.get(shown.row.node.as_str()).copied().unwrap_or("alive"), now_us)
+            .map(|visible| {
+                texts(visible, liveness_by_node.get(visible.row.node.as_str()).copied().unwrap_or("alive"), now_us)
             })
             .collect();
         let width = |column: usize, least, most| widest(rows.iter().map(|row| &*row[column]), least, most);
@@ -170,13 +170,13 @@ impl Top {
             "" => format!(" {} readings by {} ", self.readings.len(), self.readings.sort.name()),
             filter => format!(
                 " {} of {} readings, with {filter:?}, by {} ",
-                shown.len(),
+                visible.len(),
                 self.readings.len(),
                 self.readings.sort.name()
             ),
         };
         let names = ["NODE", "CHANNEL", "VALUE", "UNIT", "AGE", "QUALITY", "LATELY"];
-        let cells = rows.into_iter().zip(&shown).map(|(texts, shown)| reading(texts, shown));
+        let cells = rows.into_iter().zip(&visible).map(|(texts, visible)| reading(texts, visible));
         let table = Table::new(cells, widths)
             .header(header(names, [2, 4, 6]))
             .block(Block::new().title(title).borders(Borders::TOP).border_style(GREY));
@@ -225,20 +225,20 @@ fn gateway(node: &NodeStatus) -> Row<'static> {
 }
 
 /// The cells of a reading. The last reading of an offline gateway is marked as such.
-fn texts(shown: &Trend, liveness: &str, now_us: u64) -> [String; 6] {
-    let row = &shown.row;
+fn texts(trend: &Trend, liveness: &str, now_us: u64) -> [String; 6] {
+    let row = &trend.row;
     [
         if liveness == "alive" { row.node.clone() } else { format!("{} ({liveness})", row.node) },
         row.channel.clone(),
         row.value.map_or_else(|| NONE.to_owned(), |value| value_text(value, row.sigma)),
         row.unit.clone().unwrap_or_default(),
-        duration_ms(shown.age_ms(now_us)),
+        duration_ms(trend.age_ms(now_us)),
         row.quality.clone(),
     ]
 }
 
-fn reading([node, channel, value, unit, age, quality]: [String; 6], shown: &Trend) -> Row<'static> {
-    let gone = if node == shown.row.node { Style::default() } else { GREY };
+fn reading([node, channel, value, unit, age, quality]: [String; 6], trend: &Trend) -> Row<'static> {
+    let gone = if node == trend.row.node { Style::default() } else { GREY };
     let warning_style = if quality == "good" { Style::default() } else { Style::default().fg(Color::Yellow) };
     Row::new([
         Cell::from(node).style(gone),
@@ -248,7 +248,7 @@ fn reading([node, channel, value, unit, age, quality]: [String; 6], shown: &Tren
         right(age),
         Cell::from(quality).style(warning_style),
         // Where it is cut, the newest values stay.
-        right(sparkline(&shown.values)).style(Style::default().fg(Color::Cyan)),
+        right(sparkline(&trend.values)).style(Style::default().fg(Color::Cyan)),
     ])
 }
 

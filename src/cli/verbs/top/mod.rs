@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_gateway_said_last_is_marked() {
+    fn readings_of_a_dead_gateway_are_marked() {
         let mut top = Top::new(status());
         top.status.nodes[0].liveness = "dead".into();
         top.on_reading(reading(1.5));

@@ -15,7 +15,7 @@ pub struct Trend {
     /// The newest.
     pub row: ReadingRow,
     /// When it came, by the machine's clock.
-    pub came_us: u64,
+    pub received_us: u64,
     /// The last values, newest last.
     pub values: VecDeque<f64>,
 }
@@ -23,7 +23,7 @@ pub struct Trend {
 impl Trend {
     /// How old the reading is now.
     pub fn age_ms(&self, now_us: u64) -> u64 {
-        self.row.age_ms + now_us.saturating_sub(self.came_us) / 1000
+        self.row.age_ms + now_us.saturating_sub(self.received_us) / 1000
     }
 
     fn name(&self) -> (&str, &str) {
@@ -81,14 +81,14 @@ impl Readings {
     /// Takes a reading that has come.
     pub fn add(&mut self, row: ReadingRow) {
         let key = (row.node.clone(), row.channel.clone());
-        let fresh = || Trend { row: row.clone(), came_us: 0, values: VecDeque::new() };
+        let fresh = || Trend { row: row.clone(), received_us: 0, values: VecDeque::new() };
         let trend = self.all.entry(key).or_insert_with(fresh);
         trend.values.extend(row.value);
         if trend.values.len() > MEMORY {
             trend.values.pop_front();
         }
         trend.row = row;
-        trend.came_us = machine_micros();
+        trend.received_us = machine_micros();
     }
 
     /// The number of readings.
@@ -97,7 +97,7 @@ impl Readings {
     }
 
     /// Those to show, in their order.
-    pub fn shown(&self) -> Vec<&Trend> {
+    pub fn visible(&self) -> Vec<&Trend> {
         let filter = self.filter.to_lowercase();
         let matches =
             |trend: &&Trend| format!("{}:{}", trend.row.node, trend.row.channel).to_lowercase().contains(&filter);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn values(readings: &Readings) -> Vec<f64> {
-        readings.shown().iter().filter_map(|shown| shown.row.value).collect()
+        readings.visible().iter().filter_map(|trend| trend.row.value).collect()
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! the page on loopback and proxies its requests through the normal client.
 
 mod peer;
-mod picture;
+mod qr_code;
 
 use std::io::{self, IsTerminal as _};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -81,8 +81,8 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
         return Err(CliError::failed("this gateway's version only makes links that read").hint("upgrade it"));
     }
     let path = format!("/v1/invitations?acknowledge={acknowledge}");
-    let made: Invitation = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
-    let api = made.api.ok_or_else(|| {
+    let issued: Invitation = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
+    let api = issued.api.ok_or_else(|| {
         CliError::failed("this gateway has no address for others").hint("set `api` in [node] of its configuration")
     })?;
     if api.parse().is_ok_and(|api: SocketAddr| api.ip().is_loopback()) {
@@ -90,13 +90,13 @@ async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
             "only this machine reaches {api}: for others set `api` in [node] of the gateway's configuration"
         ));
     }
-    let Some(until) = made.until_ms else {
-        println!("http://{api}{}", made.path);
+    let Some(until) = issued.until_ms else {
+        println!("http://{api}{}", issued.path);
         return Ok(());
     };
-    let link = format!("https://{api}{}", made.path);
+    let link = format!("https://{api}{}", issued.path);
     if io::stderr().is_terminal() {
-        picture::show(&link);
+        qr_code::show(&link);
     }
     println!("{link}");
     print_note(&format!(
@@ -132,7 +132,7 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
     }
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     match web.ask(path).await {
-        Ok(answer) => pass_on(answer),
+        Ok(answer) => forward(answer),
         Err(error) => refuse(StatusCode::BAD_GATEWAY, "unreachable", &error.message, error.hint),
     }
 }
@@ -153,7 +153,7 @@ impl Web {
 }
 
 /// Streams the gateway's response, since some never end.
-fn pass_on(answer: reqwest::Response) -> Response {
+fn forward(answer: reqwest::Response) -> Response {
     let status = answer.status();
     let kind = answer.headers().get(CONTENT_TYPE).cloned();
     let mut passed = (status, Body::from_stream(answer.bytes_stream())).into_response();

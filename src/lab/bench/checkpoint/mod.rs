@@ -25,7 +25,7 @@ use sensorctl_cli::print::output::{Column, duration_us, number, text, wide};
 use sensorctl_runtime::task;
 use sensorctl_sim::crowd::{Plan, ScaleSim};
 
-use stages::{Stages, Watched, watch};
+use stages::{Observed, Stages, watch};
 
 #[derive(Args)]
 #[command(after_help = "A global checkpoint should cost one round trip between regions and one within a region with \
@@ -102,16 +102,16 @@ impl Timed {
         self.far_ms.map(|far| format!("regions {} ms apart", 2.0 * far)).unwrap_or_default()
     }
 
-    fn of(args: &CheckpointArgs, far_ms: Option<f64>, watched: &Watched) -> Self {
-        let times = |pick: fn(Stages) -> u64| Times::of(watched.abroad.iter().map(|stages| pick(*stages) as f64 / 1e3));
-        let all = watched.abroad.iter().map(|stages| stages.total_us()).chain(watched.at_home_us.iter().copied());
+    fn of(args: &CheckpointArgs, far_ms: Option<f64>, watched: &Observed) -> Self {
+        let times = |pick: fn(Stages) -> u64| Times::of(watched.remote.iter().map(|stages| pick(*stages) as f64 / 1e3));
+        let all = watched.remote.iter().map(|stages| stages.total_us()).chain(watched.local_us.iter().copied());
         Self {
             transport: args.world.transport,
             link_ms: far_ms.map(|_| args.world.link_ms),
             far_ms,
             disk_ms: far_ms.map(|_| args.world.disk_ms),
-            checkpoints: watched.abroad.len() + watched.at_home_us.len(),
-            decided_at_home: watched.at_home_us.len(),
+            checkpoints: watched.remote.len() + watched.local_us.len(),
+            decided_at_home: watched.local_us.len(),
             total: Times::of(all.map(|us| us as f64 / 1e3)),
             across: times(Stages::across_us),
             in_region: times(Stages::in_region_us),
@@ -128,15 +128,15 @@ const COLUMNS: &[Column<Timed>] = &[
     text("transport", |timed| timed.transport.as_str().to_owned()),
     number("round trip far", |timed| round_trip(timed.far_ms)),
     number("checkpoints", |timed| timed.checkpoints.to_string()),
-    number("total p50", |timed| figure::shown(FIGURES, "total_p50", timed)),
-    number("p99", |timed| figure::shown(FIGURES, "total_p99", timed)),
-    number("across p50", |timed| figure::shown(FIGURES, "across_p50", timed)),
-    number("p99", |timed| figure::shown(FIGURES, "across_p99", timed)),
-    number("in region p50", |timed| figure::shown(FIGURES, "in_region_p50", timed)),
-    number("p99", |timed| figure::shown(FIGURES, "in_region_p99", timed)),
+    number("total p50", |timed| figure::render(FIGURES, "total_p50", timed)),
+    number("p99", |timed| figure::render(FIGURES, "total_p99", timed)),
+    number("across p50", |timed| figure::render(FIGURES, "across_p50", timed)),
+    number("p99", |timed| figure::render(FIGURES, "across_p99", timed)),
+    number("in region p50", |timed| figure::render(FIGURES, "in_region_p50", timed)),
+    number("p99", |timed| figure::render(FIGURES, "in_region_p99", timed)),
     wide(number("out", |timed| median(timed.out))),
     wide(number("in region out", |timed| median(timed.in_region_out))),
-    number("of which write", |timed| figure::shown(FIGURES, "write_p50", timed)),
+    number("of which write", |timed| figure::render(FIGURES, "write_p50", timed)),
     wide(number("in region back", |timed| median(timed.in_region_back))),
     wide(number("back", |timed| median(timed.back))),
     wide(number("at home", |timed| timed.decided_at_home.to_string())),
@@ -182,8 +182,8 @@ pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
             args.regions, args.nodes
         );
     }
-    let measured = report.figures.iter().map(|of| Measured { setting: of.setting(), of, complaint: None });
-    figure::judge(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())
+    let measured = report.figures.iter().map(|of| Measured { setting: of.setting(), of, invalid_reason: None });
+    figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())
 }
 
 /// How long the workers may send nothing at all.
@@ -191,22 +191,22 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two global checkpoints of real processes.
 const INTERVAL_MS: u64 = 500;
 
-async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, CliError> {
+async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Observed, CliError> {
     let mut pool = WorkerPool::start(world::pool(args.nodes, args.regions, Some(INTERVAL_MS))).await?;
     let mut notes = Vec::new();
     let mut counted = 0;
     // The first ones found the groups.
     while counted < args.checkpoints {
-        if let (_, WorkerMessage::Marked { place, at_us, mark }) = pool.next(TIMEOUT).await? {
+        if let (_, WorkerMessage::Marked { node_index, at_us, mark }) = pool.next(TIMEOUT).await? {
             let proposed = matches!(mark, Mark::Proposed { .. });
-            notes.push((at_us, place, mark));
+            notes.push((at_us, node_index, mark));
             counted += u32::from(proposed);
             progress.set_position(u64::from(counted));
         }
     }
     // Processes report in batches, but share one clock.
     notes.sort_by_key(|(at, _, _)| *at);
-    let watched = watch(&notes, |place| pool.plan().region_name(place));
+    let watched = watch(&notes, |node_index| pool.plan().region_name(node_index));
     pool.stop().await;
     Ok(watched)
 }
@@ -214,7 +214,7 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Watched, 
 /// Virtual time between polls of the marks.
 const POLL_US: u64 = 1_000_000;
 
-fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Watched, CliError> {
+fn simulated(plan: &Plan, wanted: usize, progress: &ProgressBar) -> Result<Observed, CliError> {
     let mut scale_sim = ScaleSim::new(plan.clone(), 1000);
     let into = virtual_time::note(&mut scale_sim);
     virtual_time::ready(&mut scale_sim, plan, &into)?;
@@ -244,8 +244,8 @@ mod tests {
     fn a_checkpoint_costs_a_round_trip_across_and_one_within_with_its_write() {
         let plan = world::three_regions(50_000, 0.0, 3_000, 2);
         let watched = simulated(&plan, 3, &ProgressBar::hidden()).unwrap();
-        assert!(watched.abroad.len() >= 2, "{watched:?}");
-        for stages in &watched.abroad {
+        assert!(watched.remote.len() >= 2, "{watched:?}");
+        for stages in &watched.remote {
             assert_eq!(stages.write_us, 3_000, "one write: {stages:?}");
             // Links differ by half of their mean either way.
             assert!((2 * 25_000..=2 * 75_000).contains(&stages.across_us()), "one round trip: {stages:?}");

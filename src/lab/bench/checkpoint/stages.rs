@@ -38,11 +38,11 @@ impl Stages {
 
 /// Times of all global checkpoints that were observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Watched {
+pub struct Observed {
     /// Checkpoints for which the last answer came from another region.
-    pub abroad: Vec<Stages>,
+    pub remote: Vec<Stages>,
     /// Times from proposal to commit in µs, for checkpoints with the last answer from the leader's own region or disk.
-    pub at_home_us: Vec<u64>,
+    pub local_us: Vec<u64>,
 }
 
 /// If a commit follows the answers of a region within this time, these answers have completed the quorum. It is the
@@ -51,33 +51,33 @@ const HANDLING_US: u64 = 1000;
 
 /// Computes the stages from marks in the order of time. Each has its time and the number of its gateway, for which
 /// `region_of` gives the region.
-pub fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) -> Watched {
-    let mut watched = Watched::default();
-    let proposals = notes.iter().enumerate().filter_map(|(i, (at, place, mark))| match mark {
-        Mark::Proposed { index } => Some((i, *at, *place, *index)),
+pub fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) -> Observed {
+    let mut watched = Observed::default();
+    let proposals = notes.iter().enumerate().filter_map(|(i, (at, node_index, mark))| match mark {
+        Mark::Proposed { index } => Some((i, *at, *node_index, *index)),
         _ => None,
     });
     for (first, begun, leader, wanted) in proposals {
-        let counted = notes[first..].iter().position(|(_, place, mark)| {
-            *place == leader && matches!(mark, Mark::Counted { index } if *index == wanted)
+        let counted = notes[first..].iter().position(|(_, node_index, mark)| {
+            *node_index == leader && matches!(mark, Mark::Counted { index } if *index == wanted)
         });
         let Some(counted) = counted.map(|offset| first + offset) else { continue };
         let over = notes[counted].0;
         let within = &notes[first..=counted];
-        let decided = within.iter().rev().find_map(|(at, place, mark)| match mark {
-            Mark::Returned { index, region } if *index == wanted && *place == leader => Some((*at, region)),
+        let decided = within.iter().rev().find_map(|(at, node_index, mark)| match mark {
+            Mark::Returned { index, region } if *index == wanted && *node_index == leader => Some((*at, region)),
             _ => None,
         });
         match decided.filter(|(at, _)| over - at <= HANDLING_US) {
-            Some((_, region)) => watched.abroad.extend(way(within, wanted, region, begun, over, &region_of)),
-            None => watched.at_home_us.push(over - begun),
+            Some((_, region)) => watched.remote.extend(stages_via(within, wanted, region, begun, over, &region_of)),
+            None => watched.local_us.push(over - begun),
         }
     }
     watched
 }
 
 /// The stages of a checkpoint along the way through one region.
-fn way(
+fn stages_via(
     notes: &[(u64, usize, Mark)],
     wanted: u64,
     region: &str,
@@ -86,17 +86,17 @@ fn way(
     region_of: &impl Fn(usize) -> String,
 ) -> Option<Stages> {
     let passed = notes.iter().rposition(|(_, _, mark)| match mark {
-        Mark::PassedOn { index, region: of } => *index == wanted && of == region,
+        Mark::Relayed { index, region: of } => *index == wanted && of == region,
         _ => false,
     })?;
     let (passed_at, relay, _) = notes[passed];
     let before = &notes[..passed];
     let received = |by: usize| {
-        let this = |mark: &Mark| matches!(mark, Mark::Heard { index } if *index == wanted);
-        before.iter().find(|(_, place, mark)| *place == by && this(mark)).map(|(at, _, _)| *at)
+        let this = |mark: &Mark| matches!(mark, Mark::Received { index } if *index == wanted);
+        before.iter().find(|(_, node_index, mark)| *node_index == by && this(mark)).map(|(at, _, _)| *at)
     };
-    let (wrote_at, voter) = before.iter().rev().find_map(|(at, place, mark)| match mark {
-        Mark::Wrote { index } if *index == wanted && region_of(*place) == region => Some((*at, *place)),
+    let (wrote_at, voter) = before.iter().rev().find_map(|(at, node_index, mark)| match mark {
+        Mark::Wrote { index } if *index == wanted && region_of(*node_index) == region => Some((*at, *node_index)),
         _ => None,
     })?;
     let relay_heard = received(relay)?;
@@ -114,8 +114,8 @@ fn way(
 mod tests {
     use super::*;
 
-    fn region_of(place: usize) -> String {
-        format!("r{}", place % 3)
+    fn region_of(node_index: usize) -> String {
+        format!("r{}", node_index % 3)
     }
 
     #[test]
@@ -123,12 +123,12 @@ mod tests {
         let (index, region) = (7, || "r1".to_owned());
         let notes = vec![
             (1000, 0, Mark::Proposed { index }),
-            (31_000, 1, Mark::Heard { index }),
-            (32_000, 4, Mark::Heard { index }),
-            (32_500, 7, Mark::Heard { index }),
+            (31_000, 1, Mark::Received { index }),
+            (32_000, 4, Mark::Received { index }),
+            (32_500, 7, Mark::Received { index }),
             (34_000, 4, Mark::Wrote { index }),
             (35_500, 7, Mark::Wrote { index }),
-            (36_500, 1, Mark::PassedOn { index, region: region() }),
+            (36_500, 1, Mark::Relayed { index, region: region() }),
             (66_000, 0, Mark::Returned { index, region: region() }),
             (66_100, 0, Mark::Counted { index }),
             (90_000, 0, Mark::Proposed { index: 8 }),
@@ -136,8 +136,8 @@ mod tests {
             (100_000, 0, Mark::Proposed { index: 9 }),
         ];
         let watched = watch(&notes, region_of);
-        assert_eq!(watched.at_home_us, [9_000], "nobody abroad was needed");
-        let stages = watched.abroad[0];
+        assert_eq!(watched.local_us, [9_000], "no other region was needed");
+        let stages = watched.remote[0];
         assert_eq!((stages.total_us(), stages.across_us(), stages.in_region_us()), (65_100, 59_600, 5_500));
         assert_eq!((stages.write_us, stages.in_region_out_us, stages.in_region_back_us), (3_000, 1_500, 1_000));
     }

@@ -25,7 +25,7 @@ pub struct Curve<'a> {
 /// The curves of all runs that have figures. In a sweep, the number of regions grows along a curve.
 pub fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
     let mut all: Vec<Curve<'_>> = Vec::new();
-    for run in runs.iter().filter(|run| run.complaint().is_none()) {
+    for run in runs.iter().filter(|run| run.invalid_reason().is_none()) {
         let name = name(run, is_sweep);
         match all.iter_mut().find(|curve| curve.name == name) {
             Some(curve) => curve.runs.push(run),
@@ -85,8 +85,8 @@ pub fn chart(curves: &[Curve<'_>]) -> Option<String> {
     let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);
     let x = Axis::log(runs().map(|run| run.setting.nodes as f64), "", trim);
     let y = Axis::log(runs().flat_map(|run| [run.to_all.p50_us as f64, run.to_all.p99_us as f64]), "", us);
-    let column = |nodes: f64| (x.place(nodes) * (COLUMNS - 1) as f64).round() as usize;
-    let row = |time: f64| ((1.0 - y.place(time)) * (ROWS - 1) as f64).round() as usize;
+    let column = |nodes: f64| (x.fraction(nodes) * (COLUMNS - 1) as f64).round() as usize;
+    let row = |time: f64| ((1.0 - y.fraction(time)) * (ROWS - 1) as f64).round() as usize;
     let cells = |curve: &Curve<'_>, pick| -> Vec<(usize, usize)> {
         curve.points(pick).into_iter().map(|(nodes, time)| (column(nodes), row(time))).collect()
     };
@@ -158,12 +158,12 @@ mod tests {
         let runs = [run(3, 1, 100), run(1000, 1, 20_000).lowered_to(20.0), run(3, 2, 1000), run(1000, 10, 200_000)];
         assert_eq!((curves(&runs, true).len(), curves(&runs, false).len()), (2, 3));
         let chart = chart(&curves(&runs, true)).unwrap();
-        let places = |mark: char| -> Vec<usize> {
+        let positions = |mark: char| -> Vec<usize> {
             let rows = chart.lines().filter_map(|line| line.split_once(['│', '┤']));
             rows.filter_map(|(_, cells)| cells.chars().position(|cell| cell == mark)).collect()
         };
         for mark in ['a', 'A', 'b', 'B'] {
-            assert!(matches!(places(mark)[..], [upper, lower] if upper > lower), "{mark}\n{chart}");
+            assert!(matches!(positions(mark)[..], [upper, lower] if upper > lower), "{mark}\n{chart}");
         }
         assert!(chart.contains("flat, tcp, 100/s, degree 0 (N=1000 at 20/s)"), "{chart}");
         assert!(chart.lines().all(|line| line.chars().count() <= WIDTH), "{chart}");

@@ -2,7 +2,7 @@
 
 mod compare;
 mod curve;
-pub(super) mod held;
+pub(super) mod times;
 mod live;
 mod real;
 mod report;
@@ -28,7 +28,7 @@ use sensorctl_cli::print::output::print_note;
 use sensorctl_cli::values::seconds;
 use sensorctl_runtime::task;
 
-use real::Effort;
+use real::RunOptions;
 use result::{FIGURES, Report, Run};
 use setting::{Lists, Setting, Transport};
 
@@ -158,13 +158,13 @@ pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
     let report = Report { schema, seed: args.seed, host, history, closed, sweep: args.sweep, runs };
     let printed = show(cx, &report, baseline.as_ref(), &args);
     // A reader that has closed the pipe does not make a partial answer a success.
-    judge(&report, &args).and(printed)
+    check_thresholds(&report, &args).and(printed)
 }
 
 /// Starts and measures a cluster for each setting.
 async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
     let settings = settings(args)?;
-    let effort = Effort {
+    let options = RunOptions {
         writes: args.writes,
         repetitions: args.repetitions as usize,
         seed: args.seed,
@@ -172,10 +172,10 @@ async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
         history: args.history,
         closed: args.closed,
     };
-    let progress = bar(settings.iter().map(|setting| real::updates(setting, effort)).sum(), "starting");
+    let progress = bar(settings.iter().map(|setting| real::updates(setting, options)).sum(), "starting");
     let mut runs = Vec::new();
     for setting in settings {
-        runs.push(measure(setting, effort, &progress).await);
+        runs.push(measure(setting, options, &progress).await);
     }
     progress.finish_and_clear();
     Ok(runs)
@@ -191,7 +191,7 @@ fn show(cx: &Context, report: &Report, baseline: Option<&Report>, args: &Converg
         print_note("");
         table::notes(report).iter().for_each(|note| table::note(note));
         if let Some(baseline) = baseline {
-            print_note(&format!("\n{}", compare::shown(report, baseline)));
+            print_note(&format!("\n{}", compare::render(report, baseline)));
         }
     }
     if let Some(path) = &args.report {
@@ -223,33 +223,33 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
     Ok(settings)
 }
 
-async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Run {
+async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Run {
     let begun = progress.position();
     let measured = if setting.transport.is_virtual() {
         let bar = progress.clone();
         let computing = task::spawn_blocking(move || match setting.transport {
-            Transport::Model => virtual_time::model(setting, effort, &bar),
-            _ => virtual_time::crowd(setting, effort, &bar),
+            Transport::Model => virtual_time::model(setting, options, &bar),
+            _ => virtual_time::crowd(setting, options, &bar),
         });
         computing.await.unwrap_or_else(|error| Err(CliError::because("the simulation failed", &error)))
     } else {
-        real::measure(setting, effort, progress).await
+        real::measure(setting, options, progress).await
     };
     // One setting that fails is not the end of a sweep.
-    progress.set_position(begun + real::updates(&setting, effort));
+    progress.set_position(begun + real::updates(&setting, options));
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
 }
 
-fn judge(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
+fn check_thresholds(report: &Report, args: &ConvergenceArgs) -> Result<(), CliError> {
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         live::show::verdict(run, live)?;
     }
     let measured = report.runs.iter().map(|run| {
         let setting = run.setting.to_string();
-        let complaint = run.caveat();
-        Measured { setting, of: run, complaint }
+        let invalid_reason = run.caveat();
+        Measured { setting, of: run, invalid_reason }
     });
-    figure::judge(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())?;
+    figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())?;
     let failed = report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.failed.as_ref()?)));
     let failed: Vec<String> = failed.collect();
     if failed.is_empty() { Ok(()) } else { Err(CliError::unreachable(failed.join("\n"))) }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-use crate::bench::convergence::held::Times;
 use crate::bench::convergence::result::{Repetition, Run, is_on_schedule};
 use crate::bench::convergence::setting::{Setting, Transport};
-use crate::bench::pool::orders::{Order, Share, WorkerMessage};
+use crate::bench::convergence::times::Times;
+use crate::bench::pool::orders::{Share, WorkerCommand, WorkerMessage};
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use sensorctl_cli::error::CliError;
@@ -18,7 +18,7 @@ use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
 #[derive(Clone, Copy)]
-pub struct Effort {
+pub struct RunOptions {
     /// Number of updates in each repetition.
     pub writes: u64,
     /// Number of repetitions.
@@ -37,7 +37,7 @@ pub struct Effort {
 /// disturbs both equally.
 const TURNS: u64 = 4;
 /// The number of rounds in a large cluster, where switching takes as long as a round. The repetitions still alternate.
-const CROWD_TURNS: u64 = 1;
+const LARGE_CLUSTER_TURNS: u64 = 1;
 /// One of this many updates is also sent over plain TCP.
 const RAW_SHARE: u64 = 4;
 /// Most plain TCP frames in one repetition, summed over all receivers.
@@ -55,14 +55,14 @@ const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
 /// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
 const SETTLE: Duration = Duration::from_secs(5);
 /// Time to send an order to all workers before its first write is due.
-const NOTICE_US: u64 = 50_000;
+const LEAD_TIME_US: u64 = 50_000;
 /// Added to that for each gateway, whose counters a worker reads first.
-const NOTICE_US_PER_NODE: u64 = 100;
+const LEAD_TIME_US_PER_NODE: u64 = 100;
 
 /// Number of updates that a setting needs, with the warm-up. The progress bar counts them.
-pub fn updates(setting: &Setting, effort: Effort) -> u64 {
+pub fn updates(setting: &Setting, options: RunOptions) -> u64 {
     let warm_up = if setting.transport == Transport::Model { 0 } else { warm_up(setting) };
-    warm_up + effort.writes * effort.repetitions as u64
+    warm_up + options.writes * options.repetitions as u64
 }
 
 /// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and from that the
@@ -86,7 +86,7 @@ fn shares_a_tree(setting: &Setting) -> bool {
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
-pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
+pub async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let hosting = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
         (Transport::Sim | Transport::Model | Transport::Live, _) => {
@@ -99,38 +99,38 @@ pub async fn measure(setting: Setting, effort: Effort, progress: &ProgressBar) -
     let plan = PoolPlan {
         nodes: setting.nodes,
         regions: setting.regions,
-        place: hosting,
+        hosting,
         voters,
         checkpoint_ms: u64::from(crowd_factor(setting.nodes)) * 5000,
         top_checkpoint_ms: None,
         marks: false,
         background_ms: None,
         degree: Some(setting.degree),
-        history: effort.history,
-        closed: effort.closed,
+        history: options.history,
+        closed: options.closed,
     };
     let instead = "raise it with `ulimit -Hn` as an administrator, or take --transport memory";
-    open_files::allow(files(&setting, effort)).map_err(|error| error.hint(instead))?;
+    open_files::allow(files(&setting, options)).map_err(|error| error.hint(instead))?;
     progress.set_message(format!("{setting}: starting"));
     let mut joined = |joined| progress.set_message(format!("{setting}: starting, {joined} have joined"));
     let pool = WorkerPool::start_watched(plan, &mut joined).await?;
-    let mut bench = Bench { pool, setting, seed: effort.seed, first: 0, frame_bytes: 0, raw: effort.raw };
-    let measured = bench.repetitions(effort, progress).await;
+    let mut bench = Bench { pool, setting, seed: options.seed, first: 0, frame_bytes: 0, raw: options.raw };
+    let measured = bench.repetitions(options, progress).await;
     bench.pool.stop().await;
     let repetitions = measured?;
-    let run = Run::of(setting, bench.frame_bytes, effort.writes, &repetitions);
+    let run = Run::of(setting, bench.frame_bytes, options.writes, &repetitions);
     Ok(if bench.setting.rate < setting.rate { run.lowered_to(bench.setting.rate) } else { run })
 }
 
 /// Most open files of one process: both ends of every link and of every plain TCP connection.
-fn files(setting: &Setting, effort: Effort) -> u64 {
+fn files(setting: &Setting, options: RunOptions) -> u64 {
     if setting.transport == Transport::Memory {
         return 0;
     }
     let nodes = (setting.nodes / setting.processes.max(1)) as u64;
     // A node keeps about as many links as its degree; joining takes more for a moment.
     let links = nodes * (setting.degree as u64 + 2).min(setting.nodes as u64 - 1);
-    let plain = if effort.raw { 2 * setting.nodes as u64 } else { 0 };
+    let plain = if options.raw { 2 * setting.nodes as u64 } else { 0 };
     256 + nodes + links + plain
 }
 
@@ -145,7 +145,7 @@ struct Bench {
 }
 
 impl Bench {
-    async fn repetitions(&mut self, effort: Effort, progress: &ProgressBar) -> Result<Vec<Repetition>, CliError> {
+    async fn repetitions(&mut self, options: RunOptions, progress: &ProgressBar) -> Result<Vec<Repetition>, CliError> {
         progress.set_message(format!("{}: warming up", self.setting));
         if self.setting.nodes > self.setting.degree + 1 && !shares_a_tree(&self.setting) {
             // Wait until the neighbour sets are stable: a new link has no prunes yet.
@@ -164,7 +164,7 @@ impl Bench {
         let warmed_up = progress.position();
         loop {
             let lower = self.setting.lower_rate();
-            if let Some(repetitions) = self.at_rate(effort, lower.is_some(), progress).await? {
+            if let Some(repetitions) = self.at_rate(options, lower.is_some(), progress).await? {
                 return Ok(repetitions);
             }
             let rate = lower.unwrap_or(self.setting.rate);
@@ -177,23 +177,23 @@ impl Bench {
     /// All repetitions at the present rate. With `may_give_up`, `None` as soon as too many writes have begun late.
     async fn at_rate(
         &mut self,
-        effort: Effort,
+        options: RunOptions,
         may_give_up: bool,
         progress: &ProgressBar,
     ) -> Result<Option<Vec<Repetition>>, CliError> {
         let mut repetitions: Vec<Repetition> = Vec::new();
-        for i in 0..effort.repetitions {
-            progress.set_message(format!("{}: {} of {}", self.setting, i + 1, effort.repetitions));
+        for i in 0..options.repetitions {
+            progress.set_message(format!("{}: {} of {}", self.setting, i + 1, options.repetitions));
             let mut repetition = Repetition::default();
             let turns = self.turns();
             for turn in 0..turns {
-                let count = effort.writes * (turn + 1) / turns - effort.writes * turn / turns;
+                let count = options.writes * (turn + 1) / turns - options.writes * turn / turns;
                 if count > 0 {
                     self.turn(count, &mut repetition).await?;
                     progress.inc(count);
                 }
                 let late = repetitions.iter().chain([&repetition]).map(|repetition| repetition.missed).sum();
-                if may_give_up && !is_on_schedule(late, effort.writes * effort.repetitions as u64) {
+                if may_give_up && !is_on_schedule(late, options.writes * options.repetitions as u64) {
                     return Ok(None);
                 }
             }
@@ -225,7 +225,7 @@ impl Bench {
     }
 
     fn turns(&self) -> u64 {
-        if self.setting.nodes > CROWD { CROWD_TURNS } else { TURNS }
+        if self.setting.nodes > CROWD { LARGE_CLUSTER_TURNS } else { TURNS }
     }
 
     /// Number of plain TCP frames for a round that requests this many.
@@ -237,7 +237,7 @@ impl Bench {
         let first = self.first;
         self.first += count;
         Schedule {
-            begin_us: machine_micros() + NOTICE_US + NOTICE_US_PER_NODE * self.setting.nodes as u64,
+            begin_us: machine_micros() + LEAD_TIME_US + LEAD_TIME_US_PER_NODE * self.setting.nodes as u64,
             interval_ns: (1e9 / self.setting.rate) as u64,
             first,
             count,
@@ -249,22 +249,22 @@ impl Bench {
     }
 
     async fn push_on(&mut self, schedule: Schedule) -> Result<Vec<Share>, CliError> {
-        self.pool.order_all(&Order::Write { schedule }).await?;
-        let takes = Duration::from_micros(schedule.takes_us());
+        self.pool.send_all(&WorkerCommand::Write { schedule }).await?;
+        let duration = Duration::from_micros(schedule.duration_us());
         self.pool
-            .answers(takes, |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None })
+            .answers(duration, |message| if let WorkerMessage::Wrote(share) = message { Some(share) } else { None })
             .await
     }
 
     async fn plain(&mut self, count: u64) -> Result<(Vec<u64>, u64), CliError> {
         let receivers = self.pool.receivers();
         let schedule = self.schedule(count);
-        self.pool.order_all(&Order::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
+        self.pool.send_all(&WorkerCommand::WriteRaw { schedule, receivers, bytes: self.frame_bytes }).await?;
         let wrote = |message| match message {
             WorkerMessage::WroteRaw { latencies_us, missed } => Some((latencies_us, missed)),
             _ => None,
         };
-        let answers = self.pool.answers(Duration::from_micros(schedule.takes_us()), wrote).await?;
+        let answers = self.pool.answers(Duration::from_micros(schedule.duration_us()), wrote).await?;
         let missed = answers.iter().map(|(_, missed)| missed).sum();
         Ok((answers.into_iter().flat_map(|(latencies, _)| latencies).collect(), missed))
     }

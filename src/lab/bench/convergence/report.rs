@@ -24,7 +24,7 @@ pub fn page(report: &Report, baseline: Option<&Report>) -> String {
         let _ = write!(html, "<p class=\"bad\">Missing from the figures, {}</p>", escape(&line));
     }
     for run in &report.runs {
-        if let Some(why) = run.complaint() {
+        if let Some(why) = run.invalid_reason() {
             let _ = write!(html, "<p class=\"bad\">{}</p>", escape(&format!("Failed: {}: {why}", run.as_run())));
         }
     }
@@ -133,11 +133,11 @@ fn lead(report: &Report) -> String {
             run.writes, live.writer, report.host.started_at
         ));
     }
-    let effort =
+    let extent =
         first.map(|run| format!("{} repetitions of {} updates", run.repetitions, run.writes)).unwrap_or_default();
     let links = if report.closed { "links encrypted (TLS)" } else { "links not encrypted" };
     escape(&format!(
-        "{} settings, {effort} each, {links}, seed {}, {}",
+        "{} settings, {extent} each, {links}, seed {}, {}",
         report.runs.len(),
         report.seed,
         report.host.started_at
@@ -147,16 +147,16 @@ fn lead(report: &Report) -> String {
 /// The most important figures, at the top of the page.
 fn tiles(report: &Report) -> String {
     let mut html = String::from("<div class=\"tiles\">");
-    let mut measured: Vec<&Run> = report.runs.iter().filter(|run| run.complaint().is_none()).collect();
+    let mut measured: Vec<&Run> = report.runs.iter().filter(|run| run.invalid_reason().is_none()).collect();
     measured.sort_by_key(|run| Reverse(run.setting.nodes));
     let mut listed: Vec<&Run> = measured.first().into_iter().chain(measured.last()).copied().collect();
     listed.dedup_by(|a, b| std::ptr::eq(*a, *b));
     for run in listed {
         let setting = run.as_run();
-        let p50 = run.shown("p50");
-        tile(&mut html, &run.shown("p99"), &format!("p99 to all, {setting}; the median is {p50}"));
+        let p50 = run.render("p50");
+        tile(&mut html, &run.render("p99"), &format!("p99 to all, {setting}; the median is {p50}"));
         if let Some(live) = &run.live {
-            tile(&mut html, &format!("± {}", run.shown("error_p99")), "error bound of that p99");
+            tile(&mut html, &format!("± {}", run.render("error_p99")), "error bound of that p99");
             let answered = format!("{} of {}", setting.nodes - live.missing.len(), setting.nodes);
             tile(&mut html, &answered, "nodes answered every probe");
             if let Some(link) = &live.slowest_link {
@@ -164,12 +164,12 @@ fn tiles(report: &Report) -> String {
             }
         }
         if run.ratio_p50.is_some() {
-            let accepted = run.shown("accepted_p50");
-            let raw = run.shown("raw_p50");
+            let accepted = run.render("accepted_p50");
+            let raw = run.render("raw_p50");
             let what = format!("{accepted} from accepted to all against {raw}, medians, {setting}");
-            tile(&mut html, &format!("{} × plain TCP", run.shown("ratio")), &what);
+            tile(&mut html, &format!("{} × plain TCP", run.render("ratio")), &what);
         } else if run.data_messages_per_node_update > 0.0 {
-            tile(&mut html, &run.shown("copies"), &format!("messages per update and receiving node, {setting}"));
+            tile(&mut html, &run.render("copies"), &format!("messages per update and receiving node, {setting}"));
         }
     }
     html.push_str("</div>");
@@ -262,8 +262,8 @@ const KINDS: &[(&str, &str)] = &[
 
 fn traffic(runs: &[&Run]) -> String {
     let stack = |run: &Run| -> Vec<(usize, f64)> {
-        let of = |kind: &str| run.traffic.get(kind).map_or(0.0, |traffic| traffic.bytes);
-        let known: Vec<(usize, f64)> = KINDS.iter().enumerate().map(|(i, (kind, _))| (i, of(kind))).collect();
+        let value_of = |kind: &str| run.traffic.get(kind).map_or(0.0, |traffic| traffic.bytes);
+        let known: Vec<(usize, f64)> = KINDS.iter().enumerate().map(|(i, (kind, _))| (i, value_of(kind))).collect();
         let rest = run.traffic.values().map(|t| t.bytes).sum::<f64>() - known.iter().map(|(_, b)| b).sum::<f64>();
         known.into_iter().chain([(KINDS.len(), rest.max(0.0))]).collect()
     };
@@ -295,16 +295,18 @@ fn table(report: &Report, baseline: Option<&Report>) -> String {
     for run in &report.runs {
         let requested = run.lowered_rate.map(|_| format!("<small>{}/s could not be kept</small>", run.setting.rate));
         let _ = write!(html, "<tr><td>{}{}</td>", escape(&run.as_run().to_string()), requested.unwrap_or_default());
-        if let Some(why) = run.complaint() {
+        if let Some(why) = run.invalid_reason() {
             let _ = write!(html, "<td class=\"bad\" colspan=\"{}\">{}</td></tr>", columns.len(), escape(&why));
             continue;
         }
         let old = baseline.and_then(|baseline| compare::same(baseline, run));
         for column in &columns {
-            let is = column.text(run);
-            let was = old.map(|old| column.text(old));
-            let was = was.filter(|was| *was != is).map(|was| format!("<small>was {}</small>", escape(&was)));
-            let _ = write!(html, "<td>{}{}</td>", escape(&is), was.unwrap_or_default());
+            let current = column.text(run);
+            let before = old.map(|old| column.text(old));
+            let before = before
+                .filter(|before| *before != current)
+                .map(|before| format!("<small>was {}</small>", escape(&before)));
+            let _ = write!(html, "<td>{}{}</td>", escape(&current), before.unwrap_or_default());
         }
         html.push_str("</tr>");
     }
@@ -347,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_is_whole_and_fetches_nothing() {
+    fn the_report_page_is_self_contained() {
         let failed = Run::failed(run(1000).setting, "node 3 <stopped>".to_owned());
         let report = report(vec![run(3), run(10), failed]);
         let page = page(&report, Some(&report));

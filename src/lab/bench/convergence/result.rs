@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::bench::Percentiles;
-use crate::bench::convergence::held::{Heat, Times};
 use crate::bench::convergence::setting::Setting;
+use crate::bench::convergence::times::{HeatMap, Times};
 use crate::bench::host::Host;
 use crate::bench::pool::plan::Traffic;
 use crate::figure;
@@ -91,7 +91,7 @@ pub struct Run {
     /// then.
     pub cdf: Vec<(u64, f64)>,
     /// Mean times from each writer to each receiver, over all repetitions.
-    pub heat: Heat,
+    pub heat: HeatMap,
     /// What only `--live` measures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
@@ -250,8 +250,8 @@ impl Run {
         let raw = raw_percentiles(repetitions);
         let accepted_to_all = median_of(|r| &r.times.accepted_to_all);
         let regional = setting.regions > 1 && !repetitions.is_empty();
-        let mut whole = Times::default();
-        repetitions.iter().for_each(|r| whole.add(&r.times));
+        let mut total = Times::default();
+        repetitions.iter().for_each(|r| total.add(&r.times));
         let cpu: Option<Vec<f64>> = repetitions.iter().map(|r| r.cpu_us.map(|us| us as f64 / per)).collect();
         Self {
             setting,
@@ -280,8 +280,8 @@ impl Run {
             raw_tcp: raw,
             raw_missed_sends: repetitions.iter().map(|r| r.raw_missed).sum(),
             ratio_p50: raw.map(|raw| accepted_to_all.p50_us as f64 / raw.p50_us.max(1) as f64),
-            cdf: cdf(&whole.to_all),
-            heat: whole.heat,
+            cdf: cdf(&total.to_all),
+            heat: total.heat,
             live: None,
         }
     }
@@ -297,12 +297,12 @@ impl Run {
     }
 
     /// A figure by its name, for people; a dash if it was not measured, or does not hold for the setting.
-    pub fn shown(&self, name: &str) -> String {
-        if self.complaint().is_some() { NONE.to_owned() } else { figure::shown(FIGURES, name, self) }
+    pub fn render(&self, name: &str) -> String {
+        if self.invalid_reason().is_some() { NONE.to_owned() } else { figure::render(FIGURES, name, self) }
     }
 
     /// Why there are no figures to show; `None` if there are.
-    pub fn complaint(&self) -> Option<String> {
+    pub fn invalid_reason(&self) -> Option<String> {
         if let Some(why) = &self.failed {
             return Some(why.clone());
         }
@@ -317,17 +317,17 @@ impl Run {
     /// Why the figures do not hold for the setting that was asked for; `None` if they do.
     pub fn caveat(&self) -> Option<String> {
         let lowered = |rate| format!("more than 1% of the writes began late, so it was measured at {rate}/s");
-        self.complaint().or(self.lowered_rate.map(lowered))
+        self.invalid_reason().or(self.lowered_rate.map(lowered))
     }
 }
 
 fn raw_percentiles(repetitions: &[Repetition]) -> Option<Percentiles> {
-    let of = |r: &Repetition| {
+    let value_of = |r: &Repetition| {
         let mut times = crate::bench::histogram();
         r.raw.iter().for_each(|us| crate::bench::record(&mut times, *us));
         Percentiles::of(&times)
     };
-    let measured: Vec<Percentiles> = repetitions.iter().filter(|r| !r.raw.is_empty()).map(of).collect();
+    let measured: Vec<Percentiles> = repetitions.iter().filter(|r| !r.raw.is_empty()).map(value_of).collect();
     (!measured.is_empty()).then(|| Percentiles::median(&measured))
 }
 

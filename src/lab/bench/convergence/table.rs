@@ -26,32 +26,32 @@ const SETTING: &[Column<Run>] = &[
 
 /// Columns of figures, for the table and for the page of `--report`.
 const MEASURED: &[Column<Run>] = &[
-    number("p50 to all", |run| run.shown("p50")),
-    wide(number("p90", |run| run.shown("p90"))),
-    number("p99", |run| run.shown("p99")),
-    wide(number("max", |run| run.shown("max"))),
-    wide(number("p50 to 50%", |run| run.shown("to_50_p50"))),
-    wide(number("p99 to 99%", |run| run.shown("to_99_p99"))),
-    wide(number("own region p50", |run| run.shown("own_p50"))),
-    wide(number("own region p99", |run| run.shown("own_p99"))),
-    wide(number("other regions p50", |run| run.shown("others_p50"))),
-    wide(number("other regions p99", |run| run.shown("others_p99"))),
-    number("p50 error", |run| run.shown("error_p50")),
-    number("p99 error", |run| run.shown("error_p99")),
+    number("p50 to all", |run| run.render("p50")),
+    wide(number("p90", |run| run.render("p90"))),
+    number("p99", |run| run.render("p99")),
+    wide(number("max", |run| run.render("max"))),
+    wide(number("p50 to 50%", |run| run.render("to_50_p50"))),
+    wide(number("p99 to 99%", |run| run.render("to_99_p99"))),
+    wide(number("own region p50", |run| run.render("own_p50"))),
+    wide(number("own region p99", |run| run.render("own_p99"))),
+    wide(number("other regions p50", |run| run.render("others_p50"))),
+    wide(number("other regions p99", |run| run.render("others_p99"))),
+    number("p50 error", |run| run.render("error_p50")),
+    number("p99 error", |run| run.render("error_p99")),
     number("answered", |run| {
         let nodes = run.setting.nodes;
         run.live.as_ref().map_or(NONE.to_owned(), |live| format!("{} of {nodes}", nodes - live.missing.len()))
     }),
     // The times of a probe count from when it was accepted anyway.
-    number("accepted p50", |run| if run.live.is_some() { NONE.to_owned() } else { run.shown("accepted_p50") }),
-    number("plain TCP", |run| run.shown("raw_p50")),
-    number("ratio", |run| run.shown("ratio")),
-    number("copies", |run| run.shown("copies")),
-    wide(number("messages", |run| run.shown("messages"))),
-    wide(number("bytes", |run| run.shown("bytes"))),
-    wide(number("CPU", |run| run.shown("cpu_us"))),
-    wide(number("memory", |run| run.shown("rss_kib"))),
-    wide(number("late", |run| run.shown("missed"))),
+    number("accepted p50", |run| if run.live.is_some() { NONE.to_owned() } else { run.render("accepted_p50") }),
+    number("plain TCP", |run| run.render("raw_p50")),
+    number("ratio", |run| run.render("ratio")),
+    number("copies", |run| run.render("copies")),
+    wide(number("messages", |run| run.render("messages"))),
+    wide(number("bytes", |run| run.render("bytes"))),
+    wide(number("CPU", |run| run.render("cpu_us"))),
+    wide(number("memory", |run| run.render("rss_kib"))),
+    wide(number("late", |run| run.render("missed"))),
 ];
 
 /// A setting that a running cluster does not take from this command.
@@ -74,7 +74,7 @@ pub fn runs(runs: &[Run], wide: bool) -> String {
 
 /// Prints a paragraph on standard error.
 pub fn note(text: &str) {
-    print_note(&wrap::folded(text, WIDTH).join("\n"));
+    print_note(&wrap::wrap_lines(text, WIDTH).join("\n"));
 }
 
 /// What does not fit into the table.
@@ -102,7 +102,7 @@ pub fn notes(report: &Report) -> Vec<String> {
     }
     for model in report.runs.iter().filter(|run| run.setting.transport == Transport::Model) {
         let full = report.runs.iter().find(|run| is_full_twin(run, model));
-        if let Some(full) = full.filter(|full| full.complaint().is_none()) {
+        if let Some(full) = full.filter(|full| full.invalid_reason().is_none()) {
             let ours = model.to_all.p50_us;
             let theirs = full.to_all.p50_us.max(1);
             let ratio = ours as f64 / theirs as f64;
@@ -110,7 +110,7 @@ pub fn notes(report: &Report) -> Vec<String> {
         }
     }
     for run in &report.runs {
-        if run.complaint().is_none()
+        if run.invalid_reason().is_none()
             && let Some((own, others)) = run.own_region.zip(run.other_regions)
         {
             notes.push(format!(

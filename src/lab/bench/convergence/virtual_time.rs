@@ -2,13 +2,13 @@
 
 use indicatif::ProgressBar;
 
-use crate::bench::convergence::held::Times;
 use crate::bench::convergence::real;
-use crate::bench::convergence::real::Effort;
+use crate::bench::convergence::real::RunOptions;
 use crate::bench::convergence::result::{Repetition, Run};
 use crate::bench::convergence::setting::Setting;
+use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::{resident_kib, update_of};
-use crate::bench::pool::orders::Notes;
+use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
 use crate::bench::record;
 use sensorctl_cli::error::CliError;
@@ -18,13 +18,13 @@ use sensorctl_sim::flood;
 use sensorctl_sim::flood::Flood;
 
 /// Virtual time between the starts of two gateways.
-const APART_US: u64 = 1000;
+const START_INTERVAL_US: u64 = 1000;
 /// Virtual time within which all gateways must have joined and converged.
-const WHOLE_US: u64 = 300_000_000;
+const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 /// Virtual time until the gateways have chosen their neighbours.
 const SETTLE_US: u64 = 30_000_000;
 /// Virtual time after the last write within which every update must have reached every gateway.
-const HELD_US: u64 = 20_000_000;
+const DELIVERY_TIMEOUT_US: u64 = 20_000_000;
 /// Most origins whose updates the model spreads.
 const ORIGINS: usize = 32;
 
@@ -37,7 +37,7 @@ fn links(setting: &Setting) -> Links {
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
-pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
+pub fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let plan = Plan {
         nodes: setting.nodes,
         regions: setting.regions,
@@ -45,12 +45,12 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
         degree: setting.degree,
         links: links(&setting),
         disk_us: DISK_US,
-        seed: effort.seed,
+        seed: options.seed,
     };
     progress.set_message(format!("{setting}: starting"));
-    let mut scale_sim = ScaleSim::new(plan.clone(), APART_US);
+    let mut scale_sim = ScaleSim::new(plan.clone(), START_INTERVAL_US);
     while !scale_sim.is_whole() {
-        if scale_sim.now() > WHOLE_US {
+        if scale_sim.now() > CONVERGE_TIMEOUT_US {
             return Err(CliError::unreachable("the nodes did not become one cluster in five virtual minutes"));
         }
         scale_sim.run_until(scale_sim.now() + 250_000);
@@ -68,7 +68,7 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
             interval_ns,
             first: first - count,
             count,
-            seed: effort.seed,
+            seed: options.seed,
             in_turn: false,
             nodes: setting.nodes,
             payload: setting.payload,
@@ -81,27 +81,28 @@ pub fn crowd(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result
     let pushes = scale_sim.take_traffic();
     let (frames, bytes) = pushes.get("SENSOR_UPDATE").copied().unwrap_or_default();
     let mut repetitions = Vec::new();
-    for i in 0..effort.repetitions {
-        progress.set_message(format!("{setting}: {} of {}", i + 1, effort.repetitions));
-        let schedule = schedule(&scale_sim, effort.writes);
+    for i in 0..options.repetitions {
+        progress.set_message(format!("{setting}: {} of {}", i + 1, options.repetitions));
+        let schedule = schedule(&scale_sim, options.writes);
         scale_sim.take_held();
         scale_sim.take_traffic();
         write(&mut scale_sim, schedule, progress);
         let sent = scale_sim.take_traffic();
-        let held = scale_sim.take_held().into_iter().enumerate();
-        let notes: Vec<Notes> = held.map(|(index, held)| Notes { place: index, held }).collect();
+        let arrivals = scale_sim.take_held().into_iter().enumerate();
+        let notes: Vec<ArrivalLog> =
+            arrivals.map(|(index, arrivals)| ArrivalLog { node_index: index, arrivals }).collect();
         let times = Times::of(schedule, &notes, |index| plan.region_of(index)).map_err(|(update, index)| {
             CliError::unreachable(format!("node {index} did not receive update {update}"))
         })?;
         let received = Traffic(sent.into_iter().map(|(kind, sums)| (kind.to_owned(), sums)).collect());
         repetitions.push(Repetition { times, received, rss_kib: resident_kib(), ..Repetition::default() });
     }
-    Ok(Run::of(setting, (bytes / frames.max(1)) as usize, effort.writes, &repetitions))
+    Ok(Run::of(setting, (bytes / frames.max(1)) as usize, options.writes, &repetitions))
 }
 
 /// Writes all updates of a schedule, and lets virtual time pass until they have arrived, or until the timeout.
 fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
-    let end = schedule.begin_us + schedule.takes_us();
+    let end = schedule.begin_us + schedule.duration_us();
     for (update, writer, due) in schedule.updates() {
         scale_sim.write_at(due, writer, update_of(update, schedule.payload, ScaleSim::wall_at(due)));
     }
@@ -116,7 +117,7 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
     let quiet = end + if schedule.count > 0 { 1_000_000 } else { 0 };
     scale_sim.run_until(quiet);
     let wanted = schedule.updates().last().map(|(update, _, _)| update);
-    while wanted.is_some_and(|update| !scale_sim.all_hold(update)) && scale_sim.now() < end + HELD_US {
+    while wanted.is_some_and(|update| !scale_sim.all_hold(update)) && scale_sim.now() < end + DELIVERY_TIMEOUT_US {
         scale_sim.run_until(scale_sim.now() + 250_000);
     }
 }
@@ -125,16 +126,16 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
 ///
 /// # Errors
 /// If an update does not reach every gateway, since the links do not connect all of them.
-pub fn model(setting: Setting, effort: Effort, progress: &ProgressBar) -> Result<Run, CliError> {
+pub fn model(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     progress.set_message(format!("{setting}: generating the overlay"));
-    let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: effort.seed };
+    let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: options.seed };
     let mut flood = Flood::new(plan);
-    let mut rng = Rng::new(effort.seed);
-    let origins = ORIGINS.min(setting.nodes).min(effort.writes as usize);
-    let each = (effort.writes as usize / origins).max(1);
+    let mut rng = Rng::new(options.seed);
+    let origins = ORIGINS.min(setting.nodes).min(options.writes as usize);
+    let each = (options.writes as usize / origins).max(1);
     let mut repetitions = Vec::new();
-    for i in 0..effort.repetitions {
-        progress.set_message(format!("{setting}: {} of {}", i + 1, effort.repetitions));
+    for i in 0..options.repetitions {
+        progress.set_message(format!("{setting}: {} of {}", i + 1, options.repetitions));
         let mut repetition = Repetition::default();
         let mut messages = 0;
         for _ in 0..origins {
@@ -177,8 +178,8 @@ mod tests {
             let (transport, link_ms) = (Transport::Sim, 1.0);
             let (nodes, regions, degree, rate) = (3, 1, 6, 100.0);
             let setting = Setting { transport, nodes, regions, degree, rate, payload, link_ms, ..Setting::default() };
-            let effort = Effort { writes: 20, repetitions: 1, seed: 1, raw: false, history: false, closed: false };
-            crowd(setting, effort, &ProgressBar::hidden()).unwrap().frame_bytes
+            let options = RunOptions { writes: 20, repetitions: 1, seed: 1, raw: false, history: false, closed: false };
+            crowd(setting, options, &ProgressBar::hidden()).unwrap().frame_bytes
         };
         let (bare, padded) = (frame(0), frame(200));
         assert!(padded > bare + 100, "{bare} bytes without and {padded} with a payload of 200");

@@ -151,12 +151,12 @@ const SETTING: &[Column<Failovers>] = &[
 const MEASURED: &[Column<Failovers>] = &[
     text("killed", |failovers| failovers.victim.as_str().to_owned()),
     number("times", |failovers| failovers.kills.to_string()),
-    number("elected p50", |failovers| figure::shown(FIGURES, "elected_p50", failovers)),
-    number("elected p99", |failovers| figure::shown(FIGURES, "elected_p99", failovers)),
-    number("elected max", |failovers| figure::shown(FIGURES, "elected_max", failovers)),
-    number("committed p50", |failovers| figure::shown(FIGURES, "p50", failovers)),
-    number("committed p99", |failovers| figure::shown(FIGURES, "p99", failovers)),
-    number("committed max", |failovers| figure::shown(FIGURES, "max", failovers)),
+    number("elected p50", |failovers| figure::render(FIGURES, "elected_p50", failovers)),
+    number("elected p99", |failovers| figure::render(FIGURES, "elected_p99", failovers)),
+    number("elected max", |failovers| figure::render(FIGURES, "elected_max", failovers)),
+    number("committed p50", |failovers| figure::render(FIGURES, "p50", failovers)),
+    number("committed p99", |failovers| figure::render(FIGURES, "p99", failovers)),
+    number("committed max", |failovers| figure::render(FIGURES, "max", failovers)),
 ];
 
 /// Two one-way trips of `ms` on average.
@@ -210,7 +210,7 @@ pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
             "from the kill until a new leader is elected, and until it reports that a newer checkpoint is committed"
         );
     }
-    judge(&report, &args.threshold)
+    check_thresholds(&report, &args.threshold)
 }
 
 fn victims(args: &FailoverArgs) -> Result<Vec<Victim>, CliError> {
@@ -235,8 +235,8 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
         let mut kinds: Vec<Victim> = failovers.iter().map(|failover| failover.victim).collect();
         kinds.dedup();
         for victim in kinds {
-            let of = || failovers.iter().filter(|failover| failover.victim == victim);
-            let mut each_ms: Vec<f64> = of().map(|failover| failover.ms).collect();
+            let selected = || failovers.iter().filter(|failover| failover.victim == victim);
+            let mut each_ms: Vec<f64> = selected().map(|failover| failover.ms).collect();
             each_ms.sort_by(f64::total_cmp);
             figures.push(Failovers {
                 transport: args.world.transport,
@@ -246,8 +246,8 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
                 link_ms: far_ms.map(|_| args.world.link_ms),
                 far_ms: *far_ms,
                 kills: each_ms.len(),
-                elected: Times::of(of().map(|failover| failover.elected_ms)),
-                committed: Times::of(of().map(|failover| failover.ms)),
+                elected: Times::of(selected().map(|failover| failover.elected_ms)),
+                committed: Times::of(selected().map(|failover| failover.ms)),
                 each_ms,
             });
         }
@@ -266,10 +266,14 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
     }
 }
 
-fn judge(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
+fn check_thresholds(report: &Report, thresholds: &[Threshold]) -> Result<(), CliError> {
     let setting = |f: &Failovers| format!("{}, {} killed", f.setting(), f.victim.as_str());
-    let measured = report.figures.iter().map(|of| Measured { setting: setting(of), of, complaint: None });
-    figure::judge(thresholds, FIGURES, &measured.collect::<Vec<_>>())
+    let measured = report.figures.iter().map(|selected| Measured {
+        setting: setting(selected),
+        of: selected,
+        invalid_reason: None,
+    });
+    figure::check_thresholds(thresholds, FIGURES, &measured.collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -305,10 +309,11 @@ mod tests {
             threshold: vec!["max<1s".parse().unwrap()],
         };
         let report = report(&args, vec![(Some(5.0), failovers)]);
-        let of: Vec<_> = report.figures.iter().map(|f| (f.victim, f.kills, f.committed.max_ms as u64 / 100)).collect();
-        assert_eq!(of, [(leader, 2, 9), (region, 1, 40)]);
-        let said = judge(&report, &args.threshold).unwrap_err().message;
-        assert!(said.contains("region killed") && !said.contains("leader killed"), "{said}");
+        let selected: Vec<_> =
+            report.figures.iter().map(|f| (f.victim, f.kills, f.committed.max_ms as u64 / 100)).collect();
+        assert_eq!(selected, [(leader, 2, 9), (region, 1, 40)]);
+        let message = check_thresholds(&report, &args.threshold).unwrap_err().message;
+        assert!(message.contains("region killed") && !message.contains("leader killed"), "{message}");
         let page = report::page(&report);
         assert!(page.ends_with("</html>\n") && page.contains("<svg") && !page.contains("NaN"), "{page}");
     }

@@ -62,15 +62,15 @@ impl Cluster {
         while let Ok(received) = tokio::time::timeout_at(until, self.observe()).await {
             received?;
         }
-        let hunt = Trial::choose(victim, turn, &self.agreement, &self.members);
-        let mut hunt = hunt.ok_or_else(|| CliError::failed("the target group has no leader"))?;
-        let indices: Vec<usize> = hunt.dead().iter().filter_map(|name| plan::place(name)).collect();
-        let orphaned = self.agreement.led_by(hunt.dead());
-        hunt.begin(machine_micros());
-        for place in &indices {
-            self.pool.kill(*place).await?;
+        let trial = Trial::choose(victim, turn, &self.agreement, &self.members);
+        let mut trial = trial.ok_or_else(|| CliError::failed("the target group has no leader"))?;
+        let indices: Vec<usize> = trial.dead().iter().filter_map(|name| plan::index_of(name)).collect();
+        let orphaned = self.agreement.led_by(trial.dead());
+        trial.begin(machine_micros());
+        for node_index in &indices {
+            self.pool.kill(*node_index).await?;
         }
-        let over = tokio::time::timeout(TIMEOUT, self.pursue(&mut hunt)).await;
+        let over = tokio::time::timeout(TIMEOUT, self.await_failover(&mut trial)).await;
         let over = over.unwrap_or_else(|_| Err(CliError::unreachable("no new leader took over within a minute")))?;
         let agreement = &mut self.agreement;
         let mut observe = |message: WorkerMessage| {
@@ -86,11 +86,11 @@ impl Cluster {
         Ok(over)
     }
 
-    async fn pursue(&mut self, hunt: &mut Trial) -> Result<Failover, CliError> {
+    async fn await_failover(&mut self, trial: &mut Trial) -> Result<Failover, CliError> {
         loop {
             if let (_, WorkerMessage::Marked { at_us, mark, .. }) = self.pool.next(TIMEOUT).await? {
                 self.agreement.observe(&mark);
-                if let Some(over) = hunt.observe(at_us, &mark) {
+                if let Some(over) = trial.observe(at_us, &mark) {
                     return Ok(over);
                 }
             }

@@ -34,8 +34,8 @@ pub fn page(report: &Report) -> String {
     let mut settings: Vec<String> = report.figures.iter().map(Failovers::setting).collect();
     settings.dedup();
     for setting in &settings {
-        let of: Vec<&Failovers> = report.figures.iter().filter(|figure| figure.setting() == *setting).collect();
-        chart(&mut html, setting, &distribution(&of), "Share of the failovers that were over within a time.");
+        let selected: Vec<&Failovers> = report.figures.iter().filter(|figure| figure.setting() == *setting).collect();
+        chart(&mut html, setting, &distribution(&selected), "Share of the failovers that were over within a time.");
     }
     if settings.len() > 1 {
         let note = "Median and longest failover by the round trip between regions.";
@@ -73,8 +73,8 @@ fn by_distance(report: &Report) -> String {
     let mut lines = Vec::new();
     for (i, victim) in [Victim::Leader, Victim::TopLeader, Victim::Region].into_iter().enumerate() {
         for (what, dashed, pick) in [("median", false, true), ("longest", true, false)] {
-            let of = report.figures.iter().filter(|figure| figure.victim == victim);
-            let points = of.filter_map(|figure| {
+            let selected = report.figures.iter().filter(|figure| figure.victim == victim);
+            let points = selected.filter_map(|figure| {
                 let ms = if pick { figure.committed.p50_ms } else { figure.committed.max_ms };
                 Some((2.0 * figure.far_ms?, ms * 1000.0))
             });

@@ -51,11 +51,11 @@ pub struct Failover {
 /// The newest known leader and the newest committed index of each group.
 #[derive(Clone, Debug, Default)]
 pub struct Agreement {
-    groups: BTreeMap<String, Standing>,
+    groups: BTreeMap<String, GroupState>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Standing {
+struct GroupState {
     leader: String,
     term: u64,
     index: u64,
@@ -118,7 +118,7 @@ pub struct Trial {
     killed: String,
     dead: BTreeSet<String>,
     group: String,
-    before: Standing,
+    before: GroupState,
     killed_at: u64,
     elected: Option<u64>,
 }
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn victims_are_who_leads_now_and_old_claims_change_nothing() {
+    fn victims_are_the_current_leaders_and_stale_claims_are_ignored() {
         let choose = |victim, turn| Trial::choose(victim, turn, &agreement(), &members()).unwrap();
         assert_eq!(choose(Victim::Leader, 0).killed, "b1", "of a region that does not lead the top");
         assert_eq!(choose(Victim::Leader, 1).killed, "c2");
@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn a_failover_is_over_when_somebody_else_has_committed_something_newer() {
-        let mut hunt = Trial::choose(Victim::Region, 0, &agreement(), &members()).unwrap();
-        hunt.begin(1_000_000);
-        assert_eq!(hunt.observe(1_001_000, &committed(TOP, "a1", 8)), None, "still under way from the dead one");
-        assert_eq!(hunt.observe(1_002_000, &leads(TOP, "b1", 2)), None);
-        assert_eq!(hunt.observe(4_000_000, &leads(TOP, "b1", 3)), None);
-        assert_eq!(hunt.observe(4_000_100, &committed(TOP, "b1", 7)), None);
-        let over = hunt.observe(4_500_000, &committed(TOP, "b1", 8)).unwrap();
+    fn a_failover_ends_when_a_new_leader_commits() {
+        let mut trial = Trial::choose(Victim::Region, 0, &agreement(), &members()).unwrap();
+        trial.begin(1_000_000);
+        assert_eq!(trial.observe(1_001_000, &committed(TOP, "a1", 8)), None, "still under way from the dead one");
+        assert_eq!(trial.observe(1_002_000, &leads(TOP, "b1", 2)), None);
+        assert_eq!(trial.observe(4_000_000, &leads(TOP, "b1", 3)), None);
+        assert_eq!(trial.observe(4_000_100, &committed(TOP, "b1", 7)), None);
+        let over = trial.observe(4_500_000, &committed(TOP, "b1", 8)).unwrap();
         assert_eq!((over.elected_ms, over.ms, over.leader.as_str()), (3000.0, 3500.0, "b1"));
     }
 }

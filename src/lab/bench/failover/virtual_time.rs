@@ -14,23 +14,23 @@ use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{Plan, ScaleSim};
 
 /// Virtual time between the starts of two gateways.
-const APART_US: u64 = 1000;
+const START_INTERVAL_US: u64 = 1000;
 /// Virtual time within which every group must have committed a checkpoint.
 const READY_US: u64 = 120_000_000;
 /// The kill comes after this much more virtual time, or up to twice as much. So it can happen at any moment between two
 /// checkpoints.
 const QUIET_US: u64 = 10_000_000;
 /// Virtual time within which another leader must have committed.
-const OVER_US: u64 = 120_000_000;
+const FAILOVER_TIMEOUT_US: u64 = 120_000_000;
 /// Virtual time between polls of the marks.
 const POLL_US: u64 = 50_000;
 
 /// Marks since the last poll, each with its time and gateway index.
-pub type Notes = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
+pub type MarkLog = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
 
 /// Starts recording the marks of all simulated gateways.
-pub fn note(scale_sim: &mut ScaleSim) -> Notes {
-    let notes = Notes::default();
+pub fn note(scale_sim: &mut ScaleSim) -> MarkLog {
+    let notes = MarkLog::default();
     let into = notes.clone();
     scale_sim.look_on(Box::new(move |at, index, seen| {
         let marks = Mark::of(seen, &plan::name(index));
@@ -52,7 +52,7 @@ fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
 ///
 /// # Errors
 /// If that takes longer than two virtual minutes.
-pub fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &Notes) -> Result<Agreement, CliError> {
+pub fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &MarkLog) -> Result<Agreement, CliError> {
     let groups = groups(&members(plan).into_keys().collect());
     let mut agreement = Agreement::default();
     while !agreement.has_committed(&groups) {
@@ -80,22 +80,22 @@ pub fn failovers(plan: &Plan, victim: Victim, kills: u32, progress: &ProgressBar
 }
 
 fn failover(plan: &Plan, victim: Victim, turn: usize) -> Result<Failover, CliError> {
-    let mut scale_sim = ScaleSim::new(plan.clone(), APART_US);
+    let mut scale_sim = ScaleSim::new(plan.clone(), START_INTERVAL_US);
     let notes = note(&mut scale_sim);
     let mut agreement = ready(&mut scale_sim, plan, &notes)?;
     let quiet = QUIET_US + Rng::new(plan.seed ^ 0xFA11).below(QUIET_US as usize) as u64;
     scale_sim.run_until(scale_sim.now() + quiet);
     notes.take().iter().for_each(|(_, _, mark)| agreement.observe(mark));
-    let hunt = Trial::choose(victim, turn, &agreement, &members(plan));
-    let mut hunt = hunt.ok_or_else(|| CliError::failed("the target group has no leader"))?;
+    let trial = Trial::choose(victim, turn, &agreement, &members(plan));
+    let mut trial = trial.ok_or_else(|| CliError::failed("the target group has no leader"))?;
     let killed_at = scale_sim.now();
-    hunt.begin(killed_at);
-    for name in hunt.dead() {
-        scale_sim.kill(plan::place(name).expect("node names contain their index"));
+    trial.begin(killed_at);
+    for name in trial.dead() {
+        scale_sim.kill(plan::index_of(name).expect("node names contain their index"));
     }
-    while scale_sim.now() < killed_at + OVER_US {
+    while scale_sim.now() < killed_at + FAILOVER_TIMEOUT_US {
         scale_sim.run_until(scale_sim.now() + POLL_US);
-        if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| hunt.observe(*at, mark)) {
+        if let Some(over) = notes.take().iter().find_map(|(at, _, mark)| trial.observe(*at, mark)) {
             return Ok(over);
         }
     }
@@ -112,7 +112,7 @@ mod tests {
         let plan = three_regions(20_000, 0.1, 2_000, 5);
         let over = failovers(&plan, Victim::Region, 2, &ProgressBar::hidden()).unwrap();
         for failover in &over {
-            let home = format!("r{}", plan.region_of(plan::place(&failover.leader).unwrap()));
+            let home = format!("r{}", plan.region_of(plan::index_of(&failover.leader).unwrap()));
             assert!(home != failover.killed && failover.elected_ms <= failover.ms, "{failover:?}");
         }
         assert_eq!(over, failovers(&plan, Victim::Region, 2, &ProgressBar::hidden()).unwrap(), "a seed decides");

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_is_what_its_name_says() {
+    fn each_baseline_estimator_gives_the_expected_value() {
         let equal =
             |values: &[f64]| Baselines::of(&values.iter().map(|value| (*value, 1.0)).collect::<Vec<_>>()).unwrap();
         let found = equal(&[1.0, 2.0, 3.0, 4.0, 100.0]);

@@ -136,7 +136,7 @@ pub fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
         (Some(data), Some(truth)) => {
             let plan = recorded::Plan {
                 data: data.clone(),
-                places: truth.clone(),
+                positions: truth.clone(),
                 sensor: args.sensor.clone(),
                 sigma: args.sigma,
                 spread: args.spread,
@@ -186,7 +186,7 @@ fn print(cx: &Context, report: &Report) -> Result<(), CliError> {
         println!("\n{}", output::table(DETECTIONS, &report.detection, false));
         if let Some(recorded) = &report.recorded {
             println!("\n{}", output::table(rooms::COLUMNS, &recorded.rooms, false));
-            println!("\n{}", recorded.words());
+            println!("\n{}", recorded.notes());
         }
     }
     Ok(())

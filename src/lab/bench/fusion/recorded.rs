@@ -36,7 +36,7 @@ pub(super) const BEGINS: f64 = 0.25;
 /// Settings of the measurement.
 pub(super) struct Plan {
     pub data: PathBuf,
-    pub places: PathBuf,
+    pub positions: PathBuf,
     pub sensor: String,
     pub sigma: f64,
     pub spread: Option<f64>,
@@ -66,7 +66,7 @@ pub(super) struct Recorded {
     /// Nodes whose values were far from those of their neighbours for half an hour or more.
     in_sun: Vec<InSun>,
     /// Nodes that were reported as faulty, although no fault was simulated.
-    condemned: Vec<Condemned>,
+    condemned: Vec<FaultyNode>,
     /// The excluded parts of the recording, with reasons.
     left_out: Vec<String>,
 }
@@ -83,7 +83,7 @@ struct InSun {
 
 /// A node that was reported as faulty.
 #[derive(Clone, Debug, Serialize)]
-struct Condemned {
+struct FaultyNode {
     node: String,
     fault: Fault,
     since: String,
@@ -91,9 +91,9 @@ struct Condemned {
 
 impl Recorded {
     /// What does not fit into the tables.
-    pub(super) fn words(&self) -> String {
+    pub(super) fn notes(&self) -> String {
         let sun = self.in_sun.iter().map(|sun| format!("{} ({:+.1} for {} min)", sun.node, sun.most, sun.minutes));
-        let condemned = self.condemned.iter().map(|c| format!("{} ({}, {})", c.node, c.fault.as_str(), c.since));
+        let faulty = self.condemned.iter().map(|c| format!("{} ({}, {})", c.node, c.fault.as_str(), c.since));
         let list = |items: Vec<String>| if items.is_empty() { "none".to_owned() } else { items.join(", ") };
         format!(
             "recording: {} of {} nodes, {} readings, {} windows; {} neighbours fused, places differ by {:.2}\n\
@@ -107,7 +107,7 @@ impl Recorded {
             self.neighbours,
             self.spread,
             list(sun.collect()),
-            list(condemned.collect()),
+            list(faulty.collect()),
             list(self.left_out.clone()),
         )
     }
@@ -119,7 +119,7 @@ pub(super) struct Node {
     /// Its name in estimates, where not every character is allowed.
     pub id: String,
     channel: String,
-    pub place: (f64, f64),
+    pub position: (f64, f64),
     pub readings: Vec<(Wall, f64)>,
     /// The last value in each window.
     pub windows: Vec<Option<f64>>,
@@ -146,16 +146,16 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
     };
     let first =
         nodes.iter().filter_map(|node| node.readings.first()).map(|(at, _)| *at).min().expect("the list is not empty");
-    let condemned: Vec<Condemned> = nodes
+    let faulty: Vec<FaultyNode> = nodes
         .iter()
         .zip(&peers)
         .filter_map(|(node, peers)| {
             let (fault, since) = watch(node, peers, &limits, first, |_, value| value)?;
-            Some(Condemned { node: node.name.clone(), fault, since: rfc3339(since) })
+            Some(FaultyNode { node: node.name.clone(), fault, since: rfc3339(since) })
         })
         .collect();
     let rooms = rooms::run(plan, &nodes, &peers, &limits, first, spread);
-    let detection = detection(&nodes, &peers, &limits, first, &condemned, plan.seed);
+    let detection = detection(&nodes, &peers, &limits, first, &faulty, plan.seed);
     progress.finish_and_clear();
     let recorded = Recorded {
         sensor: plan.sensor.clone(),
@@ -167,7 +167,7 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
         points,
         rooms,
         in_sun,
-        condemned,
+        condemned: faulty,
         left_out,
     };
     Ok((recorded, detection))
@@ -175,7 +175,7 @@ pub(super) fn run(plan: &Plan) -> Result<(Recorded, Vec<Detection>), CliError> {
 
 /// Loads the recording's nodes, and lists what was excluded.
 fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
-    let locations = places(&plan.places)?;
+    let locations = positions(&plan.positions)?;
     let mut series: BTreeMap<String, Vec<(Wall, f64)>> = BTreeMap::new();
     let mut other_sensors = BTreeSet::new();
     let config = ReplaySource::default();
@@ -214,7 +214,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         let others = if other_sensors.is_empty() {
             String::new()
         } else {
-            format!("; --sensor chooses another: {}", some(&other_sensors))
+            format!("; --sensor chooses another: {}", first_names(&other_sensors))
         };
         let missing = format!("{} has no readings of {}{others}{refused}", plan.data.display(), plan.sensor);
         return Err(CliError::failed(missing));
@@ -233,17 +233,21 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
         }
         let id = format!("n{:04}", nodes.len());
         let channel = format!("{id}/{}", plan.sensor);
-        nodes.push(Node { name, id, channel, place: *location, readings, windows, near: Vec::new() });
+        nodes.push(Node { name, id, channel, position: *location, readings, windows, near: Vec::new() });
     }
     if nodes.len() <= plan.neighbours {
         let mut why = format!("{} of its nodes have a position; more than {} are needed", nodes.len(), plan.neighbours);
         if !nowhere.is_empty() {
-            let listed = some(&locations.into_keys().collect());
-            why += &format!("; there is none for {}, and {} names {listed}", some(&nowhere), plan.places.display());
+            let listed = first_names(&locations.into_keys().collect());
+            why += &format!(
+                "; there is none for {}, and {} names {listed}",
+                first_names(&nowhere),
+                plan.positions.display()
+            );
         }
         return Err(CliError::failed(format!("{}: {why}", plan.data.display())));
     }
-    let at: Vec<(f64, f64)> = nodes.iter().map(|node| node.place).collect();
+    let at: Vec<(f64, f64)> = nodes.iter().map(|node| node.position).collect();
     for (i, node) in nodes.iter_mut().enumerate() {
         let distance = |j: &usize| (at[*j].0 - at[i].0).powi(2) + (at[*j].1 - at[i].1).powi(2);
         node.near = (0..at.len()).filter(|j| *j != i).collect();
@@ -252,14 +256,14 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     let left_out = [
         why.map(|why| format!("rows that cannot be read: {refused}, the first: {why}")),
         (without_value > 0).then(|| format!("rows without a value: {without_value}")),
-        (!nowhere.is_empty()).then(|| format!("nodes without a position: {}", some(&nowhere))),
-        (!other_sensors.is_empty()).then(|| format!("other sensors: {}", some(&other_sensors))),
+        (!nowhere.is_empty()).then(|| format!("nodes without a position: {}", first_names(&nowhere))),
+        (!other_sensors.is_empty()).then(|| format!("other sensors: {}", first_names(&other_sensors))),
     ];
     Ok((nodes, left_out.into_iter().flatten().collect()))
 }
 
 /// The first of some names.
-fn some(names: &BTreeSet<String>) -> String {
+fn first_names(names: &BTreeSet<String>) -> String {
     const LISTED_MAX: usize = 5;
     let listed: Vec<&str> = names.iter().take(LISTED_MAX).map(String::as_str).collect();
     let more = if names.len() > LISTED_MAX { ", ..." } else { "" };
@@ -267,7 +271,7 @@ fn some(names: &BTreeSet<String>) -> String {
 }
 
 /// Node positions, in metres.
-fn places(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
+fn positions(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
     let mut locations = BTreeMap::new();
     let mut wrong = None;
     let read = table::read(path, ["node", "x_m", "y_m"], |line, row| {
@@ -296,9 +300,9 @@ fn places(path: &Path) -> Result<BTreeMap<String, (f64, f64)>, CliError> {
 }
 
 /// The neighbours of a node with a value in this window, nearest first.
-fn members(nodes: &[Node], of: usize, window: usize, plan: &Plan, spread: f64, at: Wall) -> Vec<Member> {
-    let speaking = nodes[of].near.iter().filter_map(|j| Some((&nodes[*j].id, nodes[*j].windows[window]?)));
-    speaking.take(plan.neighbours).map(|(id, value)| member(id, value, plan.sigma, spread, at)).collect()
+fn members(nodes: &[Node], target: usize, window: usize, plan: &Plan, spread: f64, at: Wall) -> Vec<Member> {
+    let reporting = nodes[target].near.iter().filter_map(|j| Some((&nodes[*j].id, nodes[*j].windows[window]?)));
+    reporting.take(plan.neighbours).map(|(id, value)| member(id, value, plan.sigma, spread, at)).collect()
 }
 
 /// How far the value of a node lies from the median of its neighbours, as a standard deviation. Computed from the median
@@ -421,7 +425,7 @@ fn detection(
     peers: &[Vec<Option<Peers>>],
     limits: &Limits,
     first: Wall,
-    condemned: &[Condemned],
+    faulty: &[FaultyNode],
     seed: u64,
 ) -> Vec<Detection> {
     let faults = [
@@ -440,12 +444,12 @@ fn detection(
             found: 0,
             named: 0,
             healthy: nodes.len() as u64,
-            false_alarms: condemned.len() as u64,
+            false_alarms: faulty.len() as u64,
             median_to_detect_s: None,
         };
         let mut times = Vec::new();
-        let sound = |node: &&(usize, &Node)| !condemned.iter().any(|condemned| condemned.node == node.1.name);
-        for (i, node) in nodes.iter().enumerate().collect::<Vec<_>>().iter().filter(sound) {
+        let is_healthy = |node: &&(usize, &Node)| !faulty.iter().any(|faulty| faulty.node == node.1.name);
+        for (i, node) in nodes.iter().enumerate().collect::<Vec<_>>().iter().filter(is_healthy) {
             detection.injected += 1;
             let mut rng = Rng::new(seed.wrapping_add(*i as u64));
             let mut stuck_value = None;
@@ -480,15 +484,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_takes_no_part_is_named() {
-        let (data, places) = (tempfile::NamedTempFile::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
-        std::fs::write(places.path(), "node,x_m,y_m\na,0,0\nb,1,0\n").unwrap();
+    fn skipped_rows_and_nodes_are_reported() {
+        let (data, positions) = (tempfile::NamedTempFile::new().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(positions.path(), "node,x_m,y_m\na,0,0\nb,1,0\n").unwrap();
         let rows = "timestamp,node,sensor,value\n1,a,temp,1\n1,b,temp,2\n1,c,temp,3\n2,a,temp,warm\n2,b,temp,NaN\n\
                     2,a,TEMP,4\n";
         std::fs::write(data.path(), rows).unwrap();
         let plan = Plan {
             data: data.path().to_owned(),
-            places: places.path().to_owned(),
+            positions: positions.path().to_owned(),
             sensor: "temp".to_owned(),
             sigma: 0.1,
             spread: None,
@@ -513,11 +517,11 @@ mod tests {
     }
 
     #[test]
-    fn places_are_read_as_people_save_them() {
+    fn positions_are_read_from_common_csv_variants() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read = |text: &str| {
             std::fs::write(file.path(), text).unwrap();
-            places(file.path())
+            positions(file.path())
         };
         let plain = read("node,x_m,y_m\nB\u{fc}ro 1,1.5,0\n").unwrap();
         assert_eq!(plain, BTreeMap::from([("B\u{fc}ro 1".to_owned(), (1.5, 0.0))]));

@@ -39,8 +39,8 @@ pub(super) fn html(report: &Report) -> String {
     section(&mut out, "Made-up sensors", &report.synthetic, report.tolerates);
     if let Some(recorded) = &report.recorded {
         section(&mut out, "Recording: held-out sensors against their neighbours", &recorded.points, report.tolerates);
-        let words = recorded.words().replace('\n', "<br>");
-        let _ = write!(out, "<p class=\"note\">{words}</p>");
+        let notes = recorded.notes().replace('\n', "<br>");
+        let _ = write!(out, "<p class=\"note\">{notes}</p>");
     }
     out.push_str("<h2>Faults found</h2>");
     table(&mut out, DETECTIONS, &report.detection);
@@ -53,11 +53,11 @@ fn section(out: &mut String, title: &str, points: &[Point], tolerates: u64) {
     let mut kinds: Vec<&str> = points.iter().map(|point| point.fault.as_str()).collect();
     kinds.dedup();
     for kind in &kinds {
-        let of: Vec<&Point> = points.iter().filter(|point| point.fault == *kind).collect();
+        let selected: Vec<&Point> = points.iter().filter(|point| point.fault == *kind).collect();
         let _ = write!(out, "<figure><figcaption>{kind}: root mean square error</figcaption>");
-        chart(out, &of, &ERRORS, tolerates, None);
+        chart(out, &selected, &ERRORS, tolerates, None);
         let _ = write!(out, "</figure><figure><figcaption>{kind}: share of windows</figcaption>");
-        chart(out, &of, &SHARES, tolerates, Some(1.0));
+        chart(out, &selected, &SHARES, tolerates, Some(1.0));
         out.push_str("</figure>");
     }
     out.push_str("</div>");

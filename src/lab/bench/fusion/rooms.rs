@@ -41,10 +41,10 @@ pub(super) struct Room {
 }
 
 /// The value that a faulty node reports.
-type Lie = fn(&mut Rng, value: f64, hours: f64, at_first: f64) -> f64;
+type FaultModel = fn(&mut Rng, value: f64, hours: f64, at_first: f64) -> f64;
 
 /// Fault scenarios. The behaviours of each are assigned round-robin to the faulty nodes.
-const LIARS: [(&str, &[Lie]); 3] = [
+const FAULT_MODELS: [(&str, &[FaultModel]); 3] = [
     ("nobody", &[]),
     ("a quarter, each in another way", &[far, stuck, drift, noise]),
     ("a quarter, all 10 too high", &[far]),
@@ -90,19 +90,19 @@ pub(super) fn run(
     spread: f64,
 ) -> Vec<Room> {
     let mut along: Vec<usize> = (0..nodes.len()).collect();
-    along.sort_by(|a, b| nodes[*a].place.0.total_cmp(&nodes[*b].place.0).then(a.cmp(b)));
+    along.sort_by(|a, b| nodes[*a].position.0.total_cmp(&nodes[*b].position.0).then(a.cmp(b)));
     let parts: Vec<&[usize]> = along.chunks(nodes.len().div_ceil((nodes.len() / NODES).max(1))).collect();
     let mut rooms = Vec::new();
-    for (liars, lies) in LIARS {
+    for (liars, fault_models) in FAULT_MODELS {
         let mut tally = Tally::default();
-        for draw in 0..if lies.is_empty() { 1 } else { DRAWS } {
+        for draw in 0..if fault_models.is_empty() { 1 } else { DRAWS } {
             let mut rng = Rng::new(plan.seed.wrapping_add(draw));
             for part in &parts {
-                let mut lying: Vec<usize> = part.to_vec();
-                (1..lying.len()).rev().for_each(|i| lying.swap(i, rng.below(i + 1)));
-                lying.truncate(if lies.is_empty() { 0 } else { part.len() / 4 });
-                let played = Played { plan, nodes, peers, limits, first, spread, part, lying: &lying, lies };
-                played.fuse(&mut rng, &mut tally);
+                let mut faulty: Vec<usize> = part.to_vec();
+                (1..faulty.len()).rev().for_each(|i| faulty.swap(i, rng.below(i + 1)));
+                faulty.truncate(if fault_models.is_empty() { 0 } else { part.len() / 4 });
+                let replay = Replay { plan, nodes, peers, limits, first, spread, part, faulty: &faulty, fault_models };
+                replay.fuse(&mut rng, &mut tally);
             }
         }
         rooms.extend(tally.rooms(liars));
@@ -124,9 +124,9 @@ impl Tally {
     fn rooms(mut self, liars: &'static str) -> Vec<Room> {
         let n = self.windows.max(1) as f64;
         self.sigmas.sort_unstable_by(f64::total_cmp);
-        let room = |way: &'static str, errors: &Errors| Room {
+        let room = |estimator: &'static str, errors: &Errors| Room {
             liars,
-            way,
+            way: estimator,
             rms: (errors.squares / n).sqrt(),
             worst: errors.worst,
             within_2_sigma: None,
@@ -137,13 +137,13 @@ impl Tally {
             median_sigma: self.sigmas.get(self.sigmas.len() / 2).copied(),
             ..room("fused", &self.fused)
         };
-        let baselines = Baselines::NAMES.iter().zip(&self.baselines).map(|(way, errors)| room(way, errors));
+        let baselines = Baselines::NAMES.iter().zip(&self.baselines).map(|(estimator, errors)| room(estimator, errors));
         std::iter::once(fused).chain(baselines).collect()
     }
 }
 
 /// A part of the site, and its faulty nodes.
-struct Played<'a> {
+struct Replay<'a> {
     plan: &'a Plan,
     nodes: &'a [Node],
     peers: &'a [Vec<Option<Peers>>],
@@ -151,11 +151,11 @@ struct Played<'a> {
     first: Wall,
     spread: f64,
     part: &'a [usize],
-    lying: &'a [usize],
-    lies: &'static [Lie],
+    faulty: &'a [usize],
+    fault_models: &'static [FaultModel],
 }
 
-impl Played<'_> {
+impl Replay<'_> {
     fn fuse(&self, rng: &mut Rng, tally: &mut Tally) {
         let terms = Rules::default().terms(None);
         let windows = self.nodes[0].windows.len();
@@ -167,7 +167,7 @@ impl Played<'_> {
             let mut members: Vec<Member> = Vec::new();
             for node in self.part {
                 let Some(value) = self.nodes[*node].windows[window] else { continue };
-                let value = self.told(*node, value, window, begins, rng);
+                let value = self.reported(*node, value, window, begins, rng);
                 let mut member = member(&self.nodes[*node].id, value, self.plan.sigma, self.spread, at);
                 let is_marked = marked.iter().any(|(liar, since)| liar == node && at.millis_after(*since) >= 0);
                 member.fault = is_marked.then(|| "marked".to_owned());
@@ -190,28 +190,28 @@ impl Played<'_> {
     }
 
     /// What a node reports when its recorded value is `value`.
-    fn told(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
-        let Some(index) = self.lying.iter().position(|liar| *liar == node) else { return value };
+    fn reported(&self, node: usize, value: f64, window: usize, begins: usize, rng: &mut Rng) -> f64 {
+        let Some(index) = self.faulty.iter().position(|liar| *liar == node) else { return value };
         let hours = (window - begins) as f64 * WINDOW_MS as f64 / 3_600_000.0;
         let at_first = self.nodes[node].windows[begins..].iter().flatten().next().copied().unwrap_or(value);
-        self.lies[index % self.lies.len()](rng, value, hours, at_first)
+        self.fault_models[index % self.fault_models.len()](rng, value, hours, at_first)
     }
 
     /// The faulty nodes that diagnosis detects, and when they are marked.
     fn marked(&self, begins: usize, rng: &mut Rng) -> Vec<(usize, Wall)> {
-        let found = self.lying.iter().filter_map(|node| {
-            let lie = |at: Wall, value: f64| {
+        let found = self.faulty.iter().filter_map(|node| {
+            let faulty_value = |at: Wall, value: f64| {
                 let window = (at.millis_after(self.first) as u64 / WINDOW_MS) as usize;
-                if window < begins { value } else { self.told(*node, value, window, begins, rng) }
+                if window < begins { value } else { self.reported(*node, value, window, begins, rng) }
             };
-            let (_, since) = watch(&self.nodes[*node], &self.peers[*node], self.limits, self.first, lie)?;
+            let (_, since) = watch(&self.nodes[*node], &self.peers[*node], self.limits, self.first, faulty_value)?;
             Some((*node, since))
         });
         found.collect()
     }
 
     fn truth(&self, windows: usize) -> Vec<Option<f64>> {
-        let healthy = || self.part.iter().filter(|node| !self.lying.contains(node));
+        let healthy = || self.part.iter().filter(|node| !self.faulty.contains(node));
         let middle = |window: usize| {
             let mut values: Vec<f64> = healthy().filter_map(|node| self.nodes[*node].windows[window]).collect();
             values.sort_unstable_by(f64::total_cmp);

@@ -152,7 +152,7 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
     let mut played = play(sensors, 0, kind, seed);
     let mut broken = Simulated::new(source(Some(kind), index, seed), &node, broken_at);
     let mut watched: Vec<Option<Diagnosis>> = vec![None; sensors];
-    let mut condemned = vec![false; sensors];
+    let mut marked_faulty = vec![false; sensors];
     let mut found = None;
     let limits = Limits {
         sigma: Some(SIGMA),
@@ -184,10 +184,10 @@ fn watch(sensors: usize, kind: Kind, fault: Fault, seed: u64) -> (Option<(f64, b
             if index == 0 && i >= begins && found.is_none() {
                 found = Some((((i - begins) * STEP_MS) as f64 / 1000.0, verdict.fault == fault));
             }
-            condemned[index] |= index > 0 || i < begins;
+            marked_faulty[index] |= index > 0 || i < begins;
         }
     }
-    (found, condemned.iter().skip(1).filter(|condemned| **condemned).count() as u64)
+    (found, marked_faulty.iter().skip(1).filter(|marked| **marked).count() as u64)
 }
 
 #[cfg(test)]
@@ -197,7 +197,7 @@ mod tests {
 
     /// Up to a third of the sensors may be faulty. With more, fusion must say that the sensors contradict each other.
     #[test]
-    fn up_to_a_third_is_held_and_beyond_it_is_no_confident_lie() {
+    fn a_third_of_faulty_sensors_is_tolerated_and_more_are_flagged() {
         let points = curves(10, 200, 1).unwrap();
         let of = |fault: &str, faulty: u64| points.iter().find(|p| p.fault == fault && p.faulty == faulty).unwrap();
         for (_, name) in KINDS {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::bench::pool::nodes;
 use crate::bench::pool::nodes::{Flooded, HOT, Nodes, flooded};
-use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, Heat, HotKeyState, Kept, Stream, Streamed};
+use crate::bench::pool::orders::{FLOOD_TIMEOUT, Flood, FloodShare, HotKeyState, HotKeyWrites, Kept, Stream, Streamed};
 use crate::bench::pool::plan::name;
 use crate::pace;
 use sensorctl_cli::error::CliError;
@@ -56,8 +56,8 @@ impl Nodes {
 
     /// Waits until the gateway of this worker holds this value, or a newer one, of `keys` keys that the first gateway
     /// has written. Returns what the gateway holds then.
-    pub async fn kept(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
-        let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.held.first()) else {
+    pub async fn await_keys(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
+        let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.received.first()) else {
             return Err(CliError::failed("a worker has no node"));
         };
         let origin = NodeId::new(&name(0)).expect("a good name");
@@ -108,10 +108,15 @@ impl Nodes {
     }
 
     /// Writes one key as fast as possible, if the gateway to write to belongs to this worker.
-    pub async fn heat(&self, writer: usize, millis: u64, first: u64) -> Result<Option<Heat>, CliError> {
+    pub async fn write_hot_key(
+        &self,
+        writer: usize,
+        millis: u64,
+        first: u64,
+    ) -> Result<Option<HotKeyWrites>, CliError> {
         let Some(node) = self.node_at(writer) else { return Ok(None) };
         let tasks = tokio::runtime::Handle::current();
-        let heated = pace::on_own_thread(move || {
+        let hot_written = pace::on_own_thread(move || {
             let channel = Channel::new(HOT).expect("a good name");
             let begun = machine_micros();
             let mut written = 0;
@@ -121,13 +126,13 @@ impl Nodes {
                 written += 1;
             }
             let stopped_us = machine_micros();
-            Ok::<_, AskError>(Heat { written, took_us: stopped_us - begun, stopped_us })
+            Ok::<_, AskError>(HotKeyWrites { written, took_us: stopped_us - begun, stopped_us })
         });
-        heated.await.map(Some).map_err(|error| stopped(&error))
+        hot_written.await.map(Some).map_err(|error| stopped(&error))
     }
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
-    pub async fn cool(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
+    pub async fn await_hot_key(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
         self.all_arrived(|arrivals| (arrivals.hot.newest >= value).then_some(arrivals.hot)).await
     }
 
@@ -136,7 +141,7 @@ impl Nodes {
         let all = async {
             loop {
                 let indices = self.nodes.iter().map(|(index, _)| *index);
-                let arrivals = indices.zip(&self.held).map(|(index, arrivals)| {
+                let arrivals = indices.zip(&self.received).map(|(index, arrivals)| {
                     let arrivals = arrivals.lock().expect("the lock is not poisoned");
                     Some((index, done(&arrivals.flooded)?))
                 });

@@ -31,7 +31,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_runtime::transport::MemoryNet;
 
-use orders::{Order, WorkerMessage};
+use orders::{WorkerCommand, WorkerMessage};
 use plan::{ClusterPlan, NodePlan, name};
 use worker::Worker;
 
@@ -42,16 +42,16 @@ const JOIN_TIMEOUT_PER_NODE: Duration = Duration::from_millis(300);
 
 /// The connection to a worker.
 struct WorkerLink {
-    orders: Orders,
+    orders: CommandChannel,
     nodes: Vec<NodePlan>,
     /// Keys of the gateways, in a closed cluster.
     keys: Vec<Hash>,
     raw: String,
 }
 
-enum Orders {
+enum CommandChannel {
     Process { process: Box<Child>, stdin: ChildStdin },
-    Here { orders: mpsc::UnboundedSender<Order>, task: JoinHandle<()> },
+    Here { orders: mpsc::UnboundedSender<WorkerCommand>, task: JoinHandle<()> },
 }
 
 /// Where the gateways run.
@@ -71,7 +71,7 @@ pub struct PoolPlan {
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
     pub regions: usize,
-    pub place: Hosting,
+    pub hosting: Hosting,
     /// Number of voters of each region.
     pub voters: usize,
     /// Time between checkpoints.
@@ -126,12 +126,12 @@ impl PoolPlan {
 
     fn node(&self, index: usize, dir: &std::path::Path) -> NodePlan {
         // Runs with many nodes per process measure the network, not the disk.
-        let dir = (self.place == Hosting::Processes(self.nodes)).then(|| dir.join(name(index)));
-        NodePlan { place: index, region: self.region_name(index), listen: "127.0.0.1:0".to_owned(), dir }
+        let dir = (self.hosting == Hosting::Processes(self.nodes)).then(|| dir.join(name(index)));
+        NodePlan { node_index: index, region: self.region_name(index), listen: "127.0.0.1:0".to_owned(), dir }
     }
 
     fn workers(&self) -> usize {
-        match self.place {
+        match self.hosting {
             Hosting::Processes(processes) => processes,
             Hosting::Here | Hosting::Memory => 1,
         }
@@ -176,17 +176,17 @@ impl WorkerPool {
             pool.bind(i, &mut |_| ()).await?;
         }
         for i in 0..workers {
-            let join = pool.join_order(i);
+            let join = pool.join_command(i);
             pool.order(i, &join).await?;
         }
-        let takes = JOIN_TIMEOUT_PER_NODE * pool.plan.nodes as u32;
+        let duration = JOIN_TIMEOUT_PER_NODE * pool.plan.nodes as u32;
         let is_ready = |message| {
             if let WorkerMessage::Joining { known } = message {
                 joined(known);
             }
             matches!(message, WorkerMessage::Ready).then_some(())
         };
-        pool.answers(takes, is_ready).await?;
+        pool.answers(duration, is_ready).await?;
         Ok(pool)
     }
 
@@ -195,7 +195,7 @@ impl WorkerPool {
     }
 
     fn start_worker(&self, i: usize, nodes: Vec<NodePlan>) -> Result<WorkerLink, CliError> {
-        let orders = match self.plan.place {
+        let orders = match self.plan.hosting {
             Hosting::Processes(_) => self.spawn(i)?,
             Hosting::Here => self.run_here(i, None),
             Hosting::Memory => self.run_here(i, Some(MemoryNet::default())),
@@ -203,22 +203,22 @@ impl WorkerPool {
         Ok(WorkerLink { orders, nodes, keys: Vec::new(), raw: String::new() })
     }
 
-    fn run_here(&self, i: usize, memory: Option<MemoryNet>) -> Orders {
+    fn run_here(&self, i: usize, memory: Option<MemoryNet>) -> CommandChannel {
         let (order, orders) = mpsc::unbounded_channel();
         let (sender, mut outgoing) = mpsc::unbounded_channel();
-        let task = task::spawn(worker::obey(Worker::new(memory), orders, sender));
-        let tell = self.sender.clone();
+        let task = task::spawn(worker::serve(Worker::new(memory), orders, sender));
+        let to_pool = self.sender.clone();
         task::spawn(async move {
             while let Some(message) = outgoing.recv().await {
-                if tell.send((i, message)).is_err() {
+                if to_pool.send((i, message)).is_err() {
                     return;
                 }
             }
         });
-        Orders::Here { orders: order, task }
+        CommandChannel::Here { orders: order, task }
     }
 
-    fn spawn(&self, i: usize) -> Result<Orders, CliError> {
+    fn spawn(&self, i: usize) -> Result<CommandChannel, CliError> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["bench", "worker"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::inherit());
         let mut process = command.kill_on_drop(true).spawn()?;
@@ -236,14 +236,14 @@ impl WorkerPool {
                 }
             }
         });
-        Ok(Orders::Process { process: Box::new(process), stdin })
+        Ok(CommandChannel::Process { process: Box::new(process), stdin })
     }
 
     /// Lets a worker open its ports, and remembers their addresses.
     async fn bind(&mut self, i: usize, on_message: &mut impl FnMut(WorkerMessage)) -> Result<(), CliError> {
         let nodes = self.workers[i].nodes.clone();
         let cluster = self.plan.cluster();
-        self.order(i, &Order::Bind { nodes, cluster }).await?;
+        self.order(i, &WorkerCommand::Bind { nodes, cluster }).await?;
         let (peers, keys, raw) = loop {
             match self.next(TIMEOUT).await? {
                 (from, WorkerMessage::Bound { peers, keys, raw }) if from == i => break (peers, keys, raw),
@@ -259,13 +259,13 @@ impl WorkerPool {
         Ok(())
     }
 
-    fn join_order(&self, i: usize) -> Order {
+    fn join_command(&self, i: usize) -> WorkerCommand {
         let all = self.workers.iter().flat_map(|worker| &worker.nodes);
-        let addrs: BTreeMap<usize, &String> = all.map(|node| (node.place, &node.listen)).collect();
+        let addrs: BTreeMap<usize, &String> = all.map(|node| (node.node_index, &node.listen)).collect();
         let of =
             |index: usize| self.contacts(index).into_iter().filter_map(|at| Some((*addrs.get(&at)?).clone())).collect();
-        Order::Join {
-            bootstrap: self.workers[i].nodes.iter().map(|node| of(node.place)).collect(),
+        WorkerCommand::Join {
+            bootstrap: self.workers[i].nodes.iter().map(|node| of(node.node_index)).collect(),
             members: self.plan.nodes,
             background_ms: self.plan.background_ms,
             marks: self.plan.marks,
@@ -306,14 +306,14 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the worker has ended.
-    pub async fn order(&mut self, i: usize, order: &Order) -> Result<(), CliError> {
+    pub async fn order(&mut self, i: usize, order: &WorkerCommand) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
-            Orders::Process { stdin, .. } => {
+            CommandChannel::Process { stdin, .. } => {
                 let mut line = serde_json::to_vec(order).expect("a command serializes to JSON");
                 line.push(b'\n');
                 Ok(stdin.write_all(&line).await?)
             }
-            Orders::Here { orders, .. } => {
+            CommandChannel::Here { orders, .. } => {
                 orders.send(order.clone()).map_err(|_| CliError::failed("the worker has ended"))
             }
         }
@@ -323,7 +323,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker has ended.
-    pub async fn order_all(&mut self, order: &Order) -> Result<(), CliError> {
+    pub async fn send_all(&mut self, order: &WorkerCommand) -> Result<(), CliError> {
         for i in 0..self.workers.len() {
             self.order(i, order).await?;
         }
@@ -333,15 +333,15 @@ impl WorkerPool {
     /// Waits for one answer of each worker. `pick` chooses the kind of answer.
     ///
     /// # Errors
-    /// If a worker failed, or one did not answer within `takes` plus the timeout.
+    /// If a worker failed, or one did not answer within `duration` plus the timeout.
     pub async fn answers<T>(
         &mut self,
-        takes: Duration,
+        duration: Duration,
         mut pick: impl FnMut(WorkerMessage) -> Option<T>,
     ) -> Result<Vec<T>, CliError> {
         let mut answers = Vec::new();
         while answers.len() < self.workers.len() {
-            let (_, message) = self.next(takes + TIMEOUT).await?;
+            let (_, message) = self.next(duration + TIMEOUT).await?;
             answers.extend(pick(message));
         }
         Ok(answers)
@@ -364,11 +364,11 @@ impl WorkerPool {
     pub async fn stop(mut self) {
         for worker in std::mem::take(&mut self.workers) {
             match worker.orders {
-                Orders::Process { mut process, stdin } => {
+                CommandChannel::Process { mut process, stdin } => {
                     drop(stdin);
                     let _ = process.kill().await;
                 }
-                Orders::Here { orders, task } => {
+                CommandChannel::Here { orders, task } => {
                     drop(orders);
                     let _ = task.await;
                 }
@@ -385,7 +385,8 @@ impl WorkerPool {
         let i = self.workers.len();
         let index = self.plan.nodes;
         let dir = Some(self.dir.join(plan::name(index)));
-        let node = NodePlan { place: index, region: self.plan.region_name(0), listen: "127.0.0.1:0".to_owned(), dir };
+        let node =
+            NodePlan { node_index: index, region: self.plan.region_name(0), listen: "127.0.0.1:0".to_owned(), dir };
         let worker = WorkerLink { orders: self.spawn(i)?, nodes: vec![node], keys: Vec::new(), raw: String::new() };
         self.workers.push(worker);
         self.bind(i, &mut |_| ()).await?;
@@ -397,9 +398,10 @@ impl WorkerPool {
     /// # Errors
     /// If the worker has ended.
     pub async fn join(&mut self, i: usize) -> Result<(), CliError> {
-        let voters = self.workers.iter().flat_map(|worker| &worker.nodes).filter(|node| node.place < self.plan.nodes);
+        let voters =
+            self.workers.iter().flat_map(|worker| &worker.nodes).filter(|node| node.node_index < self.plan.nodes);
         let bootstrap = vec![voters.map(|node| node.listen.clone()).collect()];
-        let join = Order::Join {
+        let join = WorkerCommand::Join {
             bootstrap,
             members: self.plan.nodes + 1,
             background_ms: None,
@@ -414,7 +416,7 @@ impl WorkerPool {
     /// # Errors
     /// If the worker has ended already, or runs in this process.
     pub fn signal(&self, i: usize, signal: Signal) -> Result<(), CliError> {
-        let Orders::Process { process, .. } = &self.workers[i].orders else {
+        let CommandChannel::Process { process, .. } = &self.workers[i].orders else {
             return Err(CliError::failed("only a process can be sent a signal"));
         };
         let pid = process
@@ -430,8 +432,8 @@ impl WorkerPool {
     /// If the worker has ended already, or runs in this process.
     pub async fn kill(&mut self, i: usize) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
-            Orders::Process { process, .. } => Ok(process.kill().await?),
-            Orders::Here { .. } => Err(CliError::failed("only a process can be killed")),
+            CommandChannel::Process { process, .. } => Ok(process.kill().await?),
+            CommandChannel::Here { .. } => Err(CliError::failed("only a process can be killed")),
         }
     }
 
@@ -450,7 +452,7 @@ impl WorkerPool {
             self.bind(*i, on_message).await?;
         }
         for i in restarted {
-            let join = self.join_order(*i);
+            let join = self.join_command(*i);
             self.order(*i, &join).await?;
         }
         let mut waiting = restarted.to_vec();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use crate::bench::pool::orders::HotKeyState;
-use crate::bench::pool::plan::{CHANNEL, Traffic, place};
+use crate::bench::pool::plan::{CHANNEL, Traffic, index_of};
 use sensorctl_core::id::{Channel, NodeId};
 use sensorctl_core::message::Message;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Reading};
@@ -26,7 +26,7 @@ pub struct Nodes {
     /// Numbers and handles of the gateways.
     pub nodes: Vec<(usize, NodeHandle)>,
     /// What each gateway has received, in the same order.
-    pub held: Vec<SharedHeld>,
+    pub received: Vec<SharedReceived>,
 }
 
 impl Nodes {
@@ -73,7 +73,7 @@ impl Received {
 }
 
 /// The record, shared with the observer of the gateway.
-pub type SharedHeld = Arc<Mutex<Received>>;
+pub type SharedReceived = Arc<Mutex<Received>>;
 
 /// What a gateway has received of floods and of the hot key. Recorded on the task of the gateway.
 #[derive(Default)]
@@ -110,14 +110,14 @@ impl Flooded {
 }
 
 /// Records what a gateway receives.
-pub fn note(seen: Activity<'_>, arrivals: &SharedHeld) {
+pub fn note(seen: Activity<'_>, arrivals: &SharedReceived) {
     let Activity::Changed(key, entry) = seen else { return };
     let at_us = machine_micros();
     let arrivals = || arrivals.lock().expect("the lock is not poisoned");
     match key.channel.as_str() {
         CHANNEL => {
             let update = entry.value.reading().and_then(|reading| reading.value);
-            if let Some((update, writer)) = update.zip(place(key.origin.as_str())) {
+            if let Some((update, writer)) = update.zip(index_of(key.origin.as_str())) {
                 arrivals().note(update as u64, writer, at_us);
             }
         }
@@ -168,9 +168,9 @@ mod tests {
 
     #[test]
     fn a_newer_update_of_the_same_writer_is_as_good() {
-        let mut held = Received::default();
-        held.note(8, 1, 100);
-        assert!(held.has(&BTreeMap::from([(1, 7)])) && held.has(&BTreeMap::from([(1, 8)])));
-        assert!(!held.has(&BTreeMap::from([(1, 9)])) && !held.has(&BTreeMap::from([(0, 7)])));
+        let mut received = Received::default();
+        received.note(8, 1, 100);
+        assert!(received.has(&BTreeMap::from([(1, 7)])) && received.has(&BTreeMap::from([(1, 8)])));
+        assert!(!received.has(&BTreeMap::from([(1, 9)])) && !received.has(&BTreeMap::from([(0, 7)])));
     }
 }

@@ -15,7 +15,7 @@ pub const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 /// An order to a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "snake_case")]
-pub enum Order {
+pub enum WorkerCommand {
     /// Open the ports. Answered by [`WorkerMessage::Bound`].
     Bind { nodes: Vec<NodePlan>, cluster: ClusterPlan },
     /// Start the gateways, each with the addresses that it contacts first. Answered by [`WorkerMessage::Ready`] when every
@@ -31,10 +31,13 @@ pub enum Order {
     /// the worker hold them. Answered by [`WorkerMessage::Flooded`].
     Flood { flood: Flood },
     /// Write one key as fast as possible for `millis`, with values from `first` on, if the gateway to write to is one
-    /// of the worker. Answered by [`WorkerMessage::Heated`].
-    Heat { writer: usize, millis: u64, first: u64 },
-    /// Wait until all gateways of the worker hold this value of that key, or a newer one. Answered by [`WorkerMessage::Cooled`].
-    Cool { value: u64 },
+    /// of the worker. Answered by [`WorkerMessage::HotKeyWritten`].
+    #[serde(rename = "heat")]
+    WriteHotKey { writer: usize, millis: u64, first: u64 },
+    /// Wait until all gateways of the worker hold this value of that key, or a newer one.
+    /// Answered by [`WorkerMessage::HotKeyArrived`].
+    #[serde(rename = "cool")]
+    AwaitHotKey { value: u64 },
     /// Write a stream on a gateway of the worker. Answered by [`WorkerMessage::Streamed`].
     Stream { stream: Stream },
     /// Wait until the worker's gateway holds this value, or a newer one, of `keys` keys that the first gateway has
@@ -60,15 +63,28 @@ pub enum WorkerMessage {
     /// A flood has reached the worker's gateways.
     Flooded { share: FloodShare },
     /// The hot key was written; `None` if another worker writes it.
-    Heated { heat: Option<Heat> },
+    #[serde(rename = "heated")]
+    HotKeyWritten {
+        #[serde(rename = "heat")]
+        hot_writes: Option<HotKeyWrites>,
+    },
     /// For each gateway of the worker, its number and what it has received of the hot key.
-    Cooled { heard: Vec<(usize, HotKeyState)> },
+    #[serde(rename = "cooled")]
+    HotKeyArrived {
+        #[serde(rename = "heard")]
+        states: Vec<(usize, HotKeyState)>,
+    },
     /// A stream was written.
     Streamed { streamed: Streamed },
     /// What the worker's gateway holds.
     Kept { kept: Kept },
     /// An election, a commit or a death was observed at a gateway.
-    Marked { place: usize, at_us: u64, mark: Mark },
+    Marked {
+        #[serde(rename = "place")]
+        node_index: usize,
+        at_us: u64,
+        mark: Mark,
+    },
     /// The worker cannot follow an order.
     Failed { why: String },
 }
@@ -79,7 +95,7 @@ pub struct Share {
     /// Number of writes that began more than one interval late.
     pub missed: u64,
     /// For each gateway of the worker, the updates that arrived.
-    pub notes: Vec<Notes>,
+    pub notes: Vec<ArrivalLog>,
     /// Numbers of the gateways that did not receive all updates in time.
     pub behind: Vec<usize>,
     /// Traffic that the gateways of the worker received meanwhile.
@@ -92,11 +108,13 @@ pub struct Share {
 
 /// The updates that reached one gateway, in their order of arrival.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Notes {
+pub struct ArrivalLog {
     /// Number of the gateway.
-    pub place: usize,
+    #[serde(rename = "place")]
+    pub node_index: usize,
     /// For each update: its number, the number of the gateway that wrote it, and the time of arrival.
-    pub held: Vec<(u64, usize, u64)>,
+    #[serde(rename = "held")]
+    pub arrivals: Vec<(u64, usize, u64)>,
 }
 
 /// What a gateway has received of the hot key.
@@ -142,7 +160,7 @@ pub struct FloodShare {
 
 /// How the hot key was written.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Heat {
+pub struct HotKeyWrites {
     /// Number of updates. The last one has the highest value.
     pub written: u64,
     /// How long the writing took.

@@ -33,7 +33,8 @@ pub struct ClusterPlan {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodePlan {
     /// Number of the gateway.
-    pub place: usize,
+    #[serde(rename = "place")]
+    pub node_index: usize,
     pub region: String,
     /// Address at which it accepts other gateways.
     pub listen: String,
@@ -44,7 +45,7 @@ pub struct NodePlan {
 impl NodePlan {
     /// Name of the gateway.
     pub fn id(&self) -> String {
-        name(self.place)
+        name(self.node_index)
     }
 }
 
@@ -54,7 +55,7 @@ pub fn name(index: usize) -> String {
 }
 
 /// Number of the gateway with this name.
-pub fn place(name: &str) -> Option<usize> {
+pub fn index_of(name: &str) -> Option<usize> {
     name.strip_prefix('n')?.parse().ok()
 }
 
@@ -126,7 +127,7 @@ impl Schedule {
     }
 
     /// Length of the schedule in µs, up to the end of the last interval.
-    pub fn takes_us(self) -> u64 {
+    pub fn duration_us(self) -> u64 {
         self.count * self.interval_ns / 1000
     }
 }
@@ -136,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everybody_draws_the_same_writers() {
+    fn all_workers_draw_the_same_writers() {
         let schedule = Schedule {
             begin_us: 5,
             interval_ns: 10_500,
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn traffic_is_told_by_difference() {
+    fn traffic_is_the_difference_of_two_counts() {
         let before = Traffic(BTreeMap::from([("A".into(), (2, 20)), ("B".into(), (1, 5))]));
         let mut now = before.clone();
         now.add(&Traffic(BTreeMap::from([("A".into(), (3, 30))])));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lead_back_to_places() {
-        assert_eq!((place(&name(17)), place("gw-1")), (Some(17), None));
+    fn a_node_name_maps_back_to_its_index() {
+        assert_eq!((index_of(&name(17)), index_of("gw-1")), (Some(17), None));
     }
 }

@@ -59,12 +59,12 @@ impl<'a> Starting<'a> {
 fn known(own: &Nodes) -> Option<usize> {
     let mut joined = 0;
     let mut sum = 0;
-    for arrivals in &own.held {
+    for arrivals in &own.received {
         let known = arrivals.lock().ok().filter(|arrivals| arrivals.flooded.keys == 0)?.flooded.members.len();
         if known > 1 {
             joined += 1;
             sum += known;
         }
     }
-    (!own.held.is_empty()).then(|| sum / joined.max(1))
+    (!own.received.is_empty()).then(|| sum / joined.max(1))
 }

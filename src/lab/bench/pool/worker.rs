@@ -12,8 +12,8 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::bench::mark::Mark;
-use crate::bench::pool::nodes::{Nodes, SharedHeld, cpu_us, note, resident_kib, update_of};
-use crate::bench::pool::orders::{Notes, Order, Share, WorkerMessage};
+use crate::bench::pool::nodes::{Nodes, SharedReceived, cpu_us, note, resident_kib, update_of};
+use crate::bench::pool::orders::{ArrivalLog, Share, WorkerCommand, WorkerMessage};
 use crate::bench::pool::plan::{CHANNEL, ClusterPlan, NodePlan, Schedule};
 use crate::bench::pool::raw;
 use crate::bench::pool::starting::Starting;
@@ -47,12 +47,12 @@ const POLLS_AT_ONCE: usize = 50;
 /// If stdin or stdout breaks.
 pub fn run() -> Result<(), CliError> {
     let runtime = process::runtime()?;
-    let done = runtime.block_on(obey_stdin());
+    let done = runtime.block_on(serve_stdin());
     runtime.shutdown_background();
     done
 }
 
-async fn obey_stdin() -> Result<(), CliError> {
+async fn serve_stdin() -> Result<(), CliError> {
     let (sender, mut outgoing) = mpsc::unbounded_channel::<WorkerMessage>();
     task::spawn(async move {
         let mut out = tokio::io::stdout();
@@ -65,7 +65,7 @@ async fn obey_stdin() -> Result<(), CliError> {
         }
     });
     let (order, orders) = mpsc::unbounded_channel();
-    task::spawn(obey(Worker::new(None), orders, sender));
+    task::spawn(serve(Worker::new(None), orders, sender));
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
         let read =
@@ -78,13 +78,13 @@ async fn obey_stdin() -> Result<(), CliError> {
 }
 
 /// Follows orders until the channel closes.
-pub async fn obey(
+pub async fn serve(
     mut worker: Worker,
-    mut orders: mpsc::UnboundedReceiver<Order>,
+    mut orders: mpsc::UnboundedReceiver<WorkerCommand>,
     sender: mpsc::UnboundedSender<WorkerMessage>,
 ) {
     while let Some(order) = orders.recv().await {
-        let answer = match worker.carry_out(order, &sender).await {
+        let answer = match worker.execute(order, &sender).await {
             Ok(answer) => answer,
             Err(error) => WorkerMessage::Failed { why: error.message },
         };
@@ -114,41 +114,43 @@ impl Worker {
         Self { memory, ..Self::default() }
     }
 
-    async fn carry_out(
+    async fn execute(
         &mut self,
-        order: Order,
+        order: WorkerCommand,
         sender: &mpsc::UnboundedSender<WorkerMessage>,
     ) -> Result<WorkerMessage, CliError> {
         match order {
-            Order::Bind { nodes, cluster } => self.bind(nodes, &cluster).await,
-            Order::Join { bootstrap, members, background_ms, marks, roster } => {
-                let mut whole = Roster::default();
-                whole.merge(roster);
+            WorkerCommand::Bind { nodes, cluster } => self.bind(nodes, &cluster).await,
+            WorkerCommand::Join { bootstrap, members, background_ms, marks, roster } => {
+                let mut merged = Roster::default();
+                merged.merge(roster);
                 let mut starting = Starting::new(sender);
-                self.join(bootstrap, background_ms, marks.then_some(sender), &Arc::new(whole), &mut starting).await?;
+                self.join(bootstrap, background_ms, marks.then_some(sender), &Arc::new(merged), &mut starting).await?;
                 starting.wait_for_turn(&self.own, members).await;
                 self.wait_for_all(members).await?;
                 Ok(WorkerMessage::Ready)
             }
-            Order::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
-            Order::WriteRaw { schedule, receivers, bytes } => {
+            WorkerCommand::Write { schedule } => self.write(schedule).await.map(WorkerMessage::Wrote),
+            WorkerCommand::WriteRaw { schedule, receivers, bytes } => {
                 let indices: Vec<usize> = self.own.nodes.iter().map(|(index, _)| *index).collect();
                 let writing = move || raw::write(schedule, &receivers, bytes, &indices);
                 let (latencies_us, missed) = pace::on_own_thread(writing).await?;
                 Ok(WorkerMessage::WroteRaw { latencies_us, missed })
             }
-            Order::Flood { flood } => self.own.flood(flood).await.map(|share| WorkerMessage::Flooded { share }),
-            Order::Heat { writer, millis, first } => {
-                self.own.heat(writer, millis, first).await.map(|heat| WorkerMessage::Heated { heat })
-            }
-            Order::Stream { stream } => {
+            WorkerCommand::Flood { flood } => self.own.flood(flood).await.map(|share| WorkerMessage::Flooded { share }),
+            WorkerCommand::WriteHotKey { writer, millis, first } => self
+                .own
+                .write_hot_key(writer, millis, first)
+                .await
+                .map(|hot_writes| WorkerMessage::HotKeyWritten { hot_writes }),
+            WorkerCommand::Stream { stream } => {
                 self.own.stream(stream).await.map(|streamed| WorkerMessage::Streamed { streamed })
             }
-            Order::Kept { keys, value } => {
-                self.own.kept(keys, value).await.map(|stored| WorkerMessage::Kept { kept: stored })
+            WorkerCommand::Kept { keys, value } => {
+                self.own.await_keys(keys, value).await.map(|stored| WorkerMessage::Kept { kept: stored })
             }
-            Order::Cool { value } => {
-                self.own.cool(value).await.map(|received| WorkerMessage::Cooled { heard: received })
+            WorkerCommand::AwaitHotKey { value } => {
+                self.own.await_hot_key(value).await.map(|received| WorkerMessage::HotKeyArrived { states: received })
             }
         }
     }
@@ -212,7 +214,7 @@ impl Worker {
         for ((plan, listener, mut params, keyring), bootstrap) in bound.into_iter().zip(bootstrap) {
             // All initial voters of a region must be up before others can join.
             if !params.initial_voters.values().any(|voters| voters.contains(&params.node)) {
-                starting.wait_for_turn(&self.own, plan.place).await;
+                starting.wait_for_turn(&self.own, plan.node_index).await;
             }
             params.bootstrap = bootstrap.iter().map(|addr| addr.as_str().into()).collect();
             let mut opened = match &plan.dir {
@@ -234,11 +236,11 @@ impl Worker {
             } else {
                 None
             };
-            let arrivals = SharedHeld::default();
+            let arrivals = SharedReceived::default();
             let observer: runner::Observer = Box::new({
                 let arrivals = arrivals.clone();
                 let marks = marks.cloned();
-                let node = plan.place;
+                let node = plan.node_index;
                 let name = plan.id();
                 move |observed| {
                     note(observed, &arrivals);
@@ -263,8 +265,8 @@ impl Worker {
             if let Some(interval) = background_ms {
                 task::spawn(sense(handle.clone(), Duration::from_millis(interval)));
             }
-            self.own.held.push(arrivals);
-            self.own.nodes.push((plan.place, handle));
+            self.own.received.push(arrivals);
+            self.own.nodes.push((plan.node_index, handle));
         }
         Ok(())
     }
@@ -294,7 +296,7 @@ impl Worker {
 
     async fn write(&self, schedule: Schedule) -> Result<Share, CliError> {
         // Updates of this schedule may already have arrived from faster workers.
-        for arrivals in &self.own.held {
+        for arrivals in &self.own.received {
             arrivals.lock().expect("the lock is not poisoned").notes.retain(|(update, _, _)| *update >= schedule.first);
         }
         let before = self.own.traffic();
@@ -302,9 +304,9 @@ impl Worker {
         let missed = self.pace(schedule).await?;
         let behind = self.wait_for_arrival(schedule).await;
         let indices = self.own.nodes.iter().map(|(index, _)| *index);
-        let notes = indices.zip(&self.own.held).map(|(index, arrivals)| Notes {
-            place: index,
-            held: std::mem::take(&mut arrivals.lock().expect("the lock is not poisoned").notes),
+        let notes = indices.zip(&self.own.received).map(|(index, arrivals)| ArrivalLog {
+            node_index: index,
+            arrivals: std::mem::take(&mut arrivals.lock().expect("the lock is not poisoned").notes),
         });
         Ok(Share {
             missed,
@@ -339,13 +341,13 @@ impl Worker {
     /// time.
     async fn wait_for_arrival(&self, schedule: Schedule) -> Vec<usize> {
         let last: BTreeMap<usize, u64> = schedule.updates().map(|(update, writer, _)| (writer, update)).collect();
-        let end = schedule.begin_us + schedule.takes_us();
+        let end = schedule.begin_us + schedule.duration_us();
         let timeout = Duration::from_micros(end.saturating_sub(machine_micros())) + ARRIVAL_TIMEOUT;
-        let has_all = |arrivals: &SharedHeld| arrivals.lock().expect("the lock is not poisoned").has(&last);
+        let has_all = |arrivals: &SharedReceived| arrivals.lock().expect("the lock is not poisoned").has(&last);
         let mut poll_timer = tokio::time::interval(ARRIVAL_POLL);
         // Poll one gateway at a time: polling all would take CPU from those that lag.
         let all = async {
-            for arrivals in &self.own.held {
+            for arrivals in &self.own.received {
                 while !has_all(arrivals) {
                     poll_timer.tick().await;
                 }
@@ -353,7 +355,7 @@ impl Worker {
         };
         // Gateways that still lag after the timeout are reported.
         let _ = tokio::time::timeout(timeout, all).await;
-        let nodes = self.own.nodes.iter().zip(&self.own.held);
+        let nodes = self.own.nodes.iter().zip(&self.own.received);
         nodes.filter(|(_, arrivals)| !has_all(arrivals)).map(|((index, _), _)| *index).collect()
     }
 }
@@ -361,7 +363,7 @@ impl Worker {
 /// Reports elections, commits and deaths that a gateway observes.
 fn mark(seen: Activity<'_>, index: usize, name: &str, sender: &mpsc::UnboundedSender<WorkerMessage>) {
     for mark in Mark::of(seen, name) {
-        let _ = sender.send(WorkerMessage::Marked { place: index, at_us: machine_micros(), mark });
+        let _ = sender.send(WorkerMessage::Marked { node_index: index, at_us: machine_micros(), mark });
     }
 }
 

@@ -8,7 +8,7 @@ use sensorctl_shell::config::{ClusterConfig, ConfigError};
 
 /// The configuration to start with. A cluster that exists keeps the gateways that it has gained and lost since it was made.
 pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
-    let requested = asked_for(cx, args)?;
+    let requested = requested_config(cx, args)?;
     if !cx.home.clusters().contains(&requested.name) {
         return Ok(requested);
     }
@@ -20,10 +20,10 @@ pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, Cl
     }
 }
 
-fn asked_for(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
+fn requested_config(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
     let shaped = args.nodes.is_some() || args.regions.is_some();
     let mut config = match (&args.config, &args.name) {
-        (Some(path), _) => ClusterConfig::load(path).map_err(|error| wrong(&error))?,
+        (Some(path), _) => ClusterConfig::load(path).map_err(|error| config_error(&error))?,
         (None, _) if args.demo => parse(include_str!("../../../configs/demo.toml"), "configs/demo.toml")?,
         (None, _) if shaped => shape(args.nodes, args.regions),
         (None, Some(name)) if cx.home.clusters().contains(name) => {
@@ -56,9 +56,9 @@ fn shape(nodes: Option<u16>, regions: Option<u16>) -> ClusterConfig {
 }
 
 fn parse(text: &str, name: &str) -> Result<ClusterConfig, CliError> {
-    ClusterConfig::parse(text, name).map_err(|error| wrong(&error))
+    ClusterConfig::parse(text, name).map_err(|error| config_error(&error))
 }
 
-fn wrong(error: &ConfigError) -> CliError {
+fn config_error(error: &ConfigError) -> CliError {
     CliError::new(Kind::Config, error.to_string())
 }

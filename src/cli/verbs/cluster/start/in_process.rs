@@ -24,9 +24,9 @@ use sensorctl_shell::gateway::{Gateway, SharedProcess};
 /// Open files of a gateway whose links are no sockets: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;
 /// Open files of the process itself.
-const FILES_BESIDES: u64 = 256;
+const FILES_BASE: u64 = 256;
 /// Timeout for a batch of gateways to discover each other before the next batch starts.
-const ACQUAINTED_TIMEOUT: Duration = Duration::from_secs(60);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the gateways and shows the cluster until Ctrl-C stops it. `ready` is called when it is healthy.
 pub async fn run(
@@ -35,7 +35,7 @@ pub async fn run(
     ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
     telemetry::init("warn", LogFormat::Text).map_err(CliError::failed)?;
-    open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BESIDES)?;
+    open_files::allow(FILES_PER_GATEWAY * cluster.nodes.len() as u64 + FILES_BASE)?;
     let crowded = cluster.nodes.len() > CROWD;
     if crowded {
         eprintln!(
@@ -79,7 +79,7 @@ async fn start_all(
     for (nth, i) in voters.iter().chain(&others).copied().enumerate() {
         let joined = if all > CROWD { nth.checked_sub(voters.len()) } else { None };
         if joined.is_some_and(|joined| joined.is_multiple_of(CROWD)) {
-            acquainted(&gateways).await;
+            wait_for_membership(&gateways).await;
         }
         progress.show(&format!("{} starting gateways, {nth} of {all}", bar(nth as u64, all as u64)));
         gateways.push(start_one(cluster, config, i, together).await?);
@@ -104,7 +104,7 @@ async fn start_one(
 
 /// Waits until each of these knows all others of its region and a checkpoint. Some may have peers that are not up yet,
 /// so it gives up after a while.
-async fn acquainted(gateways: &[Gateway]) {
+async fn wait_for_membership(gateways: &[Gateway]) {
     let mut regions: BTreeMap<&RegionId, usize> = BTreeMap::new();
     for gateway in gateways {
         *regions.entry(&gateway.node.params().region).or_default() += 1;
@@ -123,5 +123,5 @@ async fn acquainted(gateways: &[Gateway]) {
             }
         }
     };
-    let _ = tokio::time::timeout(ACQUAINTED_TIMEOUT, poll).await;
+    let _ = tokio::time::timeout(MEMBERSHIP_TIMEOUT, poll).await;
 }

@@ -63,7 +63,7 @@ impl Plan {
 /// # Errors
 /// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
 pub async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), CliError> {
-    let (client, _) = cx.client()?.settled().await?;
+    let (client, _) = cx.client()?.pinned().await?;
     let targets: ProbeTargets = client.get_if_known(PATH, ANSWER_TIMEOUT).await?.ok_or_else(|| {
         CliError::failed("the gateway that was asked runs a version without probes")
             .hint("upgrade it, or ask another one with --node")

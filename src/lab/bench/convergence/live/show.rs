@@ -111,7 +111,7 @@ mod tests {
     use sensorctl_cli::error::Kind;
 
     #[test]
-    fn whoever_is_missing_is_named_with_the_reason_and_exit_code_4() {
+    fn missing_gateways_are_listed_with_the_reason_and_exit_code_4() {
         let run = example();
         let mut live = run.live.clone().unwrap();
         let error = verdict(&run, &live).unwrap_err();

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use crate::bench::convergence::held::Times;
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Repetition, Run, SlowLink};
 use crate::bench::convergence::setting::{Setting, Transport};
+use crate::bench::convergence::times::Times;
 use crate::bench::{Percentiles, histogram, record};
 use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 

@@ -17,7 +17,7 @@ use sensorctl_core::time::Wall;
 /// An operator tries again with another gateway after this time.
 const TRY_AGAIN_US: u64 = 1_500_000;
 /// A removed gateway keeps running for about this long before its machine is reinstalled.
-const GOES_ON_US: usize = 4_000_000;
+const REINSTALL_AFTER_US: usize = 4_000_000;
 
 impl Cluster {
     /// Gives the gateways of the scenario each other's keys, if the cluster is closed.
@@ -36,7 +36,7 @@ impl Cluster {
     }
 
     /// True if the others know no key of this gateway, so that it must join first. Starts the join.
-    pub(super) fn must_enter(&mut self, m: usize) -> bool {
+    pub(super) fn must_join(&mut self, m: usize) -> bool {
         let outside = self.plan.scenario.closed
             && !self.members[m].disk.store().roster.is_closed()
             && (!self.plan.scenario.begins_open || self.is_shut_out(m));
@@ -85,11 +85,11 @@ impl Cluster {
         let outpost = self.is_outpost(m);
         let grant = Grant::Newcomers { issuer: issuing, uses: 1, until, node, region: None, outpost };
         let entry = Entry { member: m, issuer, token, key: self.members[m].key };
-        self.ask_at_door(entry, Command::Grant { token, grant });
+        self.request_join(entry, Command::Grant { token, grant });
         self.queue.after(TRY_AGAIN_US, SimEvent::Start { member: m });
     }
 
-    fn ask_at_door(&mut self, entry: Entry, command: Command) {
+    fn request_join(&mut self, entry: Entry, command: Command) {
         let id = self.request();
         let issuer = entry.issuer;
         // Abandon this member's earlier requests.
@@ -99,7 +99,7 @@ impl Cluster {
     }
 
     /// Handles the reply to a join request. Returns the reply if it belongs to another request.
-    pub(super) fn on_door(&mut self, id: u64, reply: Reply) -> Option<Reply> {
+    pub(super) fn on_join_reply(&mut self, id: u64, reply: Reply) -> Option<Reply> {
         let Some(entry) = self.entries.remove(&id) else { return Some(reply) };
         let admit = |key: Hash| Command::Admit {
             newcomer: Newcomer { key, token: entry.token, node: None, region: None },
@@ -111,10 +111,10 @@ impl Cluster {
         match reply {
             Reply::Done => {
                 let command = admit(own);
-                self.ask_at_door(entry, command);
+                self.request_join(entry, command);
             }
             Reply::Admitted(welcome) if is_own => self.on_welcome(entry, &welcome),
-            Reply::Admitted(_) if own == thief() => {
+            Reply::Admitted(_) if own == attacker_key() => {
                 let twice = Err(format!("a token for {} admitted a second key", self.members[member].id));
                 self.check("tokens", twice);
             }
@@ -133,13 +133,13 @@ impl Cluster {
         if lost {
             let newcomer = Newcomer { key: entry.key, token: entry.token, node: None, region: None };
             let command = Command::Admit { newcomer, me: self.members[entry.issuer].key };
-            return self.ask_at_door(entry, command);
+            return self.request_join(entry, command);
         }
         self.members[m].disk.enroll(welcome.roster.clone());
         self.start(m);
-        let newcomer = Newcomer { key: thief(), token: entry.token, node: None, region: None };
+        let newcomer = Newcomer { key: attacker_key(), token: entry.token, node: None, region: None };
         let command = Command::Admit { newcomer, me: self.members[entry.issuer].key };
-        self.ask_at_door(Entry { key: thief(), ..entry }, command);
+        self.request_join(Entry { key: attacker_key(), ..entry }, command);
     }
 
     /// An operator removes a gateway, which keeps running until its machine is reinstalled.
@@ -155,7 +155,7 @@ impl Cluster {
         let about = vec![self.members[m].key];
         let id = self.request();
         self.step(at, Event::Asked { request: RequestId(id), command: Command::Revoke { about } });
-        self.queue.after(rng.below(GOES_ON_US) as u64, SimEvent::SetUp { member: m });
+        self.queue.after(rng.below(REINSTALL_AFTER_US) as u64, SimEvent::SetUp { member: m });
         true
     }
 
@@ -206,7 +206,7 @@ impl Cluster {
     }
 
     /// A stolen outpost sends its neighbours a forged admission, removal and reading.
-    pub(super) fn mutiny(&mut self, rng: &mut Rng) -> bool {
+    pub(super) fn forge_from_outpost(&mut self, rng: &mut Rng) -> bool {
         let outposts = self.members.iter().enumerate().filter(|(m, _)| self.is_outpost(*m));
         let outposts: Vec<_> = outposts.filter_map(|(m, member)| Some((m, member.node.as_ref()?))).collect();
         let Some((m, node)) = rng.pick(&outposts).copied() else { return false };
@@ -214,7 +214,7 @@ impl Cluster {
         let now = self.members[m].clock.now(self.queue.now()).wall;
         let victim = self.members[rng.below(self.members.len())].key;
         let mut lines = node.roster().removing([victim], by, now);
-        lines.push((thief(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));
+        lines.push((attacker_key(), Line::new(Grant::Gateway(Assignment { node: by.clone(), region: None }), by, now)));
         let message = AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
         for link in self.net.links_of(m) {
             self.send(m, link, message.clone().into(), false);
@@ -263,7 +263,7 @@ impl Cluster {
             let used = Err(format!("{} uses a link to {peer}, whose key is not on its roster", self.members[m].id));
             return self.check("access", used);
         }
-        if node.roster().gateway(&thief()).is_some() {
+        if node.roster().gateway(&attacker_key()).is_some() {
             let violation = Err(format!("{} admits an unknown gateway that an outpost announced", self.members[m].id));
             return self.check("access", violation);
         }
@@ -278,14 +278,16 @@ impl Cluster {
     pub(super) fn unlike_rosters(&self) -> Option<String> {
         let running = self.members.iter().filter_map(|member| Some((&member.id, member.node.as_ref()?.roster())));
         // The keys that an open cluster remembers are irrelevant.
-        let print = |roster: &Roster| roster.is_closed().then(|| roster.fingerprint());
-        let mut running = running.map(|(id, roster)| (id, print(roster)));
-        let (first, print) = running.next()?;
-        running.find(|(_, other)| *other != print).map(|(id, _)| format!("the rosters of {first} and {id} differ"))
+        let fingerprint = |roster: &Roster| roster.is_closed().then(|| roster.fingerprint());
+        let mut running = running.map(|(id, roster)| (id, fingerprint(roster)));
+        let (first, fingerprint) = running.next()?;
+        running
+            .find(|(_, other)| *other != fingerprint)
+            .map(|(id, _)| format!("the rosters of {first} and {id} differ"))
     }
 }
 
 /// The key of an attacker who has stolen a token.
-fn thief() -> Hash {
+fn attacker_key() -> Hash {
     Hash::of(b"thief")
 }

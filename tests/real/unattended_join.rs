@@ -73,7 +73,7 @@ fn begin() -> Machine {
 }
 
 #[test]
-fn a_gateway_comes_in_by_the_token_in_its_configuration_whenever_it_is_killed() {
+fn a_gateway_joins_with_its_configured_token_despite_kills() {
     let first = begin();
     let mut second = Unattended::new("gateways.token");
     fs::write(second.path("gateways.token"), first.ok(&["token", "gateway"])).unwrap();
@@ -83,7 +83,7 @@ fn a_gateway_comes_in_by_the_token_in_its_configuration_whenever_it_is_killed() 
         second.kill();
     }
     second.start();
-    until("both hold both", || first.heard() == ["gw-1", "gw-2"]);
+    until("both hold both", || first.known_origins() == ["gw-1", "gw-2"]);
     second.kill();
 
     // The gateway has joined and no longer needs the token.
@@ -96,13 +96,13 @@ fn a_gateway_comes_in_by_the_token_in_its_configuration_whenever_it_is_killed() 
     // The token does not admit a second gateway.
     let third = Unattended::new(token.trim());
     let refused = third.command(&["node", "--config"]).output().unwrap();
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_eq!(refused.status.code(), Some(78), "{said}");
-    assert!(said.contains("gw-2 used it at") && said.contains("sensorctl token gateway"), "{said}");
+    let output = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_eq!(refused.status.code(), Some(78), "{output}");
+    assert!(output.contains("gw-2 used it at") && output.contains("sensorctl token gateway"), "{output}");
     let shown = third.command(&["config", "show"]).output().unwrap();
     let shown = String::from_utf8(shown.stdout).unwrap();
     assert!(shown.contains("sctl_…"), "{shown}");
-    let mut texts = said + &shown + &second.log();
+    let mut texts = output + &shown + &second.log();
     texts_in(&third.path("data"), &mut texts);
     let secret = token.trim().rsplit("sctl_").next().unwrap();
     assert!(!texts.contains(&secret[..8]), "the token is in a log or file");
@@ -117,7 +117,7 @@ fn a_gateway_waits_for_the_one_that_made_its_token() {
     second.start();
     until("it says why it waits", || second.log().contains("waits for the gateway that made its token"));
     first.ok(&["cluster", "start", "--name", "greenhouse", "--detach"]);
-    until("both hold both", || first.heard() == ["gw-1", "gw-2"]);
+    until("both hold both", || first.known_origins() == ["gw-1", "gw-2"]);
 }
 
 #[test]
@@ -141,13 +141,13 @@ fn gateways_get_new_keys_while_readings_are_written() {
                 }
                 written
             });
-            let said = changed.run(&["rekey", node]);
+            let output = changed.run(&["rekey", node]);
             done.store(true, Ordering::Relaxed);
-            assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
             writer.join().unwrap()
         });
         assert_ne!(key(changed, node), before);
-        let held = || changed.json(&["get", "lobby/count"])["readings"].as_array().cloned().unwrap_or_default();
-        until("it has all", || held().iter().any(|reading| reading["value"].as_f64() == Some(f64::from(written))));
+        let stored = || changed.json(&["get", "lobby/count"])["readings"].as_array().cloned().unwrap_or_default();
+        until("it has all", || stored().iter().any(|reading| reading["value"].as_f64() == Some(f64::from(written))));
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{TIMEOUT, free};
 
-pub struct Alone {
+pub struct SingleGateway {
     pub home: tempfile::TempDir,
     pub api: String,
     process: Child,
@@ -18,7 +18,7 @@ pub struct Alone {
 /// Status and body of an answer.
 pub type Answer = (u16, String);
 
-impl Alone {
+impl SingleGateway {
     /// A gateway that is ready. `settings` are lines of `[node]`, then sections.
     pub fn start(settings: &str) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), settings)
@@ -46,7 +46,7 @@ impl Alone {
     }
 
     /// Writes to the gateway's standard input.
-    pub fn say(&self, text: &str) {
+    pub fn send(&self, text: &str) {
         self.process.stdin.as_ref().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
@@ -83,7 +83,7 @@ pub fn ask(api: &str, method: &str, path: &str, headers: &[(&str, &str)], body: 
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-impl Drop for Alone {
+impl Drop for SingleGateway {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_has_its_marks_and_a_light_margin() {
+    fn a_qr_code_has_finder_patterns_and_a_light_margin() {
         let code = QrCode::encode_text("https://gw-1:7501/login#abc", QrCodeEcc::Low).unwrap();
         let lines: Vec<String> = lines(&code).collect();
         let width = (code.size() + 2 * MARGIN) as usize;

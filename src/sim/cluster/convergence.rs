@@ -20,7 +20,7 @@ use sensorctl_core::view::Liveness;
 /// Each group must commit this many checkpoints after everything works again.
 const COMMITS_AFTER: u64 = 2;
 /// Maximum gateways whose membership view is checked. Checking all would take too long in a large cluster.
-const ASKED: usize = 128;
+const VIEWS_CHECKED_MAX: usize = 128;
 /// Among more regions than these, observers fetch no global documents (H16).
 const FEW_REGIONS: usize = 8;
 /// Number of gateways described in the report of a broken rule.
@@ -33,7 +33,7 @@ impl Cluster {
     }
 
     /// The first reason why the cluster has not converged or does not work.
-    pub(super) fn unequal(&self) -> Option<String> {
+    pub(super) fn divergence(&self) -> Option<String> {
         if !self.has_committed(COMMITS_AFTER) {
             return Some("commits do not go on".to_owned());
         }
@@ -45,7 +45,7 @@ impl Cluster {
         if let Some((m, _)) = nodes.iter().find(|(_, node)| node.waiting() > 0) {
             return Some(format!("{} still has unsent updates", self.members[*m].id));
         }
-        if let Some(why) = self.takes_for_dead(&nodes).or_else(|| self.unforgotten(&nodes)) {
+        if let Some(why) = self.false_suspicion(&nodes).or_else(|| self.stale_forgotten_entry(&nodes)) {
             return Some(why);
         }
         if let Some((m, other)) = self.net.half_open() {
@@ -202,8 +202,8 @@ impl Cluster {
     }
 
     /// A gateway that considers another of its region suspect or dead, or does not know it, although all are running.
-    fn takes_for_dead(&self, nodes: &[(usize, &Node)]) -> Option<String> {
-        for (m, node) in nodes.iter().take(ASKED) {
+    fn false_suspicion(&self, nodes: &[(usize, &Node)]) -> Option<String> {
+        for (m, node) in nodes.iter().take(VIEWS_CHECKED_MAX) {
             let region = &self.members[*m].params.region;
             let others = self.members.iter().filter(|other| other.id != self.members[*m].id);
             for other in others.filter(|other| other.node.is_some() && other.params.region == *region) {
@@ -217,8 +217,8 @@ impl Cluster {
     }
 
     /// A gateway that still holds entries of another one, although it knows that those are to be forgotten.
-    fn unforgotten(&self, nodes: &[(usize, &Node)]) -> Option<String> {
-        nodes.iter().take(ASKED).find_map(|(m, node)| {
+    fn stale_forgotten_entry(&self, nodes: &[(usize, &Node)]) -> Option<String> {
+        nodes.iter().take(VIEWS_CHECKED_MAX).find_map(|(m, node)| {
             let mut forgotten = node.replica().iter().filter_map(|(key, entry)| {
                 let is_forget = key.channel.as_str().starts_with(system::FORGET);
                 match is_forget.then(|| system::understand(key.channel, &entry.value)) {

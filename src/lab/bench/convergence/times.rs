@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-use crate::bench::pool::orders::Notes;
+use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
 use crate::bench::{histogram, record};
 
@@ -30,14 +30,14 @@ pub struct Times {
     /// With several regions: time until it reached the last gateway of the other regions.
     pub other_regions: Histogram<u64>,
     /// Mean times from each writer to each receiver.
-    pub heat: Heat,
+    pub heat: HeatMap,
 }
 
 impl Default for Times {
     fn default() -> Self {
         let [to_all, to_99, to_90, to_50, accepted_to_all, own_region, other_regions] =
             std::array::from_fn(|_| histogram());
-        Self { to_all, to_99, to_90, to_50, accepted_to_all, own_region, other_regions, heat: Heat::default() }
+        Self { to_all, to_99, to_90, to_50, accepted_to_all, own_region, other_regions, heat: HeatMap::default() }
     }
 }
 
@@ -63,9 +63,13 @@ impl Times {
     ///
     /// # Errors
     /// The first update that did not reach a gateway, and the number of that gateway.
-    pub fn of(schedule: Schedule, notes: &[Notes], region_of: impl Fn(usize) -> usize) -> Result<Self, (u64, usize)> {
-        let received: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.place, by_writer(notes))).collect();
-        let mut times = Self { heat: Heat::new(schedule.nodes), ..Self::default() };
+    pub fn of(
+        schedule: Schedule,
+        notes: &[ArrivalLog],
+        region_of: impl Fn(usize) -> usize,
+    ) -> Result<Self, (u64, usize)> {
+        let received: Vec<(usize, ByWriter)> = notes.iter().map(|notes| (notes.node_index, by_writer(notes))).collect();
+        let mut times = Self { heat: HeatMap::new(schedule.nodes), ..Self::default() };
         let mut arrivals = Vec::with_capacity(received.len());
         for (update, writer, due) in schedule.updates() {
             arrivals.clear();
@@ -101,9 +105,9 @@ impl Times {
 type ByWriter = BTreeMap<usize, Vec<(u64, u64)>>;
 
 /// For each writer, its updates in their order of arrival. Leaves out updates that arrived after a newer one.
-fn by_writer(notes: &Notes) -> ByWriter {
+fn by_writer(notes: &ArrivalLog) -> ByWriter {
     let mut by_writer = ByWriter::new();
-    for (update, writer, at) in &notes.held {
+    for (update, writer, at) in &notes.arrivals {
         let seen = by_writer.entry(*writer).or_default();
         if seen.last().is_none_or(|(newest, _)| newest < update) {
             seen.push((*update, *at));
@@ -114,7 +118,7 @@ fn by_writer(notes: &Notes) -> ByWriter {
 
 /// Mean time from each writer to each receiver. With many gateways, several share a row and a column.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Heat {
+pub struct HeatMap {
     /// Number of gateways.
     pub nodes: usize,
     /// Number of rows, and of columns.
@@ -126,7 +130,7 @@ pub struct Heat {
 /// Most rows of the heat map.
 const BINS_MAX: usize = 32;
 
-impl Heat {
+impl HeatMap {
     fn new(nodes: usize) -> Self {
         let bins = nodes.min(BINS_MAX);
         Self { nodes, bins, cells: vec![(0, 0); bins * bins] }
@@ -175,22 +179,22 @@ mod tests {
     fn latency_counts_from_when_an_update_was_due() {
         let (update, writer, due) = schedule(1).updates().next().unwrap();
         let notes = [
-            Notes { place: writer, held: vec![(update, writer, due + 300)] },
-            Notes { place: 1 - writer, held: vec![(update, writer, due + 750)] },
+            ArrivalLog { node_index: writer, arrivals: vec![(update, writer, due + 300)] },
+            ArrivalLog { node_index: 1 - writer, arrivals: vec![(update, writer, due + 750)] },
         ];
-        let times = Times::of(schedule(1), &notes, |place| place).unwrap();
+        let times = Times::of(schedule(1), &notes, |node_index| node_index).unwrap();
         assert_eq!((times.to_all.max(), times.to_50.max(), times.accepted_to_all.max()), (750, 300, 450));
         assert_eq!((times.own_region.max(), times.other_regions.max()), (300, 750));
         assert_eq!(times.heat.means().into_iter().flatten().sum::<f64>(), 1050.0);
     }
 
     #[test]
-    fn who_holds_a_newer_update_holds_the_older() {
+    fn a_newer_update_counts_as_arrival_of_the_older() {
         let one = Schedule { nodes: 1, interval_ns: 1_000_000, ..schedule(2) };
         let newest = one.begin_us + 1_000;
-        let notes = [Notes { place: 0, held: vec![(1, 0, newest + 40)] }];
+        let notes = [ArrivalLog { node_index: 0, arrivals: vec![(1, 0, newest + 40)] }];
         let times = Times::of(one, &notes, |_| 0).unwrap();
         assert_eq!((times.to_all.min(), times.to_all.max()), (40, 1_040));
-        assert!(matches!(Times::of(one, &[Notes::default()], |_| 0), Err((0, 0))), "what is missing is named");
+        assert!(matches!(Times::of(one, &[ArrivalLog::default()], |_| 0), Err((0, 0))), "what is missing is named");
     }
 }
