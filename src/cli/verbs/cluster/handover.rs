@@ -1,7 +1,9 @@
 //! Before a gateway is removed: waits until other gateways hold the history that it holds.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::CliError;
