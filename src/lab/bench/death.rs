@@ -27,8 +27,10 @@ use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
 #[command(
-    after_help = "Each node is a process. One after another dies, at random, and comes back when all others have declared it dead. Thresholds: p50, p99 and max of all others' times, and last_p50, last_p99, last_max of the last of \
-    them, applied to every row; with the prefix killed_ or stopped_, only to rows of that kind."
+    after_help = "Each node is a process. One after another dies, at random, and comes back when all others have \
+    declared it dead. Thresholds: p50, p99 and max of all others' times, and last_p50, last_p99, last_max of the last of \
+    them, \
+    applied to every row; with the prefix killed_ or stopped_, only to rows of that kind."
 )]
 pub struct DeathArgs {
     /// Number of gateways; several values, separated by commas, are measured one after another

@@ -26,7 +26,8 @@ use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
 #[command(
     after_help = "A flood writes every key once, so that nothing coalesces, and ends when the last node holds the last of \
     them. The hot key is written one update at a time for a while; what counts is the time from the last write until all \
-    nodes hold its value. All nodes share this machine's processors with the writer: results are more meaningful with more processors."
+    nodes hold its value. All nodes share this machine's processors with the writer: results are more \
+    meaningful with more processors."
 )]
 pub struct ThroughputArgs {
     /// Number of gateways, each in its own process

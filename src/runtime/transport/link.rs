@@ -31,7 +31,8 @@ use sensorctl_core::system::Addr;
 const NO_GATEWAY: &str = "what answers there is no gateway; `bootstrap` needs the port of `listen`, not that of `api`";
 
 /// Dial error when the remote end closes without sending anything.
-const HUNG_UP: &str = "the gateway there closed the connection without a reply, as gateways of a closed cluster do: to join one you need a token";
+const HUNG_UP: &str = "the gateway there closed the connection without a reply, as gateways of a closed \
+    cluster do: to join one you need a token";
 
 /// The sending end of a link.
 #[derive(Clone)]

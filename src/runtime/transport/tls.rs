@@ -36,7 +36,8 @@ pub const MEMBERS: &[u8] = b"sensorctl";
 pub const NEWCOMERS: &[u8] = b"sensorctl-join";
 
 /// A peer without TLS answers a handshake by closing or with HELLO.
-pub const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an older version: check the address";
+pub const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an \
+    older version: check the address";
 
 /// Decides whether a key is accepted.
 type KeyFilter = Box<dyn Fn(&Hash) -> bool + Send + Sync>;

@@ -2,8 +2,9 @@
 //! asks for, and lets the oracles check the result.
 //!
 //! The data is in [`state`]. Files that add to it: [`links`] (connections), [`counts`] (what is measured), [`members`]
-//! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories), [`alarms`], [`turns`], [`convergence`] (what
-//! must hold in the end), [`processor`] and [`phases`] (the parts of a run). [`week`] runs a fleet for days.
+//! (gateways start and die), [`inject`] (faults), [`load`] (sensors and clients), [`past`] (histories),
+//! [`alarms`], [`turns`], [`convergence`] (what must hold in the end), [`processor`] and [`phases`] (the parts of a
+//! run). [`week`] runs a fleet for days.
 
 mod forging;
 mod state;

@@ -33,7 +33,8 @@ pub struct SetupArgs {
     /// Address under which other gateways reach this machine, without a port [default: local only]
     #[arg(long, value_name = "ADDRESS", value_parser = file::host)]
     address: Option<String>,
-    /// Join an existing cluster, with the token that `sensorctl token gateway` has printed there, or - to read that from standard input
+    /// Join an existing cluster, with the token that `sensorctl token gateway` has printed there, or - to read it
+    /// from standard input
     #[arg(long, value_name = "TOKEN")]
     join: Option<String>,
     /// With --join: join the same cluster again, to move to another region or after a restore of the hub

@@ -33,7 +33,8 @@ pub(super) fn html(report: &Report) -> String {
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Fusion under faults</title>\
          <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style>\
          <h1>Fusion under faults</h1><p>{} simulated sensors of standard uncertainty 0.1 (a curve between 18 and 22), {} \
-         windows for every point, seed {}. Up to {} of them may be wrong (the dashed line); beyond it the only guarantee is that the estimate is marked inconsistent.</p>",
+         windows for every point, seed {}. Up to {} of them may be wrong (the dashed line); beyond it the \
+         only guarantee is that the estimate is marked inconsistent.</p>",
         report.sensors, report.windows, report.seed, report.tolerates
     );
     section(&mut out, "Made-up sensors", &report.synthetic, report.tolerates);
