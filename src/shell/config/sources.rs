@@ -9,6 +9,7 @@ mod lines;
 mod machine;
 mod mqtt;
 mod profiles;
+mod shared;
 mod sysfs;
 mod weather;
 

@@ -4,73 +4,39 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, picked_channels, picks, prefix, timeout};
 use crate::config::mqtt::Broker;
 use crate::config::{Span, paths};
 use crate::formats::topics::Pick;
 use crate::tls::ca_file;
 
-/// A JSON endpoint and the values to extract from it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct HttpSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where the device answers.
-    pub url: String,
-    /// Its certificate, or the authority that has signed that.
-    pub ca_file: String,
-    /// The user name for logging in.
-    pub user: String,
-    /// The file that holds the password.
-    pub password_file: String,
-    /// The file that holds a bearer token.
-    pub token_file: String,
-    /// The numbers that are taken; every one if there are none.
-    pub pick: Vec<Pick>,
-    /// The channel prefix if nothing is picked; the source's name if empty.
-    pub prefix: String,
-    /// The device's identity across gateways; its address if empty.
-    pub device: String,
-    /// Time between readings.
-    pub interval: Span,
-    /// How long the device may take to answer.
-    pub timeout: Span,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-    /// Files with device profiles, which go before the built-in ones.
-    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
-    pub profiles: ProfileFiles,
-}
-
-impl Default for HttpSource {
-    fn default() -> Self {
-        let (url, ca_file, user, password_file, token_file, pick, prefix, device) = Default::default();
-        let name = "http".into();
-        let interval = Span::secs(10);
-        let timeout = Span::secs(10);
-        let unit = None;
-        let sigma = None;
-        Self {
-            name,
-            url,
-            ca_file,
-            user,
-            password_file,
-            token_file,
-            pick,
-            prefix,
-            device,
-            interval,
-            timeout,
-            unit,
-            sigma,
-            profiles: ProfileFiles::default(),
-        }
+source_settings! {
+    /// A JSON endpoint and the values to extract from it.
+    pub struct HttpSource(name = "http") {
+        /// Where the device answers.
+        pub url: String = String::new(),
+        /// Its certificate, or the authority that has signed that.
+        pub ca_file: String = String::new(),
+        /// The user name for logging in.
+        pub user: String = String::new(),
+        /// The file that holds the password.
+        pub password_file: String = String::new(),
+        /// The file that holds a bearer token.
+        pub token_file: String = String::new(),
+        /// The numbers that are taken; every one if there are none.
+        pub pick: Vec<Pick> = Vec::new(),
+        /// The channel prefix if nothing is picked; the source's name if empty.
+        pub prefix: String = String::new(),
+        /// The device's identity across gateways; its address if empty.
+        pub device: String = String::new(),
+        /// Time between readings.
+        pub interval: Span = Span::secs(10),
+        /// How long the device may take to answer.
+        pub timeout: Span = Span::secs(10),
+        shared unit,
+        shared sigma,
+        shared profiles,
     }
 }
 
@@ -83,13 +49,7 @@ impl HttpSource {
 }
 
 impl Source for HttpSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let of_topic = self.pick.iter().find(|pick| pick.channel.contains('{'));

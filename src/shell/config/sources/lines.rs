@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative, path};
 use crate::config::duration::Span;
 use crate::config::text;
@@ -52,13 +53,7 @@ impl Default for ExecSource {
 }
 
 impl Source for ExecSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: None, sigma: self.sigma }
-    }
+    shared_accessors!(sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let why = || "is empty; write for instance [\"cat\", \"/proc/loadavg\"]".to_owned();
@@ -105,13 +100,7 @@ impl Default for StdinSource {
 }
 
 impl Source for StdinSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn listens(&self) -> bool {
         true
@@ -155,13 +144,7 @@ impl Default for FileSource {
 }
 
 impl Source for FileSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn listens(&self) -> bool {
         true
@@ -247,13 +230,7 @@ impl ReplaySource {
 }
 
 impl Source for ReplaySource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn listens(&self) -> bool {
         true

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
 use crate::config::duration::Span;
 
@@ -30,13 +31,7 @@ impl Default for SystemSource {
 }
 
 impl Source for SystemSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
         vec![interval(self.interval)]
@@ -110,13 +105,7 @@ impl Default for SimulatedSource {
 }
 
 impl Source for SimulatedSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: None, sigma: self.sigma }
-    }
+    shared_accessors!(sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let rates =
@@ -166,13 +155,7 @@ impl Default for HwmonSource {
 }
 
 impl Source for HwmonSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
         vec![interval(self.interval)]

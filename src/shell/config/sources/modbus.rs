@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use crate::config::Span;
 use crate::config::sources::{
     Finding, ProfileFiles, ReadingDefaults, Setting, Source, channel, interval, prefix, timeout,
@@ -16,73 +17,42 @@ use sensorctl_core::reading::UNIT_BYTES_MAX;
 /// The port of Modbus TCP.
 const PORT: u16 = 502;
 
-/// A device, and what is read of it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ModbusSource {
-    /// Shown in status.
-    pub name: String,
-    /// The device, or what it is connected to.
-    pub server: String,
-    /// How messages are written on the connection to `server`. A serial port has RTU.
-    pub framing: Framing,
-    /// The serial port, in place of a server.
-    pub serial: String,
-    /// Its speed.
-    pub baud: u32,
-    /// Its parity.
-    pub parity: Parity,
-    /// Its stop bits.
-    pub stop_bits: u8,
-    /// The number of the device behind that server, or on that line.
-    pub unit: u8,
-    /// The device's identity across gateways; its address if empty.
-    pub device: String,
-    /// How long it may take to answer.
-    pub timeout: Span,
-    /// Delay before each request.
-    pub pause: Span,
-    /// Delay after connecting.
-    pub connect_pause: Span,
-    /// Whether its SunSpec models are found and read.
-    pub sunspec: bool,
-    /// The prefix of SunSpec channels; the source's name if empty.
-    pub prefix: String,
-    /// Time between readings.
-    #[serde(alias = "every")]
-    pub interval: Span,
-    /// What is read.
-    pub read: Vec<Register>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-    /// Files with device profiles, which go before the built-in ones.
-    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
-    pub profiles: ProfileFiles,
-}
-
-impl Default for ModbusSource {
-    fn default() -> Self {
-        Self {
-            name: "modbus".into(),
-            server: String::new(),
-            framing: Framing::default(),
-            serial: String::new(),
-            baud: 9600,
-            parity: Parity::default(),
-            stop_bits: 1,
-            unit: 1,
-            device: String::new(),
-            timeout: Span::secs(5),
-            pause: Span::secs(0),
-            connect_pause: Span::secs(0),
-            sunspec: false,
-            prefix: String::new(),
-            interval: Span::secs(10),
-            read: Vec::new(),
-            sigma: None,
-            profiles: ProfileFiles::default(),
-        }
+source_settings! {
+    /// A device, and what is read of it.
+    pub struct ModbusSource(name = "modbus") {
+        /// The device, or what it is connected to.
+        pub server: String = String::new(),
+        /// How messages are written on the connection to `server`. A serial port has RTU.
+        pub framing: Framing = Framing::default(),
+        /// The serial port, in place of a server.
+        pub serial: String = String::new(),
+        /// Its speed.
+        pub baud: u32 = 9600,
+        /// Its parity.
+        pub parity: Parity = Parity::default(),
+        /// Its stop bits.
+        pub stop_bits: u8 = 1,
+        /// The number of the device behind that server, or on that line.
+        pub unit: u8 = 1,
+        /// The device's identity across gateways; its address if empty.
+        pub device: String = String::new(),
+        /// How long it may take to answer.
+        pub timeout: Span = Span::secs(5),
+        /// Delay before each request.
+        pub pause: Span = Span::secs(0),
+        /// Delay after connecting.
+        pub connect_pause: Span = Span::secs(0),
+        /// Whether its SunSpec models are found and read.
+        pub sunspec: bool = false,
+        /// The prefix of SunSpec channels; the source's name if empty.
+        pub prefix: String = String::new(),
+        /// Time between readings.
+        #[serde(alias = "every")]
+        pub interval: Span = Span::secs(10),
+        /// What is read.
+        pub read: Vec<Register> = Vec::new(),
+        shared sigma,
+        shared profiles,
     }
 }
 
@@ -255,13 +225,7 @@ impl ModbusSource {
 }
 
 impl Source for ModbusSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: None, sigma: self.sigma }
-    }
+    shared_accessors!(sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let missing = || ("read", "is missing; write [{ input = 0, channel = \"boiler/temp\", unit = \"°C\" }]".into());

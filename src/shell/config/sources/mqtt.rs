@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ProfileFiles, ReadingDefaults, Source, interval, listen, picked_channels, picks};
 use crate::config::Span;
 use crate::config::mqtt::{Broker, BrokerSettings};
@@ -67,13 +68,7 @@ impl Default for MqttSource {
 }
 
 impl Source for MqttSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn listens(&self) -> bool {
         true
@@ -97,61 +92,27 @@ impl Source for MqttSource {
     }
 }
 
-/// A port to which devices publish as to a broker.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct MqttListenerSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where devices connect.
-    pub listen: String,
-    /// Topics that are read; `+` and `#` are wildcards.
-    pub topics: Vec<String>,
-    /// The numbers that are taken; every one if there are none.
-    pub pick: Vec<Pick>,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-    /// Files with device profiles, which go before the built-in ones.
-    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
-    pub profiles: ProfileFiles,
-    /// The longest time between two reports of its devices; as their profiles say if absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<Span>,
-    /// Whether devices may write here without a token, even in a closed cluster.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub anyone: bool,
-}
-
-impl Default for MqttListenerSource {
-    fn default() -> Self {
-        let name = "mqtt-listener".into();
-        let listen = "127.0.0.1:1883".into();
-        Self {
-            name,
-            listen,
-            topics: vec!["#".into()],
-            pick: Vec::new(),
-            unit: None,
-            sigma: None,
-            interval: None,
-            anyone: false,
-            profiles: ProfileFiles::default(),
-        }
+source_settings! {
+    /// A port to which devices publish as to a broker.
+    pub struct MqttListenerSource(name = "mqtt-listener") {
+        /// Where devices connect.
+        pub listen: String = "127.0.0.1:1883".into(),
+        /// Topics that are read; `+` and `#` are wildcards.
+        pub topics: Vec<String> = vec!["#".into()],
+        /// The numbers that are taken; every one if there are none.
+        pub pick: Vec<Pick> = Vec::new(),
+        shared unit,
+        shared sigma,
+        shared profiles,
+        /// The longest time between two reports of its devices; as their profiles say if absent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub interval: Option<Span> = None,
+        shared anyone,
     }
 }
 
 impl Source for MqttListenerSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn listens(&self) -> bool {
         true

@@ -6,6 +6,7 @@ use std::path::Path;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use crate::config::mqtt::Broker;
 use crate::config::sources::{Finding, ReadingDefaults, Source, channel, interval};
 use crate::config::{Span, paths};
@@ -14,43 +15,22 @@ use crate::config::{Span, paths};
 const SCHEME: &str = "opc.tcp://";
 const PORT: u16 = 4840;
 
-/// A server, and what is read of it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct OpcuaSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where the server is.
-    pub server: String,
-    /// The name under which to log in, if any.
-    pub user: String,
-    /// The file that holds its password. It is read at each connection.
-    pub password_file: String,
-    /// The server's sampling interval.
-    #[serde(alias = "every")]
-    pub interval: Span,
-    /// What is read.
-    pub read: Vec<Variable>,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for OpcuaSource {
-    fn default() -> Self {
-        Self {
-            name: "opcua".into(),
-            server: String::new(),
-            user: String::new(),
-            password_file: String::new(),
-            interval: Span::secs(10),
-            read: Vec::new(),
-            unit: None,
-            sigma: None,
-        }
+source_settings! {
+    /// A server, and what is read of it.
+    pub struct OpcuaSource(name = "opcua") {
+        /// Where the server is.
+        pub server: String = String::new(),
+        /// The name under which to log in, if any.
+        pub user: String = String::new(),
+        /// The file that holds its password. It is read at each connection.
+        pub password_file: String = String::new(),
+        /// The server's sampling interval.
+        #[serde(alias = "every")]
+        pub interval: Span = Span::secs(10),
+        /// What is read.
+        pub read: Vec<Variable> = Vec::new(),
+        shared unit,
+        shared sigma,
     }
 }
 
@@ -97,13 +77,7 @@ impl Variable {
 }
 
 impl Source for OpcuaSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let lacks = (!cfg!(feature = "opcua")).then(|| {

@@ -5,55 +5,32 @@ use std::path::Path;
 use glob::Pattern;
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use crate::config::Span;
 use crate::config::mqtt::Broker;
 use crate::config::sources::{Finding, ReadingDefaults, Source, WebSettings, http, interval, prefix};
 
-/// An exporter, and what is taken of it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ScrapeSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where the exporter answers.
-    pub url: String,
-    /// The authority that has signed its certificate.
-    pub ca_file: String,
-    /// The user name for logging in.
-    pub user: String,
-    /// The file that holds the password.
-    pub password_file: String,
-    /// The file that holds a bearer token.
-    pub token_file: String,
-    /// The metrics that are taken; `*` stands for anything.
-    pub metrics: Vec<String>,
-    /// The prefix of all channels.
-    pub prefix: String,
-    /// Time between readings.
-    pub interval: Span,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for ScrapeSource {
-    fn default() -> Self {
-        Self {
-            name: "scrape".into(),
-            url: String::new(),
-            ca_file: String::new(),
-            user: String::new(),
-            password_file: String::new(),
-            token_file: String::new(),
-            metrics: Vec::new(),
-            prefix: String::new(),
-            interval: Span::secs(10),
-            unit: None,
-            sigma: None,
-        }
+source_settings! {
+    /// An exporter, and what is taken of it.
+    pub struct ScrapeSource(name = "scrape") {
+        /// Where the exporter answers.
+        pub url: String = String::new(),
+        /// The authority that has signed its certificate.
+        pub ca_file: String = String::new(),
+        /// The user name for logging in.
+        pub user: String = String::new(),
+        /// The file that holds the password.
+        pub password_file: String = String::new(),
+        /// The file that holds a bearer token.
+        pub token_file: String = String::new(),
+        /// The metrics that are taken; `*` stands for anything.
+        pub metrics: Vec<String> = Vec::new(),
+        /// The prefix of all channels.
+        pub prefix: String = String::new(),
+        /// Time between readings.
+        pub interval: Span = Span::secs(10),
+        shared unit,
+        shared sigma,
     }
 }
 
@@ -66,13 +43,7 @@ impl ScrapeSource {
 }
 
 impl Source for ScrapeSource {
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn defaults(&self) -> ReadingDefaults {
-        ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-    }
+    shared_accessors!(unit, sigma);
 
     fn findings(&self) -> Vec<Finding> {
         let missing = || "is missing; write [\"node_hwmon_temp_celsius\"], or [\"*\"] for everything".to_owned();

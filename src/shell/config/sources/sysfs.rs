@@ -4,31 +4,24 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ProfileFiles, ReadingDefaults, Setting, Source, interval};
 use crate::config::duration::Span;
 
 /// Makes the settings of a bus, which lists its devices in `$folder` once `$advice` is followed.
 macro_rules! bus {
-    ($(#[$about:meta])* $settings:ident, $name:literal, $folder:literal, $advice:literal) => {
-        $(#[$about])*
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-        #[serde(default, deny_unknown_fields)]
-        pub struct $settings {
-            /// Shown in status.
-            pub name: String,
-            /// Where sysfs is.
-            pub root: String,
-            /// Time between readings.
-            pub interval: Span,
-            /// Unit of readings that have none.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub unit: Option<String>,
-            /// Standard uncertainty of readings that state none, in their unit.
-            #[serde(skip_serializing_if = "Option::is_none")]
-            pub sigma: Option<f64>,
-            /// Files with device profiles, which go before the built-in ones.
-            #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
-            pub profiles: ProfileFiles,
+    ($(#[$doc:meta])* $settings:ident, $name:literal, $folder:literal, $advice:literal) => {
+        source_settings! {
+            $(#[$doc])*
+            pub struct $settings(name = $name) {
+                /// Where sysfs is.
+                pub root: String = "/sys".into(),
+                /// Time between readings.
+                pub interval: Span = Span::secs(10),
+                shared unit,
+                shared sigma,
+                shared profiles,
+            }
         }
 
         impl $settings {
@@ -43,27 +36,8 @@ macro_rules! bus {
             }
         }
 
-        impl Default for $settings {
-            fn default() -> Self {
-                Self {
-                    name: $name.into(),
-                    root: "/sys".into(),
-                    interval: Span::secs(10),
-                    unit: None,
-                    sigma: None,
-                    profiles: ProfileFiles::default(),
-                }
-            }
-        }
-
         impl Source for $settings {
-            fn name(&self) -> &str {
-                &self.name
-            }
-
-            fn defaults(&self) -> ReadingDefaults {
-                ReadingDefaults { unit: self.unit.clone(), sigma: self.sigma }
-            }
+            shared_accessors!(unit, sigma);
 
             fn findings(&self) -> Vec<Finding> {
                 vec![interval(self.interval)]
