@@ -326,7 +326,10 @@ impl Link {
 
 /// Handles a server error. A forbidden subject fails only its own messages.
 fn on_error(round: &mut Round<'_>, why: String) -> Result<(), String> {
-    match why.split('"').nth(1).filter(|_| why.to_lowercase().contains("violation for publish")) {
+    // The protocol reports a denied subject only in the text of `-ERR`.
+    let is_denied = why.to_lowercase().contains("violation for publish");
+    let denied_subject = if is_denied { why.split('"').nth(1) } else { None };
+    match denied_subject {
         Some(STREAMS) => {
             Err(format!("the server says: {why}; allow it, so that nothing is lost while a stream has no leader"))
         }

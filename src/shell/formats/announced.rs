@@ -183,7 +183,9 @@ impl Announced {
                     |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
                 if let Some(inner) = feature.get("features").and_then(Value::as_array) {
                     self.features(topic, inner, &placed, depth + 1);
-                } else if let Some(unit) = text("unit").filter(|_| property.is_some()) {
+                } else if property.is_some()
+                    && let Some(unit) = text("unit")
+                {
                     self.learn_unit(topic, placed(json!(0)), unit);
                 }
             }

@@ -39,13 +39,13 @@ pub(crate) fn whole_part(text: &str) -> String {
 /// The channel of these parts. If it is too long, a digest replaces what is cut off, and the last part stays for patterns.
 pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channel {
     let name = parts.into_iter().map(whole_part).collect::<Vec<_>>().join("/");
-    let name = match name.rsplit_once('/').filter(|_| spelled(&name).len() > NAME_BYTES_MAX) {
-        Some((front, last)) => {
+    let name = match name.rsplit_once('/') {
+        Some((front, last)) if spelled(&name).len() > NAME_BYTES_MAX => {
             let last = short(last, PART_BYTES_MAX);
             format!("{}/{last}", short(front, NAME_BYTES_MAX - 1 - spelled(&last).len()))
         }
-        None if name.is_empty() => "_".to_owned(),
-        None => short(&name, NAME_BYTES_MAX),
+        _ if name.is_empty() => "_".to_owned(),
+        _ => short(&name, NAME_BYTES_MAX),
     };
     Channel::new(&name).expect("its length and its characters are those of a channel")
 }

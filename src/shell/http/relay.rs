@@ -43,7 +43,10 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
     let mut names = 0;
     while let Some(rest) = path.strip_prefix(PREFIX) {
         names += 1;
-        let (name, rest) = rest.split_at(rest.find('/').filter(|_| names <= NAMES_MAX).ok_or_else(wrong)?);
+        if names > NAMES_MAX {
+            return Err(wrong());
+        }
+        let (name, rest) = rest.split_at(rest.find('/').ok_or_else(wrong)?);
         let node = NodeId::new(name).map_err(|error| Failure::bad_request(error.to_string()))?;
         via = via.or_else(|| (node != *me).then(|| Via { node, path: rest.to_owned() }));
         path = rest;

@@ -446,7 +446,8 @@ fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
 
 fn publication(fused: &EstimateView, topic: String) -> Publication {
     let estimate = &fused.estimate;
-    let is_sure = estimate.status == Status::Ok;
+    let valid = (estimate.status == Status::Ok).then_some(estimate);
+    let interval = valid.and_then(|estimate| estimate.interval);
     let round = |value| rounded(value, estimate.sigma);
     let suspect_row = |sensor: &sensorctl_core::fusion::partial::Rejected| {
         format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
@@ -454,9 +455,9 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
     let not_believed: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
     let state = format!("{} {}", estimate.status.as_str(), not_believed.join(" "));
     let payload = json!({
-        "value": estimate.value.filter(|_| is_sure).map(round),
-        "sigma": estimate.sigma.filter(|_| is_sure).map(round),
-        "interval": estimate.interval.filter(|_| is_sure).map(|interval| [round(interval.lo), round(interval.hi)]),
+        "value": valid.and_then(|estimate| estimate.value).map(round),
+        "sigma": valid.and_then(|estimate| estimate.sigma).map(round),
+        "interval": interval.map(|interval| [round(interval.lo), round(interval.hi)]),
         "unit": estimate.subject.unit,
         "status": estimate.status.as_str(),
         "sensors": estimate.n,

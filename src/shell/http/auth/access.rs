@@ -160,9 +160,11 @@ impl Caller {
             }
             Err(_) if !roster.closed().api && self.forwarded.is_none() => {
                 let mut callers = self.access.callers.lock().unwrap_or_else(PoisonError::into_inner);
-                self.peer
-                    .filter(|_| !self.is_local() || needs < Role::Admin)
-                    .inspect(|peer| callers.note(*peer, self.at.mono));
+                if let Some(peer) = self.peer
+                    && (!self.is_local() || needs < Role::Admin)
+                {
+                    callers.note(peer, self.at.mono);
+                }
                 Ok(())
             }
             Err(refusal) => Err(self.answer(refusal).into()),

@@ -57,7 +57,8 @@ pub fn files_since(path: &Path, positions: &[FilePosition], is_other: bool) -> V
     let rotated = rotated(path);
     let mut files: Vec<(Found, Option<FilePosition>)> = Vec::new();
     for position in positions {
-        let known = current.iter().filter(|_| !is_other).chain(&rotated);
+        let candidate = if is_other { None } else { current.as_ref() };
+        let known = candidate.into_iter().chain(&rotated);
         let mut known =
             known.filter(|file| files.iter().all(|(taken, _)| taken.path != file.path) && file.is(position));
         // A copy has another inode.
