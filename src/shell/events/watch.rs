@@ -14,7 +14,7 @@ use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
 use crate::status::reasons::stale_after;
-use crate::status::regions::region_state;
+use crate::status::regions::RegionState;
 use crate::status::rooms::all;
 use sensorctl_core::fusion::estimate::{COPY, Contribution, OUTLIER, Status};
 use sensorctl_core::fusion::params::Rules;
@@ -110,8 +110,12 @@ fn new_leaders(view: &View, leaders: &mut BTreeMap<String, String>) -> Vec<Event
 }
 
 fn of_gateways(view: &View) -> Vec<Standing> {
-    let unreachable: BTreeSet<&RegionId> =
-        view.regions.iter().filter(|region| region_state(view, region) == "unreachable").map(|r| &r.id).collect();
+    let unreachable: BTreeSet<&RegionId> = view
+        .regions
+        .iter()
+        .filter(|region| RegionState::of(view, region) == RegionState::Unreachable)
+        .map(|r| &r.id)
+        .collect();
     let regions = unreachable.iter().map(|region| Standing {
         begins: event("bad", "region_lost", region, format!("{} cannot be reached", called(view, region))),
         ends: ("region_back", format!("{} is back", called(view, region))),

@@ -12,6 +12,7 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use crate::formats::names::composed;
+use crate::formats::parse_quality;
 use crate::formats::value::ParsedValue;
 use crate::formats::{Readings, arrival, value};
 use sensorctl_core::id::Channel;
@@ -161,12 +162,8 @@ impl PushReading {
 }
 
 fn quality(word: Option<&str>) -> Result<Quality, String> {
-    match word {
-        None | Some("good") => Ok(Quality::Good),
-        Some("uncertain") => Ok(Quality::Uncertain),
-        Some("bad") => Ok(Quality::Bad),
-        Some(other) => Err(format!("quality {other:?} is none of good, uncertain, bad")),
-    }
+    let Some(word) = word else { return Ok(Quality::Good) };
+    parse_quality(word).ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))
 }
 
 /// When a reading was taken: now, with a note, if its sensor's clock is far ahead or was never set. A clock that is a little

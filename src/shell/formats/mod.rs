@@ -38,7 +38,12 @@ pub mod value;
 pub(crate) mod weather;
 
 use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
+use sensorctl_core::reading::{Quality, Reading};
 
 /// Readings with their channels.
 pub type Readings = Vec<(Channel, Reading)>;
+
+/// The inverse of [`Quality::as_str`].
+pub(crate) fn parse_quality(word: &str) -> Option<Quality> {
+    [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter().find(|quality| quality.as_str() == word)
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 
 use crate::api::model::HistoryRow;
+use crate::formats::parse_quality;
 use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
@@ -31,9 +32,9 @@ impl Record {
     pub fn of(row: HistoryRow) -> Option<Self> {
         // A summary is of usable readings, except where an older gateway has made it. It has the mark of most of them.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
-        let quality = match row.quality.as_str() {
-            "bad" => Quality::Bad,
-            "uncertain" if is_marked || row.excluded.is_none() => Quality::Uncertain,
+        let quality = match parse_quality(&row.quality) {
+            Some(Quality::Bad) => Quality::Bad,
+            Some(Quality::Uncertain) if is_marked || row.excluded.is_none() => Quality::Uncertain,
             _ => Quality::Good,
         };
         let value = if matches!(row.summary.as_deref(), Some("increase" | "sum")) { row.last } else { row.value };

@@ -2,6 +2,7 @@
 
 use crate::formats::columns::position;
 use crate::formats::logger::cell::Content;
+use crate::formats::parse_quality;
 use crate::formats::table::Cells;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
@@ -51,8 +52,7 @@ impl Export {
         };
         let text = |cell: &str| Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty());
         let word = cells.text(self.quality);
-        let mut qualities = [Quality::Good, Quality::Uncertain, Quality::Bad].into_iter();
-        let quality = qualities.find(|quality| quality.as_str().eq_ignore_ascii_case(&word));
+        let quality = parse_quality(&word.to_ascii_lowercase());
         let quality = quality.ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))?;
         let value = number(self.value)?;
         let sigma = number(self.sigma)?;

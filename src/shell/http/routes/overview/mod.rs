@@ -35,7 +35,7 @@ use sensorctl_core::view::{Liveness, MemberView, RegionView, View};
 use crate::api::overview::{GatewayRow, Overview, RegionRow, RoomRow};
 use crate::http::remote;
 use crate::status;
-use crate::status::regions::{region_state, voters_alive};
+use crate::status::regions::{RegionState, region_state, voters_alive};
 use past::Window;
 use sensorctl_core::id::RegionId;
 
@@ -138,7 +138,7 @@ pub(super) async fn overview(
     if !query.here {
         add_other_regions(&api, &mut overview, &alarmed, span, at).await?;
     }
-    overview.regions.sort_by_key(|region| region.state == "ok");
+    overview.regions.sort_by_key(|region| region.state == RegionState::Ok.as_str());
     Ok(Json(overview))
 }
 
