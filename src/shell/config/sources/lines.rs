@@ -13,42 +13,23 @@ use crate::config::duration::Span;
 use crate::config::text;
 use sensorctl_core::id::Channel;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ExecSource {
-    /// Shown in status.
-    pub name: String,
-    /// Program and arguments; no shell.
-    pub command: Vec<String>,
-    /// The channel of a plain number; JSON lines name their own.
-    pub channel: String,
-    /// Which word of the output is the number, from 1; absent if it is the only one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub field: Option<NonZeroUsize>,
-    /// Unit of a plain number. One that is printed behind the number is converted to it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Time between starts.
-    pub interval: Span,
-    /// A command that takes longer is killed.
-    pub timeout: Span,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for ExecSource {
-    fn default() -> Self {
-        Self {
-            name: "exec".into(),
-            command: Vec::new(),
-            channel: "exec".into(),
-            field: None,
-            unit: None,
-            interval: Span::secs(10),
-            timeout: Span::secs(5),
-            sigma: None,
-        }
+source_settings! {
+    pub struct ExecSource(name = "exec") {
+        /// Program and arguments; no shell.
+        pub command: Vec<String> = Vec::new(),
+        /// The channel of a plain number; JSON lines name their own.
+        pub channel: String = "exec".into(),
+        /// Which word of the output is the number, from 1; absent if it is the only one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub field: Option<NonZeroUsize> = None,
+        /// Unit of a plain number. One that is printed behind the number is converted to it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub unit: Option<String> = None,
+        /// Time between starts.
+        pub interval: Span = Span::secs(10),
+        /// A command that takes longer is killed.
+        pub timeout: Span = Span::secs(5),
+        shared sigma,
     }
 }
 
@@ -80,22 +61,10 @@ impl Source for ExecSource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct StdinSource {
-    /// Shown in status.
-    pub name: String,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for StdinSource {
-    fn default() -> Self {
-        Self { name: "stdin".into(), unit: None, sigma: None }
+source_settings! {
+    pub struct StdinSource(name = "stdin") {
+        shared unit,
+        shared sigma,
     }
 }
 
@@ -111,35 +80,16 @@ impl Source for StdinSource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct FileSource {
-    /// Shown in status.
-    pub name: String,
-    /// The file.
-    pub path: String,
-    /// Begin at its start instead of its end, at the first start of the gateway.
-    pub from_start: bool,
-    /// The polling interval.
-    pub interval: Span,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for FileSource {
-    fn default() -> Self {
-        Self {
-            name: "file".into(),
-            path: String::new(),
-            from_start: false,
-            interval: Span::millis(200),
-            unit: None,
-            sigma: None,
-        }
+source_settings! {
+    pub struct FileSource(name = "file") {
+        /// The file.
+        pub path: String = String::new(),
+        /// Begin at its start instead of its end, at the first start of the gateway.
+        pub from_start: bool = false,
+        /// The polling interval.
+        pub interval: Span = Span::millis(200),
+        shared unit,
+        shared sigma,
     }
 }
 
@@ -173,41 +123,20 @@ impl Source for FileSource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ReplaySource {
-    /// Shown in status.
-    pub name: String,
-    /// CSV with a header `timestamp,node,sensor,value`, plain or gzip.
-    pub path: String,
-    /// Recorded seconds per second; 0 as fast as it is read.
-    pub speed: f64,
-    /// Which recorded nodes this one plays, and the prefix that their channels get; empty plays all as `<node>/`.
-    pub nodes: BTreeMap<String, String>,
-    /// Unit of each recorded sensor.
-    pub units: BTreeMap<String, String>,
-    /// Begin anew at the end.
-    pub repeat: bool,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for ReplaySource {
-    fn default() -> Self {
-        Self {
-            name: "replay".into(),
-            path: String::new(),
-            speed: 1.0,
-            nodes: BTreeMap::new(),
-            units: BTreeMap::new(),
-            repeat: false,
-            unit: None,
-            sigma: None,
-        }
+source_settings! {
+    pub struct ReplaySource(name = "replay") {
+        /// CSV with a header `timestamp,node,sensor,value`, plain or gzip.
+        pub path: String = String::new(),
+        /// Recorded seconds per second; 0 as fast as it is read.
+        pub speed: f64 = 1.0,
+        /// Which recorded nodes this one plays, and the prefix that their channels get; empty plays all as `<node>/`.
+        pub nodes: BTreeMap<String, String> = BTreeMap::new(),
+        /// Unit of each recorded sensor.
+        pub units: BTreeMap<String, String> = BTreeMap::new(),
+        /// Begin anew at the end.
+        pub repeat: bool = false,
+        shared unit,
+        shared sigma,
     }
 }
 

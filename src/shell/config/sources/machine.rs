@@ -9,24 +9,12 @@ use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ReadingDefaults, Setting, Source, channel, interval, not_negative};
 use crate::config::duration::Span;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct SystemSource {
-    /// Shown in status.
-    pub name: String,
-    /// Time between readings.
-    pub interval: Span,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for SystemSource {
-    fn default() -> Self {
-        Self { name: "system".into(), interval: Span::secs(1), unit: None, sigma: None }
+source_settings! {
+    pub struct SystemSource(name = "system") {
+        /// Time between readings.
+        pub interval: Span = Span::secs(1),
+        shared unit,
+        shared sigma,
     }
 }
 
@@ -38,69 +26,41 @@ impl Source for SystemSource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct SimulatedSource {
-    /// Shown in status.
-    pub name: String,
-    /// The channel it feeds.
-    pub channel: String,
-    /// Its unit.
-    pub unit: String,
-    /// Time between readings.
-    pub interval: Span,
-    /// Mean of the daily curve.
-    pub mean: f64,
-    /// Half of what the daily curve spans.
-    pub amplitude: f64,
-    /// Length of a day.
-    pub period: Span,
-    /// Standard deviation of each reading.
-    pub noise: f64,
-    /// Constant error.
-    pub bias: f64,
-    /// Error that grows, per hour.
-    pub drift: f64,
-    /// The error at which the drift ends; it goes on for ever if absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub drift_max: Option<f64>,
-    /// Probability that a reading is a spike.
-    pub spike_rate: f64,
-    /// Size of a spike.
-    pub spike: f64,
-    /// Probability that a reading is missing.
-    pub dropout_rate: f64,
-    /// Probability, per reading, that the sensor begins to stick at its value for a minute.
-    pub stuck_rate: f64,
-    /// Seed; the node's name and the channel if absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub seed: Option<u64>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for SimulatedSource {
-    fn default() -> Self {
-        Self {
-            name: "simulated".into(),
-            channel: "temp".into(),
-            unit: "°C".into(),
-            interval: Span::secs(1),
-            mean: 21.0,
-            amplitude: 2.0,
-            period: Span::secs(24 * 3600),
-            noise: 0.1,
-            bias: 0.0,
-            drift: 0.0,
-            drift_max: None,
-            spike_rate: 0.0,
-            spike: 10.0,
-            dropout_rate: 0.0,
-            stuck_rate: 0.0,
-            seed: None,
-            sigma: None,
-        }
+source_settings! {
+    pub struct SimulatedSource(name = "simulated") {
+        /// The channel it feeds.
+        pub channel: String = "temp".into(),
+        /// Its unit.
+        pub unit: String = "°C".into(),
+        /// Time between readings.
+        pub interval: Span = Span::secs(1),
+        /// Mean of the daily curve.
+        pub mean: f64 = 21.0,
+        /// Half of what the daily curve spans.
+        pub amplitude: f64 = 2.0,
+        /// Length of a day.
+        pub period: Span = Span::secs(24 * 3600),
+        /// Standard deviation of each reading.
+        pub noise: f64 = 0.1,
+        /// Constant error.
+        pub bias: f64 = 0.0,
+        /// Error that grows, per hour.
+        pub drift: f64 = 0.0,
+        /// The error at which the drift ends; it goes on for ever if absent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub drift_max: Option<f64> = None,
+        /// Probability that a reading is a spike.
+        pub spike_rate: f64 = 0.0,
+        /// Size of a spike.
+        pub spike: f64 = 10.0,
+        /// Probability that a reading is missing.
+        pub dropout_rate: f64 = 0.0,
+        /// Probability, per reading, that the sensor begins to stick at its value for a minute.
+        pub stuck_rate: f64 = 0.0,
+        /// Seed; the node's name and the channel if absent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub seed: Option<u64> = None,
+        shared sigma,
     }
 }
 
@@ -131,26 +91,14 @@ impl Source for SimulatedSource {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct HwmonSource {
-    /// Shown in status.
-    pub name: String,
-    /// Where sysfs is.
-    pub root: String,
-    /// Time between readings.
-    pub interval: Span,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-}
-
-impl Default for HwmonSource {
-    fn default() -> Self {
-        Self { name: "hwmon".into(), root: "/sys".into(), interval: Span::secs(1), unit: None, sigma: None }
+source_settings! {
+    pub struct HwmonSource(name = "hwmon") {
+        /// Where sysfs is.
+        pub root: String = "/sys".into(),
+        /// Time between readings.
+        pub interval: Span = Span::secs(1),
+        shared unit,
+        shared sigma,
     }
 }
 

@@ -10,60 +10,32 @@ use crate::config::Span;
 use crate::config::mqtt::{Broker, BrokerSettings};
 use crate::formats::topics::Pick;
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct MqttSource {
-    /// Shown in status.
-    pub name: String,
-    /// The broker; empty for that of `[mqtt]`.
-    pub server: String,
-    /// The user name for logging in.
-    pub user: String,
-    /// The file that holds the password.
-    pub password_file: String,
-    /// The authority that has signed the broker's certificate.
-    pub ca_file: String,
-    /// Topics to subscribe to; `+` and `#` are wildcards.
-    pub topics: Vec<String>,
-    /// The numbers that are taken; every one if there are none.
-    pub pick: Vec<Pick>,
-    /// The broker resolved from these settings.
-    #[serde(skip)]
-    pub broker: Option<Broker>,
-    /// Unit of readings that have none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unit: Option<String>,
-    /// Standard uncertainty of readings that state none, in their unit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub sigma: Option<f64>,
-    /// Files with device profiles, which go before the built-in ones.
-    #[serde(skip_serializing_if = "ProfileFiles::is_empty")]
-    pub profiles: ProfileFiles,
-    /// The longest time between two reports of its devices; as their profiles say if absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub interval: Option<Span>,
-    /// The broker's identity across gateways; its address if empty.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub broker_name: String,
-}
-
-impl Default for MqttSource {
-    fn default() -> Self {
-        Self {
-            name: "mqtt".into(),
-            server: String::new(),
-            user: String::new(),
-            password_file: String::new(),
-            ca_file: String::new(),
-            topics: Vec::new(),
-            pick: Vec::new(),
-            broker: None,
-            unit: None,
-            sigma: None,
-            interval: None,
-            broker_name: String::new(),
-            profiles: ProfileFiles::default(),
-        }
+source_settings! {
+    pub struct MqttSource(name = "mqtt") {
+        /// The broker; empty for that of `[mqtt]`.
+        pub server: String = String::new(),
+        /// The user name for logging in.
+        pub user: String = String::new(),
+        /// The file that holds the password.
+        pub password_file: String = String::new(),
+        /// The authority that has signed the broker's certificate.
+        pub ca_file: String = String::new(),
+        /// Topics to subscribe to; `+` and `#` are wildcards.
+        pub topics: Vec<String> = Vec::new(),
+        /// The numbers that are taken; every one if there are none.
+        pub pick: Vec<Pick> = Vec::new(),
+        /// The broker resolved from these settings.
+        #[serde(skip)]
+        pub broker: Option<Broker> = None,
+        shared unit,
+        shared sigma,
+        shared profiles,
+        /// The longest time between two reports of its devices; as their profiles say if absent.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub interval: Option<Span> = None,
+        /// The broker's identity across gateways; its address if empty.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        pub broker_name: String = String::new(),
     }
 }
 
