@@ -14,11 +14,24 @@ const EXCERPT_MAX: usize = 200;
 /// How long to wait for standard error after the program has exited.
 const STDERR_WAIT: Duration = Duration::from_secs(3);
 
+/// Why a receiver's command failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommandError {
+    #[error("{program} cannot be started: {error}")]
+    Spawn { program: String, error: std::io::Error },
+    #[error(transparent)]
+    Wait(#[from] std::io::Error),
+    #[error("{program} took longer than {limit_s} s; raise `timeout` of the [[send]] if it needs more")]
+    Timeout { program: String, limit_s: u64 },
+    #[error("{program} ended with {status}{}{stderr}", if .stderr.is_empty() { "" } else { ": " })]
+    Failed { program: String, status: std::process::ExitStatus, stderr: String },
+}
+
 /// Writes the message to a program's standard input, and waits for it to exit successfully.
-pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Duration) -> Result<(), String> {
+pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Duration) -> Result<(), CommandError> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command.spawn().map_err(|error| format!("{program} cannot be started: {error}"))?;
+    let mut child = command.spawn().map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?;
     let stdin = child.stdin.take();
     let stderr = child.stderr.take();
     let ended = async {
@@ -40,16 +53,13 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
         }
     });
     match timeout(limit, ended).await {
-        Err(_) => Err(format!(
-            "{program} took longer than {} s; raise `timeout` of the [[send]] if it needs more",
-            limit.as_secs()
-        )),
-        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(CommandError::Timeout { program: program.to_owned(), limit_s: limit.as_secs() }),
+        Ok(Err(error)) => Err(error.into()),
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => {
             let _ = timeout(STDERR_WAIT, async { while said.changed().await.is_ok() {} }).await;
             let said = one_line(String::from_utf8_lossy(&said.borrow()).trim());
-            Err(format!("{program} ended with {status}{}{said}", if said.is_empty() { "" } else { ": " }))
+            Err(CommandError::Failed { program: program.to_owned(), status, stderr: said })
         }
     }
 }

@@ -157,7 +157,8 @@ impl Receiver {
             (Some(Service::Email), _) => Ok(self.mailer.send(send, messages).await?),
             (_, Some((program, args))) => {
                 Ok(command::run(program, args, &services::fields(send, messages).to_string(), send.attempt_timeout())
-                    .await?)
+                    .await
+                    .map_err(|error| error.to_string())?)
             }
             _ if send.heartbeat.is_some() => self.client.get(send).await,
             _ => self.client.post(send, messages).await,

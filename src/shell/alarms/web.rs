@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use crate::alarms::message::{Message, one_line};
 use crate::alarms::{Refusal, services};
 use crate::config::SendConfig;
-use crate::config::receivers::{Service, is_web_address, read_secret};
+use crate::config::receivers::{SecretError, Service, is_web_address, read_secret};
 use crate::connect::http;
 use crate::connect::web::retry_after;
 use crate::formats::body_template;
@@ -44,7 +44,8 @@ impl WebClient {
     }
 
     async fn request(&self, send: &SendConfig, messages: Option<&[&Message]>) -> Result<(), Refusal> {
-        let token = Some(&send.token_file).filter(|file| !file.is_empty()).map(|file| read_secret(file)).transpose()?;
+        let token = Some(&send.token_file).filter(|file| !file.is_empty()).map(|file| read_secret(file));
+        let token = token.transpose().map_err(RequestError::Secret)?;
         let url = address(send, token.as_deref())?;
         let mut secrets: Vec<String> =
             url.as_str().split(['/', '?', '&', '=', '@', ':']).skip(4).map(str::to_owned).collect();
@@ -55,7 +56,7 @@ impl WebClient {
                 body.headers.into_iter().fold(request.body(body.text), |all, (name, value)| all.header(name, value));
         }
         if !send.user.is_empty() {
-            let password = read_secret(&send.password_file)?;
+            let password = read_secret(&send.password_file).map_err(RequestError::Secret)?;
             request = request.basic_auth(&send.user, Some(&password));
             secrets.push(password);
         }
@@ -70,7 +71,7 @@ impl WebClient {
         if answer.status().is_success() { Ok(()) } else { Err(refusal(answer, secrets).await) }
     }
 
-    async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, String> {
+    async fn client(&self, send: &SendConfig, url: &Url) -> Result<Client, RequestError> {
         let mut current = self.0.lock().await;
         let is_secure = url.scheme() == "https";
         if let Some((_, client)) = current.as_ref().filter(|(was_secure, _)| *was_secure == is_secure) {
@@ -81,7 +82,26 @@ impl WebClient {
     }
 }
 
-fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
+/// Why a request cannot be built from the settings.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("{file} holds no address; write https://HOST/PATH into it")]
+    InvalidUrl { file: String },
+    #[error("the value of the header {name} is not one line of text")]
+    InvalidHeader { name: String },
+    #[error(transparent)]
+    Client(#[from] http::ClientError),
+}
+
+impl From<RequestError> for Refusal {
+    fn from(error: RequestError) -> Self {
+        error.to_string().into()
+    }
+}
+
+fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, RequestError> {
     let given = if send.webhook_file.is_empty() { send.webhook.clone() } else { read_secret(&send.webhook_file)? };
     let text = match send.kind {
         Some(Service::Telegram) => {
@@ -92,8 +112,7 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
         _ => given,
     };
     let url = if is_web_address(&text) { text.parse::<Url>().ok() } else { None };
-    let mut url =
-        url.ok_or_else(|| format!("{} holds no address; write https://HOST/PATH into it", send.webhook_file))?;
+    let mut url = url.ok_or_else(|| RequestError::InvalidUrl { file: send.webhook_file.clone() })?;
     match send.kind {
         Some(Service::PagerDuty) if url.path() == "/" => url.set_path("/v2/enqueue"),
         Some(Service::Alertmanager) if !url.path().ends_with("/alerts") => {
@@ -109,12 +128,12 @@ fn address(send: &SendConfig, token: Option<&str>) -> Result<Url, String> {
 }
 
 /// The headers of the settings. They replace those that a service gets by default.
-fn headers(send: &SendConfig) -> Result<HeaderMap, String> {
+fn headers(send: &SendConfig) -> Result<HeaderMap, RequestError> {
     let given = send.headers.iter().map(|(name, value)| (name, Ok(value.clone())));
     let of_files = send.header_files.iter().map(|(name, file)| (name, read_secret(file)));
-    let header = |(name, value): (&String, Result<String, String>)| {
+    let header = |(name, value): (&String, Result<String, SecretError>)| {
         let both = name.parse::<HeaderName>().ok().zip(value?.parse::<HeaderValue>().ok());
-        both.ok_or_else(|| format!("the value of the header {name} is not one line of text"))
+        both.ok_or_else(|| RequestError::InvalidHeader { name: name.to_owned() })
     };
     given.chain(of_files).map(header).collect()
 }

@@ -48,7 +48,16 @@ impl fmt::Display for SignedSpan {
     }
 }
 
-fn parse(text: &str) -> Result<SignedDuration, String> {
+/// Why a text is not a duration.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum DurationError {
+    #[error("{text:?} has no fixed length; write days, for instance \"30d\"")]
+    VariableLength { text: String },
+    #[error("{text:?} is not a duration; write for instance \"500ms\", \"2s\", \"24h\" or \"7d\"")]
+    Malformed { text: String },
+}
+
+fn parse(text: &str) -> Result<SignedDuration, DurationError> {
     let plain = text.trim();
     if let Ok(duration) = plain.parse() {
         return Ok(duration);
@@ -58,10 +67,8 @@ fn parse(text: &str) -> Result<SignedDuration, String> {
     match plain.parse::<jiff::Span>() {
         Ok(span) => span
             .to_duration(SpanRelativeTo::days_are_24_hours())
-            .map_err(|_| format!("{text:?} has no fixed length; write days, for instance \"30d\"")),
-        Err(_) => part_of_days(&plain).ok_or_else(|| {
-            format!("{text:?} is not a duration; write for instance \"500ms\", \"2s\", \"24h\" or \"7d\"")
-        }),
+            .map_err(|_| DurationError::VariableLength { text: text.to_owned() }),
+        Err(_) => part_of_days(&plain).ok_or_else(|| DurationError::Malformed { text: text.to_owned() }),
     }
 }
 
@@ -82,7 +89,7 @@ impl FromStr for Span {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let positive = |span: SignedDuration| Duration::try_from(span).map_err(|_| format!("{text:?} is negative"));
-        parse(text).and_then(positive).map(Self)
+        parse(text).map_err(|error| error.to_string()).and_then(positive).map(Self)
     }
 }
 
@@ -152,7 +159,7 @@ mod tests {
         ] {
             assert_eq!(hours(text), Ok(expected), "{text}");
         }
-        assert!(parse("1 month").unwrap_err().contains("write days"));
+        assert!(parse("1 month").unwrap_err().to_string().contains("write days"));
         for text in ["", "10", "soon", "5 M", "d", "1 day 1", "nan d", "inf d", "1e300 d"] {
             assert!(parse(text).is_err(), "{text}: {:?}", parse(text));
         }

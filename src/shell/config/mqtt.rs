@@ -138,32 +138,41 @@ impl BrokerSettings<'_> {
         };
         let password_file = file("password_file", password_file);
         let ca_file = file("ca_file", ca_file);
-        let (host, port, tls) = self::server(server).map_err(|why| add("server", why)).ok()?;
+        let (host, port, tls) = self::server(server).map_err(|error| add("server", error.to_string())).ok()?;
         match &ca_file {
             Some(_) if !tls => add("ca_file", "needs TLS; write server = \"mqtts://…\"".to_owned()),
-            Some(file) => ca_file::read(file).map_or_else(|why| add("ca_file", why), drop),
+            Some(file) => ca_file::read(file).map_or_else(|error| add("ca_file", error.to_string()), drop),
             None => {}
         }
         Some(Broker { host, port, tls, user: (!user.is_empty()).then(|| user.to_owned()), password_file, ca_file })
     }
 }
 
+/// Why a broker's address is invalid. The message follows the name of the setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum AddressError {
+    #[error("begins with {other:?}; write mqtt:// or, for TLS, mqtts://")]
+    UnknownScheme { other: String },
+    #[error("holds a user or a password; write them into mqtt.user and a file that mqtt.password_file names")]
+    HasCredentials,
+    #[error("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1\"")]
+    Malformed { text: String },
+}
+
 /// Reads `[mqtt://|mqtts://]HOST[:PORT]`.
-fn server(text: &str) -> Result<(String, u16, bool), String> {
+fn server(text: &str) -> Result<(String, u16, bool), AddressError> {
     let (tls, rest) = match text.split_once("://") {
         Some(("mqtts" | "ssl", rest)) => (true, rest),
         Some(("mqtt" | "tcp", rest)) => (false, rest),
-        Some((other, _)) => return Err(format!("begins with {other:?}; write mqtt:// or, for TLS, mqtts://")),
+        Some((other, _)) => return Err(AddressError::UnknownScheme { other: other.to_owned() }),
         None => (false, text),
     };
     let rest = rest.trim_end_matches('/');
     if rest.contains('@') {
         // Do not quote the text: it may contain a password.
-        return Err(
-            "holds a user or a password; write them into mqtt.user and a file that mqtt.password_file names".into()
-        );
+        return Err(AddressError::HasCredentials);
     }
-    let wrong = || format!("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1\"");
+    let wrong = || AddressError::Malformed { text: text.to_owned() };
     let default_port = PORTS[usize::from(tls)];
     let (host, port) = match rest.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, default_port),
@@ -224,7 +233,7 @@ mod tests {
         for text in ["http://broker", "broker:", "broker:0", "broker:70000", "mqtt://", "a b"] {
             assert!(read(text).is_err(), "{text}");
         }
-        let refused = read("mqtt://me:secret@broker").unwrap_err();
+        let refused = read("mqtt://me:secret@broker").unwrap_err().to_string();
         assert!(refused.contains("password_file") && !refused.contains("secret"), "{refused}");
     }
 

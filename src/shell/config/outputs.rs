@@ -158,8 +158,8 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             add("proxy", "is for HTTP, which NATS does not use; remove it".to_owned());
         }
         files::check(output, raw.history.keep, &mut add);
-        if let Some(Err(why)) =
-            (output.kind != OutputKind::Parquet).then(|| output.urls().try_for_each(|url| address(output.kind, url)))
+        if let Some(Err(why)) = (output.kind != OutputKind::Parquet)
+            .then(|| output.urls().try_for_each(|url| address(output.kind, url)).map_err(|error| error.to_string()))
         {
             add("url", why);
         } else if !seen.insert(output.url.clone()) {
@@ -206,7 +206,9 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             match paths::of_source(file, folder) {
                 Ok(path) if !path.is_file() => add(key, format!("names {}, and there is no such file", path.display())),
                 Ok(path) => {
-                    if let Some(Err(why)) = (key == "ca_file").then(|| ca_file::read(&path)) {
+                    if let Some(Err(why)) =
+                        (key == "ca_file").then(|| ca_file::read(&path).map_err(|error| error.to_string()))
+                    {
                         add(key, why);
                     }
                     *file = path.display().to_string();
@@ -229,16 +231,26 @@ pub(super) fn settle(output: &mut Value, folder: &Path) {
     }
 }
 
+/// Why an output's address is invalid. The message follows the name of the setting.
+#[derive(Debug, thiserror::Error)]
+enum AddressError {
+    #[error("is no address; write {plain}://HOST:PORT or {secure}://HOST:PORT")]
+    Malformed { plain: &'static str, secure: &'static str },
+    #[error(
+        "holds a user, a password or a token; write those into user and into files that password_file or \
+         token_file name"
+    )]
+    HasCredentials,
+}
+
 /// Validates a target's URL. Errors do not quote it, since it may contain a password.
-fn address(kind: OutputKind, text: &str) -> Result<(), String> {
+fn address(kind: OutputKind, text: &str) -> Result<(), AddressError> {
     let schemes @ [plain, secure] = kind.schemes();
     let url = text.parse::<Url>().ok().filter(|url| schemes.contains(&url.scheme()) && url.has_host());
-    let url = url.ok_or_else(|| format!("is no address; write {plain}://HOST:PORT or {secure}://HOST:PORT"))?;
+    let url = url.ok_or_else(|| AddressError::Malformed { plain, secure })?;
     let is_secret = |key: &str| SECRETS.contains(&key.to_ascii_lowercase().as_str());
     if !url.username().is_empty() || url.password().is_some() || url.query_pairs().any(|(key, _)| is_secret(&key)) {
-        return Err("holds a user, a password or a token; write those into user and into files that password_file or \
-                    token_file name"
-            .to_owned());
+        return Err(AddressError::HasCredentials);
     }
     Ok(())
 }

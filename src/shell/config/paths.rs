@@ -10,26 +10,37 @@ use std::path::{Path, PathBuf};
 /// If it names somebody else's home, or a variable that is not set.
 pub fn expand(text: &str) -> Result<PathBuf, String> {
     expand_with(text, dirs::home_dir(), |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+        .map_err(|error| error.to_string())
+}
+
+/// Why a path cannot be expanded. The message follows the name of the setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum ExpandError {
+    #[error("is {text:?}, but no home directory is known; write the whole path")]
+    NoHome { text: String },
+    #[error("is {text:?}; only a shell knows {first}: write the whole path")]
+    OtherUser { text: String, first: String },
+    #[error("is {text:?}, but ${name} is not set; write the whole path")]
+    UnsetVariable { text: String, name: String },
 }
 
 fn expand_with(
     text: &str,
     home: Option<PathBuf>,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<PathBuf, String> {
+) -> Result<PathBuf, ExpandError> {
     let (first, rest) = text.split_once('/').unwrap_or((text, ""));
     let text = match first.strip_prefix('~') {
         Some("") => {
-            let home =
-                home.ok_or_else(|| format!("is {text:?}, but no home directory is known; write the whole path"))?;
+            let home = home.ok_or_else(|| ExpandError::NoHome { text: text.to_owned() })?;
             return Ok(if rest.is_empty() { home } else { home.join(rest.trim_start_matches('/')) });
         }
-        Some(_) => return Err(format!("is {text:?}; only a shell knows {first}: write the whole path")),
+        Some(_) => return Err(ExpandError::OtherUser { text: text.to_owned(), first: first.to_owned() }),
         None => text,
     };
     let parts = text.split('/').map(|part| match name_of_variable(part) {
         Some(name) => {
-            variable(name).ok_or_else(|| format!("is {text:?}, but ${name} is not set; write the whole path"))
+            variable(name).ok_or_else(|| ExpandError::UnsetVariable { text: text.to_owned(), name: name.to_owned() })
         }
         None => Ok(part.to_owned()),
     });
@@ -103,7 +114,7 @@ mod tests {
             assert_eq!(read(text).as_deref(), Ok(path), "{text}");
         }
         for text in ["~bob/data", "$DATA/x", "/home/$USER/x"] {
-            let said = read(text).unwrap_err();
+            let said = read(text).unwrap_err().to_string();
             assert!(said.contains("write the whole path"), "{said}");
         }
     }

@@ -336,20 +336,38 @@ fn find_files(send: &mut SendConfig, folder: &Path, add: &mut impl FnMut(&str, &
     let of_headers = send.header_files.values_mut().map(|file| ("header_files", file));
     for (key, file) in single.into_iter().chain(of_headers).filter(|(_, file)| !file.is_empty()) {
         let found = if key == "ca_file" { paths::of_source(file, folder) } else { paths::resolve(file, folder) };
-        match found.and_then(|path| if key == "ca_file" { ca_file::read(&path).map(|_| path) } else { Ok(path) }) {
+        match found.and_then(|path| {
+            if key == "ca_file" {
+                ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path)
+            } else {
+                Ok(path)
+            }
+        }) {
             Ok(path) => *file = path.display().to_string(),
             Err(why) => add(key, &why),
         }
     }
 }
 
+/// Why a file yields no secret.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error("{file} cannot be read: {error}")]
+    Unreadable { file: String, error: std::io::Error },
+    #[error("{file} is empty")]
+    Empty { file: String },
+}
+
 /// Reads a file that holds one secret.
 ///
 /// # Errors
 /// If it cannot be read, or is empty.
-pub(crate) fn read_secret(file: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"))?;
-    Some(text.trim().to_owned()).filter(|text| !text.is_empty()).ok_or_else(|| format!("{file} is empty"))
+pub(crate) fn read_secret(file: &str) -> Result<String, SecretError> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| SecretError::Unreadable { file: file.to_owned(), error })?;
+    Some(text.trim().to_owned())
+        .filter(|text| !text.is_empty())
+        .ok_or_else(|| SecretError::Empty { file: file.to_owned() })
 }
 
 /// Warns of missing programs and files of validated receivers. The gateway still starts.

@@ -33,6 +33,27 @@ enum Scheme {
     Digest(DigestClient),
 }
 
+/// Why a page cannot be fetched.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error(transparent)]
+    Client(#[from] http::ClientError),
+    #[error("the address is none")]
+    InvalidUrl,
+    #[error("{file} cannot be read: {error}")]
+    UnreadableSecret { file: String, error: std::io::Error },
+    #[error("{who} does not answer: {}{hint}", chain(.error))]
+    Unreachable { who: &'static str, error: reqwest::Error, hint: &'static str },
+    #[error("{who} asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic")]
+    UnsupportedDigest { who: &'static str },
+    #[error("{0}")]
+    Digest(String),
+    #[error("{who} answers {status}{advice}")]
+    Status { who: &'static str, status: StatusCode, advice: String },
+    #[error("{who} sends more than {} MiB", PAGE_BYTES_MAX >> 20)]
+    TooLarge { who: &'static str },
+}
+
 impl<'a> Page<'a> {
     pub fn new(settings: WebSettings<'a>, who: &'static str, accept: &'static str, timeout: Duration) -> Self {
         Self { settings, who, accept, timeout, client: None, scheme: None }
@@ -40,30 +61,30 @@ impl<'a> Page<'a> {
 
     /// # Errors
     /// Why there is no page. The address is not repeated, since it may hold a key.
-    pub async fn fetch(&mut self) -> Result<Vec<u8>, String> {
+    pub async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
         // Made anew after a failure: another authority may have signed the server's certificate by then.
         let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;
         let mut answer = self.ask(&client).await?;
         if is_refusal(answer.status()) && !self.settings.user.is_empty() {
-            self.scheme = Some(scheme(&answer).map_err(|why| format!("{} {why}", self.who))?);
+            self.scheme = Some(scheme(&answer).ok_or(FetchError::UnsupportedDigest { who: self.who })?);
             answer = self.ask(&client).await?;
         }
         if !answer.status().is_success() {
-            return Err(format!("{} answers {}{}", self.who, answer.status(), self.advice(&answer)));
+            return Err(FetchError::Status { who: self.who, status: answer.status(), advice: self.advice(&answer) });
         }
         let mut page = Vec::new();
         while let Some(part) = answer.chunk().await.map_err(|error| self.failed(error))? {
             page.extend(part);
             if page.len() > PAGE_BYTES_MAX {
-                return Err(format!("{} sends more than {} MiB", self.who, PAGE_BYTES_MAX >> 20));
+                return Err(FetchError::TooLarge { who: self.who });
             }
         }
         self.client = Some(client);
         Ok(page)
     }
 
-    async fn ask(&mut self, client: &Client) -> Result<Response, String> {
+    async fn ask(&mut self, client: &Client) -> Result<Response, FetchError> {
         let mut answer = self.request(client)?.send().await;
         // A server may close a kept connection just as it is used again: RFC 9112, section 9.3.1.
         if answer.as_ref().is_err_and(|error| !error.is_connect() && !error.is_timeout()) {
@@ -72,9 +93,9 @@ impl<'a> Page<'a> {
         answer.map_err(|error| self.failed(error))
     }
 
-    fn request(&mut self, client: &Client) -> Result<RequestBuilder, String> {
+    fn request(&mut self, client: &Client) -> Result<RequestBuilder, FetchError> {
         let WebSettings { url, user, password_file, token_file, .. } = self.settings;
-        let url: Url = url.parse().map_err(|_| "the address is none".to_owned())?;
+        let url: Url = url.parse().map_err(|_| FetchError::InvalidUrl)?;
         let request = client.get(url.clone()).header(ACCEPT, self.accept);
         let request = match &mut self.scheme {
             None if token_file.is_empty() => request,
@@ -85,20 +106,20 @@ impl<'a> Page<'a> {
                 let password = secret(password_file)?;
                 let params =
                     PasswordParams { username: user, password: &password, uri: &uri, method: "GET", body: None };
-                request.header(AUTHORIZATION, digest.respond(&params)?)
+                request.header(AUTHORIZATION, digest.respond(&params).map_err(FetchError::Digest)?)
             }
         };
         Ok(request)
     }
 
-    fn failed(&self, error: reqwest::Error) -> String {
+    fn failed(&self, error: reqwest::Error) -> FetchError {
         let hint = match cause(&error) {
             Some(rustls::Error::InvalidCertificate(_)) => {
                 "; put its certificate, or the authority that has signed it, into ca_file"
             }
             _ => "",
         };
-        format!("{} does not answer: {}{hint}", self.who, chain(&error.without_url()))
+        FetchError::Unreachable { who: self.who, error: error.without_url(), hint }
     }
 
     fn advice(&self, answer: &Response) -> String {
@@ -125,24 +146,23 @@ fn is_refusal(status: StatusCode) -> bool {
 }
 
 /// Read for each request, so that the file can be replaced.
-fn secret(file: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"))?;
+fn secret(file: &str) -> Result<String, FetchError> {
+    let text =
+        std::fs::read_to_string(file).map_err(|error| FetchError::UnreadableSecret { file: file.to_owned(), error })?;
     Ok(text.trim_start_matches('\u{FEFF}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// The scheme that a refusal asks for.
-fn scheme(refusal: &Response) -> Result<Scheme, String> {
-    let mut scheme = Ok(Scheme::Basic);
+/// The scheme that a refusal asks for; `None` if it is an unsupported kind of Digest.
+fn scheme(refusal: &Response) -> Option<Scheme> {
+    let mut scheme = Some(Scheme::Basic);
     for header in refusal.headers().get_all(WWW_AUTHENTICATE) {
         let text = String::from_utf8_lossy(header.as_bytes());
         let mut challenges = ChallengeParser::new(&text).map_while(Result::ok);
         if let Some(digest) = challenges.find_map(|challenge| DigestClient::try_from(&challenge).ok()) {
-            return Ok(Scheme::Digest(digest));
+            return Some(Scheme::Digest(digest));
         }
         if text.split(',').any(|part| part.trim_start().to_ascii_lowercase().starts_with("digest ")) {
-            scheme = Err(
-                "asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic".to_owned()
-            );
+            scheme = None;
         }
     }
     scheme
@@ -171,7 +191,7 @@ mod tests {
         });
         let mut page =
             Page::new(WebSettings { url: &url, ..WebSettings::default() }, "it", "*/*", Duration::from_secs(30));
-        assert_eq!(page.fetch().await, Ok(b"1".to_vec()));
+        assert_eq!(page.fetch().await.unwrap(), b"1");
     }
 
     /// Asks for the login that its path names, and repeats the one that it gets.
@@ -208,7 +228,8 @@ mod tests {
             let url = format!("{base}/{path}?key=secret");
             let mut page = Page::new(WebSettings { url: &url, ..login }, "it", "*/*", Duration::from_secs(30));
             let _ = page.fetch().await;
-            let said = page.fetch().await.map_or_else(|why| why, |page| String::from_utf8(page).unwrap());
+            let said =
+                page.fetch().await.map_or_else(|error| error.to_string(), |page| String::from_utf8(page).unwrap());
             assert!(said.contains(part) && (said.starts_with("Digest") || !said.contains("secret")), "{path}: {said}");
         }
     }

@@ -14,18 +14,29 @@ use crate::tls::{ca_file, pinned};
 /// The scheme of URLs that use TLS.
 const SECURE: &str = "https:";
 
+/// Why an HTTP client cannot be built.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    #[error(transparent)]
+    Trust(#[from] ca_file::TrustError),
+    #[error("the proxy is no address: {error}")]
+    InvalidProxy { error: <Url as std::str::FromStr>::Err },
+    #[error("{}", chain(.0))]
+    Build(reqwest::Error),
+}
+
 /// A client for the server at `url`. It trusts the authorities in `ca_file`, or those of this machine if that is empty.
 ///
 /// It follows no redirect and uses no proxy: readings and passwords go where the configuration says, and nowhere else.
 ///
 /// # Errors
 /// What is wrong with the authorities.
-pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
+pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     client_through("", url, ca_file, timeout)
 }
 
 /// Like [`client`], through an HTTP proxy unless that is empty. Requests to this machine or its link never go there.
-pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
+pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     let tls = if url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
         ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?
     } else {
@@ -36,7 +47,7 @@ pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Dur
 }
 
 /// Like [`client`], for a device. `ca_file` may hold its own certificate.
-pub(crate) fn device_client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, String> {
+pub(crate) fn device_client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     if ca_file.is_empty() {
         client(url, "", timeout)
     } else {
@@ -44,14 +55,14 @@ pub(crate) fn device_client(url: &str, ca_file: &str, timeout: Duration) -> Resu
     }
 }
 
-fn build(tls: rustls::ClientConfig, proxy: &str, timeout: Duration) -> Result<Client, String> {
+fn build(tls: rustls::ClientConfig, proxy: &str, timeout: Duration) -> Result<Client, ClientError> {
     let client = Client::builder().timeout(timeout).redirect(Policy::none()).no_proxy().tls_backend_preconfigured(tls);
     let mut client = client.user_agent(concat!("sensorctl/", env!("CARGO_PKG_VERSION")));
     if !proxy.is_empty() {
-        let proxy: Url = proxy.parse().map_err(|error| format!("the proxy is no address: {error}"))?;
+        let proxy: Url = proxy.parse().map_err(|error| ClientError::InvalidProxy { error })?;
         client = client.proxy(Proxy::custom(move |target| (!is_local(target)).then(|| proxy.clone())));
     }
-    client.build().map_err(|error| chain(&error))
+    client.build().map_err(ClientError::Build)
 }
 
 /// Whether an address would lead elsewhere from a proxy.

@@ -189,7 +189,9 @@ impl Server {
             let is_old = old.is_some();
             let mut link = match old.take() {
                 Some(link) => link,
-                None => Link::open(endpoint, timing).await.map_err(ReadError::Unreachable)?,
+                None => {
+                    Link::open(endpoint, timing).await.map_err(|error| ReadError::Unreachable(error.to_string()))?
+                }
             };
             if let Some(used) = line.used {
                 sleep_until(used + timing.pause.max(endpoint.gap())).await;
@@ -297,6 +299,19 @@ enum LinkError {
     Strange(String),
 }
 
+/// Why a connection or a serial port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("no answer in {} s", CONNECT_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("{error}; add this user to the group of the port, usually dialout")]
+    AccessDenied { error: Errno },
+    #[error("it cannot be used as a serial port: {error}")]
+    NotSerial { error: tokio_serial::Error },
+}
+
 struct Link {
     endpoint: Endpoint,
     context: Context,
@@ -307,16 +322,16 @@ struct Link {
 }
 
 impl Link {
-    async fn open(endpoint: &Endpoint, timing: Timing) -> Result<Self, String> {
+    async fn open(endpoint: &Endpoint, timing: Timing) -> Result<Self, OpenError> {
         let received = Arc::new(Mutex::default());
         let (context, input) = match endpoint {
             Endpoint::Network { host, port, framing } => {
                 let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), *port))).await;
-                let stream = stream.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))?;
-                let stream = stream.map_err(|error| error.to_string())?;
+                let stream = stream.map_err(|_| OpenError::Timeout)?;
+                let stream = stream?;
                 // Without it a request waits for the last one to be acknowledged.
                 let _ = stream.set_nodelay(true);
-                let input = stream.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
+                let input = stream.as_fd().try_clone_to_owned()?;
                 (
                     if *framing == Framing::Rtu {
                         rtu::attach(RtuLine::new(stream, received.clone()))
@@ -384,7 +399,7 @@ impl Link {
 }
 
 /// Opens a serial port for this process alone, and a second descriptor of it.
-fn serial_port(path: &str, baud: u32, parity: Parity, stop_bits: u8) -> Result<(SerialStream, OwnedFd), String> {
+fn serial_port(path: &str, baud: u32, parity: Parity, stop_bits: u8) -> Result<(SerialStream, OwnedFd), OpenError> {
     let parity = match parity {
         Parity::None => tokio_serial::Parity::None,
         Parity::Even => tokio_serial::Parity::Even,
@@ -393,10 +408,10 @@ fn serial_port(path: &str, baud: u32, parity: Parity, stop_bits: u8) -> Result<(
     // Do this first, because the port is then opened exclusively.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let input = rustix::fs::open(path, flags, Mode::empty()).map_err(|error| match error {
-        Errno::ACCESS => format!("{error}; add this user to the group of the port, usually dialout"),
-        _ => error.to_string(),
+        Errno::ACCESS => OpenError::AccessDenied { error },
+        _ => OpenError::Io(error.into()),
     })?;
     let stop_bits = if stop_bits == 2 { StopBits::Two } else { StopBits::One };
     let port = SerialStream::open(&tokio_serial::new(path, baud).parity(parity).stop_bits(stop_bits));
-    Ok((port.map_err(|error| format!("it cannot be used as a serial port: {error}"))?, input))
+    Ok((port.map_err(|error| OpenError::NotSerial { error })?, input))
 }

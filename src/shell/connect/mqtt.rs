@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::config::mqtt::Broker;
 use crate::text::chain;
-use crate::tls::ca_file::{client_config, explain};
+use crate::tls::ca_file::{TrustError, client_config, explain};
 use sensorctl_runtime::task;
 
 pub(crate) use subscriber::{Incoming, Receipt, Subscriber};
@@ -60,11 +60,11 @@ impl Link {
     /// # Errors
     /// Why there is no connection.
     pub async fn open(broker: &Broker, id: &str, will: Option<Will<'_>>, inbox: usize) -> Result<Self, String> {
-        let mut options = options(broker, id)?;
+        let mut options = options(broker, id).map_err(|error| error.to_string())?;
         if let Some((topic, payload)) = will {
             options.set_last_will(LastWill::new(topic, payload, QoS::AtLeastOnce, true));
         }
-        let (client, events, _) = connect(options).await?;
+        let (client, events, _) = connect(options).await.map_err(|error| error.to_string())?;
         let (hear, received) = mpsc::channel(inbox);
         let task = task::spawn(pass_on(events, hear));
         Ok(Self { client, incoming: received, task })
@@ -115,8 +115,21 @@ impl From<ClientError> for Ended {
     }
 }
 
+/// Why there is no connection to a broker.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error("the password in {file} cannot be read: {error}")]
+    UnreadablePassword { file: std::path::PathBuf, error: std::io::Error },
+    #[error("no answer in {} s", CONNECT_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("{}", explain(.0.as_ref()))]
+    Connection(Box<rumqttc::ConnectionError>),
+}
+
 /// The options of a connection with a clean session.
-fn options(broker: &Broker, id: &str) -> Result<MqttOptions, String> {
+fn options(broker: &Broker, id: &str) -> Result<MqttOptions, ConnectError> {
     let mut options = MqttOptions::new(id, (broker.host.as_str(), broker.port));
     options.set_keep_alive(KEEP_ALIVE_S).set_clean_session(true);
     options.set_max_packet_size(INCOMING_BYTES_MAX, MESSAGE_BYTES_MAX);
@@ -130,20 +143,20 @@ fn options(broker: &Broker, id: &str) -> Result<MqttOptions, String> {
 }
 
 /// Connects, and says whether the broker has kept the session.
-async fn connect(options: MqttOptions) -> Result<(AsyncClient, EventLoop, bool), String> {
+async fn connect(options: MqttOptions) -> Result<(AsyncClient, EventLoop, bool), ConnectError> {
     let (client, mut events) = AsyncClient::builder(options).capacity(OUTBOX).build();
     let answer = timeout(CONNECT_TIMEOUT, accepted(&mut events)).await;
-    let is_resumed = answer.map_err(|_| format!("no answer in {} s", CONNECT_TIMEOUT.as_secs()))??;
+    let is_resumed = answer.map_err(|_| ConnectError::Timeout)??;
     Ok((client, events, is_resumed))
 }
 
 /// Waits until the broker accepts the connection.
-async fn accepted(events: &mut EventLoop) -> Result<bool, String> {
+async fn accepted(events: &mut EventLoop) -> Result<bool, ConnectError> {
     loop {
         match events.poll().await {
             Ok(Event::Incoming(Packet::ConnAck(answer))) => return Ok(answer.session_present),
             Ok(_) => {}
-            Err(error) => return Err(explain(&error)),
+            Err(error) => return Err(ConnectError::Connection(Box::new(error))),
         }
     }
 }
@@ -166,13 +179,13 @@ async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<IncomingMessage>) -> 
     }
 }
 
-fn password(broker: &Broker) -> Result<String, String> {
+fn password(broker: &Broker) -> Result<String, ConnectError> {
     let Some(file) = &broker.password_file else { return Ok(String::new()) };
     let text = std::fs::read_to_string(file);
-    let text = text.map_err(|error| format!("the password in {} cannot be read: {error}", file.display()))?;
+    let text = text.map_err(|error| ConnectError::UnreadablePassword { file: file.clone(), error })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-fn transport(broker: &Broker) -> Result<Transport, String> {
+fn transport(broker: &Broker) -> Result<Transport, ConnectError> {
     Ok(Transport::tls_with_config(client_config(broker.ca_file.as_deref())?.into()))
 }

@@ -80,6 +80,32 @@ pub(crate) enum Streams {
     Ignored,
 }
 
+/// Why a round of messages has to be published again.
+#[derive(Debug, thiserror::Error)]
+enum RoundError {
+    #[error(transparent)]
+    Publish(#[from] async_nats::PublishError),
+    #[error("the server has closed the connection")]
+    Closed,
+    #[error("no answer in {} s; if its stream has no_ack, set stream = false", ANSWER_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("the stream that takes {subject} does not answer; its cluster may lack a leader")]
+    StreamSilent { subject: String },
+    #[error("its stream says: {0}")]
+    Stream(String),
+    #[error(
+        "JetStream does not answer, as behind a leaf node that has lost its hub; \
+         if there is no stream any more, set stream = false"
+    )]
+    JetStreamSilent,
+    #[error("JetStream says: {description}")]
+    JetStream { description: String },
+    #[error("the server says: {why}; allow it, so that nothing is lost while a stream has no leader")]
+    LookupDenied { why: String },
+    #[error("the server says: {0}")]
+    Server(String),
+}
+
 /// An open connection.
 pub struct Link {
     client: Client,
@@ -153,7 +179,9 @@ impl Link {
         let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(servers.len());
         let mut options = options.connection_timeout(CONNECT_TIMEOUT).event_callback(on_event);
         if let Some(secure) = servers.iter().find(|server| server.is_secure) {
-            options = options.require_tls(true).tls_client_config(client_config(secure.ca_file.as_deref())?);
+            options = options
+                .require_tls(true)
+                .tls_client_config(client_config(secure.ca_file.as_deref()).map_err(|error| error.to_string())?);
         }
         options = match (credentials, login.clone()) {
             (Some(text), _) => {
@@ -177,12 +205,12 @@ impl Link {
     /// # Errors
     /// If it was broken. What was published before may be lost, also if there is a new one by now.
     pub async fn ping(&mut self) -> Result<(), String> {
+        self.check_connected().map_err(|error| error.to_string())
+    }
+
+    fn check_connected(&self) -> Result<(), RoundError> {
         let is_first = self.client.statistics().connects.load(Ordering::Relaxed) <= 1;
-        if is_first && self.client.connection_state() == State::Connected {
-            Ok(())
-        } else {
-            Err("the server has closed the connection".to_owned())
-        }
+        if is_first && self.client.connection_state() == State::Connected { Ok(()) } else { Err(RoundError::Closed) }
     }
 
     /// Publishes messages in order, and waits until they are accepted.
@@ -200,18 +228,17 @@ impl Link {
             let mut round = Round::default();
             let first = self.number + 1;
             let published = timeout(ANSWER_TIMEOUT, self.publish_part(part, &mut round)).await;
-            let silence =
-                || format!("no answer in {} s; if its stream has no_ack, set stream = false", ANSWER_TIMEOUT.as_secs());
-            if let Err(why) = published.unwrap_or_else(|_| Err(silence())) {
+
+            if let Err(error) = published.unwrap_or(Err(RoundError::Timeout)) {
                 let open = round.silent.keys().next().map_or(0, |number| number - first);
-                return Err(PublishError::Later(why, index + open as usize));
+                return Err(PublishError::Later(error.to_string(), index + open as usize));
             }
             refused.append(&mut round.refused);
         }
         Ok(refused)
     }
 
-    async fn publish_part<'a>(&mut self, messages: &'a [Message], round: &mut Round<'a>) -> Result<(), String> {
+    async fn publish_part<'a>(&mut self, messages: &'a [Message], round: &mut Round<'a>) -> Result<(), RoundError> {
         for Message { subject, id, payload } in messages {
             let to = self.answer_to();
             if HEAD_BYTES + id.len() + payload.len() > self.client.max_payload() {
@@ -222,7 +249,7 @@ impl Link {
             headers.insert("Nats-Msg-Id", id.as_str());
             let published =
                 self.client.publish_with_reply_and_headers(subject.clone(), to, headers, payload.clone().into());
-            published.await.map_err(|error| error.to_string())?;
+            published.await?;
             round.silent.insert(self.number, subject);
         }
         while round.silent.values().any(|subject| !self.plain.contains(*subject)) {
@@ -232,23 +259,23 @@ impl Link {
         self.ask_streams(round).await?;
         round.silent.retain(|_, subject| !self.plain.contains(*subject));
         if let Some(subject) = round.unheard.iter().find(|subject| !self.plain.contains(**subject)) {
-            return Err(format!("the stream that takes {subject} does not answer; its cluster may lack a leader"));
+            return Err(RoundError::StreamSilent { subject: (*subject).to_owned() });
         }
         while !round.silent.is_empty() {
             self.hear(round).await?;
         }
-        self.ping().await
+        self.check_connected()
     }
 
     /// Looks up which unacknowledged subjects have no stream. At least one lookup is always sent: its reply proves that
     /// the server has read all messages.
-    async fn ask_streams(&mut self, round: &mut Round<'_>) -> Result<(), String> {
+    async fn ask_streams(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
         let unanswered = || round.silent.values().chain(&round.unheard).copied();
         let unknown = unanswered().filter(|subject| !self.plain.contains(*subject));
         for subject in unknown.chain(unanswered().take(1)).collect::<BTreeSet<&str>>() {
             let to = self.answer_to();
             let question = json!({"subject": subject}).to_string();
-            self.client.publish_with_reply(STREAMS, to, question.into()).await.map_err(|error| error.to_string())?;
+            self.client.publish_with_reply(STREAMS, to, question.into()).await?;
             round.requests.insert(self.number, subject);
         }
         while !round.requests.is_empty() {
@@ -260,10 +287,10 @@ impl Link {
     }
 
     /// Notes the next answer or error.
-    async fn hear(&mut self, round: &mut Round<'_>) -> Result<(), String> {
+    async fn hear(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
         let message = tokio::select! {
             Some(why) = self.errors.recv() => return on_error(round, why),
-            message = self.answers.next() => message.ok_or("the server has closed the connection")?,
+            message = self.answers.next() => message.ok_or(RoundError::Closed)?,
         };
         let Some(number) = message.subject.rsplit('.').next().and_then(|number| number.parse().ok()) else {
             return Ok(());
@@ -280,7 +307,7 @@ impl Link {
                     .refused
                     .extend(round.silent.remove(&number).map(|_| format!("its stream says: {}", error.description)));
             }
-            Some(Answer { error: Some(error), .. }) => return Err(format!("its stream says: {}", error.description)),
+            Some(Answer { error: Some(error), .. }) => return Err(RoundError::Stream(error.description)),
             Some(Answer { stream: Some(_), .. }) if self.streams != Streams::Ignored => {
                 self.streams = Streams::Expected;
                 if round.silent.remove(&number).is_none_or(|subject| self.plain.contains(subject)) {
@@ -296,16 +323,15 @@ impl Link {
     }
 
     /// Handles the result of a stream lookup; `None` if JetStream is absent.
-    fn on_streams(&mut self, subject: &str, answer: Option<Answer>) -> Result<(), String> {
+    fn on_streams(&mut self, subject: &str, answer: Option<Answer>) -> Result<(), RoundError> {
         let is_off = |answer: &Answer| answer.error.as_ref().is_some_and(|error| OFF.contains(&error.err_code));
         let is_plain = match (answer.filter(|answer| !is_off(answer)), self.streams) {
             (_, Streams::Ignored) | (None, Streams::Unknown) => true,
             (None, Streams::Expected) => {
-                let why = "JetStream does not answer, as behind a leaf node that has lost its hub";
-                return Err(format!("{why}; if there is no stream any more, set stream = false"));
+                return Err(RoundError::JetStreamSilent);
             }
             (Some(Answer { error: Some(error), .. }), _) => {
-                return Err(format!("JetStream says: {}", error.description));
+                return Err(RoundError::JetStream { description: error.description });
             }
             (Some(answer), _) => answer.streams.is_none_or(|streams| streams.is_empty()),
         };
@@ -325,20 +351,18 @@ impl Link {
 }
 
 /// Handles a server error. A forbidden subject fails only its own messages.
-fn on_error(round: &mut Round<'_>, why: String) -> Result<(), String> {
+fn on_error(round: &mut Round<'_>, why: String) -> Result<(), RoundError> {
     // The protocol reports a denied subject only in the text of `-ERR`.
     let is_denied = why.to_lowercase().contains("violation for publish");
     let denied_subject = if is_denied { why.split('"').nth(1) } else { None };
     match denied_subject {
-        Some(STREAMS) => {
-            Err(format!("the server says: {why}; allow it, so that nothing is lost while a stream has no leader"))
-        }
+        Some(STREAMS) => Err(RoundError::LookupDenied { why }),
         Some(denied) => {
             let denied = round.silent.extract_if(.., |_, subject| *subject == denied);
             round.refused.extend(denied.map(|_| format!("the server says: {why}")));
             Ok(())
         }
-        None => Err(format!("the server says: {why}")),
+        None => Err(RoundError::Server(why)),
     }
 }
 

@@ -50,7 +50,10 @@ impl Bucket {
             .with_checksum_algorithm(Checksum::SHA256)
             // The output tries again, with pauses that fit an outage of days.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector(http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)?));
+            .with_http_connector(Connector(
+                http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)
+                    .map_err(|error| error.to_string())?,
+            ));
         let builder = match endpoint {
             // Wildcard certificates do not cover bucket names that contain a dot.
             "" => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
@@ -74,9 +77,7 @@ impl Bucket {
     /// Why the bucket cannot be used.
     pub async fn find(&self, _now: Wall) -> Result<(), String> {
         match self.store()?.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
-            Err(why) if !why.contains("<Code>NoSuchKey<") && !why.contains("<Code>AccessDenied<") => {
-                Err(in_words(&why))
-            }
+            Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => Err(in_words(&why)),
             _ => Ok(()),
         }
     }
@@ -135,13 +136,15 @@ impl Connector {
     }
 }
 
-/// What an answer says, without its XML.
+/// An element of the XML in an error response. `object_store` exposes that body only as part of its message.
+fn xml_element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = text.split_once(&format!("<{name}>"))?;
+    rest.split('<').next().filter(|content| !content.is_empty())
+}
+
+/// The code and message of an error response, with a hint.
 fn in_words(why: &str) -> String {
-    let part = |name: &str| {
-        let (_, rest) = why.split_once(&format!("<{name}>"))?;
-        rest.split('<').next().filter(|text| !text.is_empty())
-    };
-    let Some(code) = part("Code") else { return why.to_owned() };
+    let Some(code) = xml_element(why, "Code") else { return why.to_owned() };
     let hint = match code {
         "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException" => {
             "; s3_region has to be the region of the bucket"
@@ -152,7 +155,7 @@ fn in_words(why: &str) -> String {
         "NoSuchBucket" => "; make the bucket",
         _ => "",
     };
-    format!("it answers {code}: {}{hint}", part("Message").unwrap_or_default().trim_end_matches('.'))
+    format!("it answers {code}: {}{hint}", xml_element(why, "Message").unwrap_or_default().trim_end_matches('.'))
 }
 
 #[cfg(test)]

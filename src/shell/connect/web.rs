@@ -41,7 +41,12 @@ impl Target {
     /// What is wrong with the authorities.
     pub fn new(config: OutputConfig) -> Result<Self, String> {
         let url: Url = config.url.parse().map_err(|_| "the address is none".to_owned())?;
-        Ok(Self { client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)?, url, config })
+        Ok(Self {
+            client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)
+                .map_err(|error| error.to_string())?,
+            url,
+            config,
+        })
     }
 
     /// An unauthenticated request to the target.

@@ -13,6 +13,15 @@ use sensorctl_core::time::Wall;
 /// Up to this interval the default `ttl` outlasts a missed report, so readings need not state it.
 const FREQUENT: Duration = Duration::from_secs(120);
 
+/// Why a device's number is not a measurement.
+#[derive(Debug, thiserror::Error)]
+enum ValueError {
+    #[error("the device says {number}, which stands for a failed measurement")]
+    ErrorCode { number: f64 },
+    #[error("the device says {value}, and measures from {min} to {max}")]
+    OutOfRange { value: f64, min: f64, max: f64 },
+}
+
 /// A sensor, as settings, profiles and announcements describe it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Description<'a> {
@@ -38,7 +47,7 @@ impl Description<'_> {
 
     /// The reading for a number of the device, or for the reason why there is none.
     pub fn reading(&self, number: Result<f64, String>, time: Wall) -> Reading {
-        match number.and_then(|number| self.value(number)) {
+        match number.and_then(|number| self.value(number).map_err(|error| error.to_string())) {
             Ok(value) => self.label(Reading::new(value, time)),
             Err(why) => self.label(bad(&why, time)),
         }
@@ -55,19 +64,17 @@ impl Description<'_> {
         }
     }
 
-    fn value(&self, number: f64) -> Result<f64, String> {
+    fn value(&self, number: f64) -> Result<f64, ValueError> {
         let value = match self.scale {
             // Dividing by an integer avoids spurious trailing digits.
             Some(scale) if scale.recip().fract() == 0.0 => number / scale.recip(),
             scale => number * scale.unwrap_or(1.0),
         };
         if self.errors.contains(&number) || !value.is_finite() {
-            return Err(format!("the device says {number}, which stands for a failed measurement"));
+            return Err(ValueError::ErrorCode { number });
         }
         match self.range {
-            Some([min, max]) if value < min || value > max => {
-                Err(format!("the device says {value}, and measures from {min} to {max}"))
-            }
+            Some([min, max]) if value < min || value > max => Err(ValueError::OutOfRange { value, min, max }),
             _ => Ok(value),
         }
     }

@@ -12,12 +12,11 @@ use serde_json::error::Category;
 use serde_json::value::RawValue;
 
 use crate::formats::names::composed;
-use crate::formats::parse_quality;
 use crate::formats::value::ParsedValue;
-use crate::formats::{Readings, arrival, value};
-use sensorctl_core::id::Channel;
+use crate::formats::{Readings, arrival, parse_quality, value};
+use sensorctl_core::id::{Channel, NameError};
 use sensorctl_core::reading::plain::read_plain;
-use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading};
+use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading, ReadingError};
 use sensorctl_core::time::{FAST_MAX, Wall};
 
 /// Readings in one request.
@@ -130,13 +129,33 @@ impl Visitor<'_> for GivenVisitor {
     }
 }
 
+/// Why a pushed reading is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PushError {
+    #[error(transparent)]
+    Channel(#[from] NameError),
+    #[error(transparent)]
+    Reading(#[from] ReadingError),
+    #[error("a reading without a value must be of quality bad, which says that its source gave none")]
+    MissingValue,
+    #[error("quality {word:?} is none of good, uncertain, bad")]
+    UnknownQuality { word: String },
+    #[error("time {text:?}: {error}")]
+    InvalidTime { text: String, error: jiff::Error },
+}
+
 impl PushReading {
     /// The reading, checked; `now` is its time if it brings none.
     ///
     /// # Errors
     /// What is wrong with the reading.
     pub fn check(self, now: Wall) -> Result<(Channel, Reading), String> {
-        let channel = Channel::new(&composed(&self.channel)).map_err(|error| error.to_string())?;
+        self.validate(now).map_err(|error| error.to_string())
+    }
+
+    /// [`Self::check`] with a typed error.
+    pub(crate) fn validate(self, now: Wall) -> Result<(Channel, Reading), PushError> {
+        let channel = Channel::new(&composed(&self.channel))?;
         let (value, missing) = match self.value {
             Some(Given::Number(value)) => (Some(value), None),
             Some(Given::Nothing(word)) => (None, Some(format!("its source says {word:?} in place of a value"))),
@@ -147,29 +166,28 @@ impl PushReading {
             (word, _) => quality(word.as_deref())?,
         };
         if value.is_none() && quality != Quality::Bad {
-            return Err(
-                "a reading without a value must be of quality bad, which says that its source gave none".to_owned()
-            );
+            return Err(PushError::MissingValue);
         }
         let (time, wrong) = self.time.as_deref().map_or(Ok((now, None)), |text| time(text, now, self.recorded))?;
         let Self { unit, sigma, device, .. } = self;
         let note = with(self.note.or(missing), wrong);
         let device = device.map(Into::into);
         let reading = Reading { value, unit, sigma, quality, note, device, ..Reading::new(0.0, time) };
-        reading.check().map_err(|error| error.to_string())?;
+        reading.check()?;
         Ok((channel, reading))
     }
 }
 
-fn quality(word: Option<&str>) -> Result<Quality, String> {
+fn quality(word: Option<&str>) -> Result<Quality, PushError> {
     let Some(word) = word else { return Ok(Quality::Good) };
-    parse_quality(word).ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))
+    parse_quality(word).ok_or_else(|| PushError::UnknownQuality { word: word.to_owned() })
 }
 
 /// When a reading was taken: now, with a note, if its sensor's clock is far ahead or was never set. A clock that is a little
 /// fast counts, so that a reading which is sent again has the same time.
-fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>), String> {
-    let time: jiff::Timestamp = text.parse().map_err(|error| format!("time {text:?}: {error}"))?;
+fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>), PushError> {
+    let time: jiff::Timestamp =
+        text.parse().map_err(|error| PushError::InvalidTime { text: text.to_owned(), error })?;
     let read = Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
     if (read >= CLOCKS_SET || recorded) && read <= now + FAST_MAX {
         return Ok((read, None));
@@ -201,7 +219,7 @@ pub fn read_line(line: &[u8], now: Wall) -> Result<(Channel, Reading), String> {
 /// # Errors
 /// Why it cannot be read, and how it begins.
 pub fn parse_line(line: &[u8]) -> Result<PushReading, String> {
-    let text = json(line)?;
+    let text = json(line).map_err(|error| error.to_string())?;
     let message = |error| {
         let hint = if text.starts_with('{') { "" } else { "a line must be one JSON object: " };
         format!("{hint}{error} in {:?}", text.chars().take(EXCERPT_MAX).collect::<String>())
@@ -245,31 +263,47 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
 /// # Errors
 /// What is wrong with the first invalid reading.
 pub fn read_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
-    let mut readings = parse_batch(body, now)?;
+    let mut readings = parse_batch(body, now).map_err(|error| error.to_string())?;
     arrival::Arrivals::default().assign(arrival::untimed(&mut readings, now));
     Ok(readings)
 }
 
+/// Why a request body is not a batch of readings.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BatchError {
+    #[error(transparent)]
+    Encoding(#[from] EncodingError),
+    #[error("body is not JSON: {error}")]
+    Syntax { error: serde_json::Error },
+    #[error("body is not JSON: {error}; readings that stand one a line go to /v1/readings/stream")]
+    TrailingData { error: serde_json::Error },
+    #[error(transparent)]
+    Schema(serde_json::Error),
+    #[error("0 readings in one request; 1 to {BATCH_MAX} are allowed")]
+    Empty,
+    #[error("reading {number}: {error}")]
+    Reading { number: usize, error: PushError },
+}
+
 /// Like [`read_batch`], but all readings without a time get `now`.
-pub(crate) fn parse_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
+pub(crate) fn parse_batch(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
     read_plain(body, now, BATCH_MAX).map_or_else(|| read_any_batch(body, now), Ok)
 }
 
-fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
+fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
     let text = json(body)?;
     let mut parser = serde_json::Deserializer::from_str(&text);
     let Batch(batch) = Batch::deserialize(&mut parser).map_err(|error| match error.classify() {
-        Category::Data => error.to_string(),
-        _ => format!("body is not JSON: {error}"),
+        Category::Data => BatchError::Schema(error),
+        _ => BatchError::Syntax { error },
     })?;
-    parser.end().map_err(|error| {
-        format!("body is not JSON: {error}; readings that stand one a line go to /v1/readings/stream")
-    })?;
+    parser.end().map_err(|error| BatchError::TrailingData { error })?;
     if batch.is_empty() {
-        return Err(format!("0 readings in one request; 1 to {BATCH_MAX} are allowed"));
+        return Err(BatchError::Empty);
     }
-    let check =
-        |(i, pushed): (usize, PushReading)| pushed.check(now).map_err(|why| format!("reading {}: {why}", i + 1));
+    let check = |(i, pushed): (usize, PushReading)| {
+        pushed.validate(now).map_err(|error| BatchError::Reading { number: i + 1, error })
+    };
     batch.into_iter().enumerate().map(check).collect()
 }
 
@@ -278,7 +312,7 @@ fn read_any_batch(body: &[u8], now: Wall) -> Result<Readings, String> {
 /// # Errors
 /// If it is no JSON.
 pub fn split(text: &str) -> Result<Vec<String>, String> {
-    let text = json(text.as_bytes())?;
+    let text = json(text.as_bytes()).map_err(|error| error.to_string())?;
     let lines = || text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty());
     let readings: Result<Vec<Box<RawValue>>, _> = if text.starts_with('[') {
         serde_json::from_str(&text)
@@ -296,27 +330,38 @@ pub fn is_whole(line: &[u8]) -> bool {
     json(line).is_ok_and(|text| text.starts_with('{') && serde_json::from_str::<IgnoredAny>(&text).is_ok())
 }
 
+/// Why bytes are not UTF-8 text.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EncodingError {
+    #[error("it is UTF-16: save UTF-16 text as UTF-8")]
+    Utf16,
+    #[error(
+        "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
+    )]
+    TrailingZeros,
+    #[error("it has zero bytes: save UTF-16 text as UTF-8; a file may also be torn by a power cut")]
+    ZeroBytes,
+    #[error("it is not UTF-8 text: {error}")]
+    Invalid { error: std::str::Utf8Error },
+}
+
 /// Normalizes JSON for `serde_json`. Some programs write a byte order mark, or the invalid `NaN` for a missing value.
 ///
 /// # Errors
 /// If it is not UTF-8.
-fn json(bytes: &[u8]) -> Result<Cow<'_, str>, String> {
+fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     // Every other byte of UTF-16 is zero.
     if bytes.starts_with(b"\xFF\xFE") || bytes.starts_with(b"\xFE\xFF") {
-        return Err("it is UTF-16: save UTF-16 text as UTF-8".to_owned());
+        return Err(EncodingError::Utf16);
     }
     if bytes.contains(&0)
         && let Some(zero) = bytes.iter().position(|byte| *byte == 0)
     {
         let is_trailing = zero > 1 && bytes[zero..].iter().all(|byte| *byte == 0);
-        let message = if is_trailing {
-            "it has trailing zero bytes: send a string without the zero that ends it in C; a file may be torn by a power cut"
-        } else {
-            "it has zero bytes: save UTF-16 text as UTF-8; a file may also be torn by a power cut"
-        };
-        return Err(message.to_owned());
+        let error = if is_trailing { EncodingError::TrailingZeros } else { EncodingError::ZeroBytes };
+        return Err(error);
     }
-    let text = std::str::from_utf8(bytes).map_err(|error| format!("it is not UTF-8 text: {error}"))?;
+    let text = std::str::from_utf8(bytes).map_err(|error| EncodingError::Invalid { error })?;
     let text = text.trim_start_matches('\u{FEFF}').trim();
     if !NOT_FINITE.iter().any(|word| text.contains(word)) {
         return Ok(text.into());
@@ -526,7 +571,7 @@ mod tests {
     ) {
     let now = Wall::from_millis(5);
     if let Some(plain) = read_plain(body.as_bytes(), now, BATCH_MAX) {
-    proptest::prop_assert_eq!(Ok(plain), read_any_batch(body.as_bytes(), now));
+    proptest::prop_assert_eq!(Ok(plain), read_any_batch(body.as_bytes(), now).map_err(|error| error.to_string()));
     }
     }
     }

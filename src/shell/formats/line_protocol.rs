@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use crate::formats::json::PushReading;
+use crate::formats::json::{PushError, PushReading};
 use crate::formats::names::{NAME_BYTES_MAX, composed, short};
 use crate::formats::{Readings, value};
 use sensorctl_core::reading::DEVICE_BYTES_MAX;
@@ -50,6 +50,39 @@ impl Precision {
     }
 }
 
+/// Why a line is invalid.
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("missing measurement")]
+    MissingMeasurement,
+    #[error("missing tag key")]
+    MissingTagKey,
+    #[error("missing tag value")]
+    MissingTagValue,
+    #[error("duplicate tag {key:?}")]
+    DuplicateTag { key: String },
+    #[error("missing fields")]
+    MissingFields,
+    #[error("more than {FIELDS_MAX} fields")]
+    TooManyFields,
+    #[error("missing field key")]
+    MissingFieldKey,
+    #[error("missing field value of {key:?}")]
+    MissingFieldValue { key: String },
+    #[error("unbalanced quotes")]
+    UnbalancedQuotes,
+    #[error("something follows the text of {key:?}")]
+    TrailingText { key: String },
+    #[error("invalid number {excerpt:?}")]
+    InvalidNumber { excerpt: String },
+    #[error("bad timestamp")]
+    InvalidTimestamp,
+    #[error("time outside range")]
+    TimeOutOfRange,
+    #[error(transparent)]
+    Reading(#[from] PushError),
+}
+
 /// Reads a body piece by piece, so that a long one takes little memory.
 pub struct Lines<'a> {
     rest: &'a str,
@@ -91,30 +124,30 @@ impl<'a> Lines<'a> {
     }
 
     /// All readings of a line, or none if something is wrong with it.
-    fn line(&self, line: &str, now: Wall) -> Result<Readings, String> {
+    fn line(&self, line: &str, now: Wall) -> Result<Readings, LineError> {
         let (series, rest) = cut(line, ' ');
         let (fields, time) = cut_fields(rest.trim_start_matches(' '));
         if fields.is_empty() {
-            return Err("missing fields".to_owned());
+            return Err(LineError::MissingFields);
         }
         let time = self.time(time.trim_matches(' '))?;
         let (measurement, mut rest) = cut(series, ',');
         if measurement.is_empty() {
-            return Err("missing measurement".to_owned());
+            return Err(LineError::MissingMeasurement);
         }
         let mut tags = Vec::new();
         while !rest.is_empty() {
             let (tag, more) = cut(rest, ',');
             rest = more;
             match cut(tag, '=') {
-                ("", _) => return Err("missing tag key".to_owned()),
-                (_, "") => return Err("missing tag value".to_owned()),
+                ("", _) => return Err(LineError::MissingTagKey),
+                (_, "") => return Err(LineError::MissingTagValue),
                 (key, value) => tags.push((plain(key), plain(value))),
             }
         }
         tags.sort();
         if let Some(twice) = tags.windows(2).find(|two| two[0].0 == two[1].0) {
-            return Err(format!("duplicate tag {:?}", twice[0].0));
+            return Err(LineError::DuplicateTag { key: twice[0].0.clone() });
         }
         let mut name = format!("{}/{}", part(self.database), part(&plain(measurement)));
         for (key, value) in &tags {
@@ -131,7 +164,7 @@ impl<'a> Lines<'a> {
             rest = more;
             let Some(value) = number(value)? else { continue };
             if readings.len() == FIELDS_MAX {
-                return Err(format!("more than {FIELDS_MAX} fields"));
+                return Err(LineError::TooManyFields);
             }
             let channel = short(&format!("{name}/{}", part(&plain(field))), NAME_BYTES_MAX);
             // A device that is identified by tags counts once, even if it switches between gateways.
@@ -148,19 +181,19 @@ impl<'a> Lines<'a> {
                 // A time in 1970 is the uptime of a device, or was sent in another precision than the request names.
                 recorded: time.as_deref().is_some_and(|time| time >= "1971"),
             };
-            readings.push(pushed.check(now)?);
+            readings.push(pushed.validate(now)?);
         }
         Ok(readings)
     }
 
     /// When a line was measured, as [`PushReading`] has it.
-    fn time(&self, text: &str) -> Result<Option<String>, String> {
+    fn time(&self, text: &str) -> Result<Option<String>, LineError> {
         if text.is_empty() {
             return Ok(None);
         }
-        let count: i64 = text.parse().map_err(|_| "bad timestamp".to_owned())?;
+        let count: i64 = text.parse().map_err(|_| LineError::InvalidTimestamp)?;
         let time = self.precision.millis(count).and_then(|millis| jiff::Timestamp::from_millisecond(millis).ok());
-        time.map(|time| Some(time.to_string())).ok_or_else(|| "time outside range".to_owned())
+        time.map(|time| Some(time.to_string())).ok_or(LineError::TimeOutOfRange)
     }
 }
 
@@ -221,7 +254,7 @@ fn cut_fields(text: &str) -> (&str, &str) {
 }
 
 /// The first field, its value, and those after it.
-fn cut_field(text: &str) -> Result<(&str, &str, &str), String> {
+fn cut_field(text: &str) -> Result<(&str, &str, &str), LineError> {
     let (key, rest) = cut(text, '=');
     let end = match rest.strip_prefix('"') {
         Some(_) => {
@@ -231,23 +264,23 @@ fn cut_field(text: &str) -> Result<(&str, &str, &str), String> {
                 is_escaped = *c == '\\' && !is_escaped;
                 is_end
             };
-            rest.char_indices().skip(1).find(closes).map(|(at, _)| at + 1).ok_or("unbalanced quotes")?
+            rest.char_indices().skip(1).find(closes).map(|(at, _)| at + 1).ok_or(LineError::UnbalancedQuotes)?
         }
         None => rest.find(',').unwrap_or(rest.len()),
     };
     let (value, more) = rest.split_at(end);
     match (key, value, more.strip_prefix(',')) {
-        ("", ..) => Err("missing field key".to_owned()),
-        (_, "", _) => Err(format!("missing field value of {key:?}")),
-        (_, _, None) if !more.is_empty() => Err(format!("something follows the text of {key:?}")),
-        (_, _, Some("")) => Err("missing field key".to_owned()),
+        ("", ..) => Err(LineError::MissingFieldKey),
+        (_, "", _) => Err(LineError::MissingFieldValue { key: key.to_owned() }),
+        (_, _, None) if !more.is_empty() => Err(LineError::TrailingText { key: key.to_owned() }),
+        (_, _, Some("")) => Err(LineError::MissingFieldKey),
         (key, value, more) => Ok((key, value, more.unwrap_or_default())),
     }
 }
 
 /// What a field says; `None` if it is a text that is neither a number nor the state of a switch.
-fn number(value: &str) -> Result<Option<f64>, String> {
-    let wrong = || format!("invalid number {:?}", value.chars().take(EXCERPT_MAX).collect::<String>());
+fn number(value: &str) -> Result<Option<f64>, LineError> {
+    let wrong = || LineError::InvalidNumber { excerpt: value.chars().take(EXCERPT_MAX).collect() };
     let number = match value {
         "t" | "T" | "true" | "True" | "TRUE" => 1.0,
         "f" | "F" | "false" | "False" | "FALSE" => 0.0,

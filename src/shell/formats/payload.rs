@@ -202,6 +202,17 @@ fn own_time(profile: &Profile, message: &Value, now: Wall) -> Option<Wall> {
     }
 }
 
+/// Why a field of a message yields no reading.
+#[derive(Debug, thiserror::Error)]
+enum SkipReason {
+    #[error(transparent)]
+    Number(#[from] value::NumberError),
+    #[error("it has no value")]
+    NoValue,
+    #[error("it is a name")]
+    Identifier,
+}
+
 /// The parsed value of a field.
 struct Number {
     /// The number, or why its sensor has none.
@@ -212,11 +223,11 @@ struct Number {
 }
 
 /// A number, a switch, or a text that is one. Unless the text `is_wanted`, its unit must be a known one: `12AB` is a code.
-fn number(found: &Value, is_wanted: bool) -> Result<Number, String> {
+fn number(found: &Value, is_wanted: bool) -> Result<Number, SkipReason> {
     let of = |value, unit| Ok(Number { value, unit, is_switch: false });
     let switch = |state| Ok(Number { value: Ok(state), unit: None, is_switch: true });
     let failed = |word: &str| of(Err(format!("the device says {word}")), None);
-    let none = || "it is not a number".to_owned();
+    let none = || SkipReason::Number(value::NumberError::NotANumber);
     let text = match found {
         Value::Number(number) => return of(Ok(number.as_f64().ok_or_else(none)?), None),
         Value::Bool(is_on) => return switch(f64::from(*is_on)),
@@ -229,10 +240,10 @@ fn number(found: &Value, is_wanted: bool) -> Result<Number, String> {
     }
     let is_unit = |unit: &str| unit.len() <= UNIT_BYTES_MAX && (is_wanted || columns::unit(unit).is_some());
     let is_failure = |word: &str| ["nan", "inf", "infinity"].contains(&&*word.trim_start_matches('-').to_lowercase());
-    match value::read(text)? {
+    match value::parse(text)? {
         ParsedValue::Value(_, Some(own)) if !is_unit(&own) => Err(none()),
         ParsedValue::Value(value, own) => of(Ok(value), own),
         ParsedValue::Nothing(word) if is_failure(&word) || is_wanted && !word.is_empty() => failed(&word),
-        ParsedValue::Nothing(_) => Err("it has no value".to_owned()),
+        ParsedValue::Nothing(_) => Err(SkipReason::NoValue),
     }
 }

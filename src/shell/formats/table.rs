@@ -4,6 +4,7 @@
 mod flux;
 mod fridge_tag;
 mod utf16;
+mod error;
 mod workbook;
 
 use std::borrow::Cow;
@@ -16,6 +17,7 @@ use csv::{ByteRecord, ReaderBuilder};
 use crate::formats::gunzip::Gunzip;
 use crate::formats::lines::{LINE_BYTES_MAX, LimitLines};
 use crate::formats::names::composed;
+pub use error::TableError;
 
 use utf16::Utf16;
 use workbook::Workbook;
@@ -220,8 +222,8 @@ pub fn read_known<T>(
             Some(Located { rows: i + 1, width: row.len(), is_named: true, header: find(&fields)? })
         })
     };
-    let (table, found) = Table::of_text(path, locate, missing)?;
-    table.rows(|line, cells| take(&found, line, cells))
+    let (table, found) = Table::of_text(path, locate, missing).map_err(|error| error.to_string())?;
+    table.rows(|line, cells| take(&found, line, cells)).map_err(|error| error.to_string())
 }
 
 /// Where in its first rows a table begins.
@@ -252,15 +254,15 @@ impl Table {
         sheet: Option<&str>,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
-    ) -> Result<(Self, T), String> {
-        if !path.metadata().map_err(|error| error.to_string())?.is_file() {
-            return Err("it is no regular file, which can be read more than once: save the table as a file".to_owned());
+    ) -> Result<(Self, T), TableError> {
+        if !path.metadata()?.is_file() {
+            return Err(TableError::NotRegularFile);
         }
         let mut magic = Vec::new();
-        File::open(path).and_then(|file| file.take(4).read_to_end(&mut magic)).map_err(|error| error.to_string())?;
+        File::open(path).and_then(|file| file.take(4).read_to_end(&mut magic))?;
         match sheet {
             _ if magic == ZIP => Self::of_workbook(path, sheet, locate, missing),
-            Some(_) => Err("it is no .xlsx file and has no sheets: leave out --sheet".to_owned()),
+            Some(_) => Err(TableError::NotWorkbook),
             None => Self::of_text(path, locate, missing),
         }
     }
@@ -271,7 +273,7 @@ impl Table {
     }
 
     /// Reads the rows below the header with their line numbers, until `take` returns false.
-    pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), String> {
+    pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), TableError> {
         let layout = &self.layout;
         let mut rows = 0;
         if let Some(sheet) = &self.sheet {
@@ -280,7 +282,7 @@ impl Table {
                 rows <= layout.rows || take(line, Cells { record, layout })
             });
         }
-        let input = open(&self.path).map_err(|error| error.to_string())?;
+        let input = open(&self.path)?;
         // The last line may have no end.
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
         let mut csv = reader(layout.delimiter, input.chain(end));
@@ -290,7 +292,7 @@ impl Table {
             match csv.read_byte_record(&mut record) {
                 Ok(true) => rows += 1,
                 Ok(false) => return Ok(()),
-                Err(error) => return Err(format!("line {}: {error}", csv.position().line())),
+                Err(error) => return Err(TableError::Csv { line: csv.position().line(), error }),
             }
             if rows <= layout.rows {
                 flux = flux::Tables::of(&record);
@@ -310,12 +312,12 @@ impl Table {
         path: &Path,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
-    ) -> Result<(Self, T), String> {
+    ) -> Result<(Self, T), TableError> {
         let mut head = Vec::new();
         // An error below the header is reported with its line, when the rows are read.
-        let read = open(path).map_err(|error| error.to_string())?.take(HEAD_BYTES as u64).read_to_end(&mut head);
+        let read = open(path)?.take(HEAD_BYTES as u64).read_to_end(&mut head);
         if let Some((_, what)) = FORMATS.iter().find(|(magic, _)| head.starts_with(magic)) {
-            return Err(format!("it is {what}"));
+            return Err(TableError::UnsupportedFormat { what });
         }
         let is_end = |byte: &u8| matches!(byte, b'\r' | b'\n');
         if read.is_err() || head.len() == HEAD_BYTES {
@@ -331,10 +333,10 @@ impl Table {
         });
         let best = candidates.max_by_key(|(_, fits, located)| (located.is_named, *fits, located.width));
         let Some((delimiter, _, Located { rows, width, header, .. })) = best else {
-            read.map_err(|error| error.to_string())?;
+            read?;
             let first = head.split(is_end).find(|line| !line.trim_ascii().is_empty());
             let first: String = text(first.unwrap_or_default()).chars().take(80).collect();
-            return Err(format!("{missing}; the first is {first:?}"));
+            return Err(TableError::NoHeader { missing: missing.to_owned(), first });
         };
         Ok((Self { path: path.to_owned(), sheet: None, layout: Layout { delimiter, rows, width, end } }, header))
     }
@@ -344,12 +346,12 @@ impl Table {
         sheet: Option<&str>,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
         missing: &str,
-    ) -> Result<(Self, T), String> {
+    ) -> Result<(Self, T), TableError> {
         workbook::check_size(path)?;
         let mut workbook = Workbook::open(path)?;
         let sheets = workbook.sheets();
         if let Some(sheet) = sheet.filter(|sheet| !sheets.iter().any(|name| name == sheet)) {
-            return Err(format!("it has no sheet {sheet:?}, only {sheets:?}"));
+            return Err(TableError::UnknownSheet { sheet: sheet.to_owned(), sheets });
         }
         let mut tables = Vec::new();
         for name in sheets.into_iter().filter(|name| sheet.is_none_or(|sheet| sheet == name)) {
@@ -361,10 +363,11 @@ impl Table {
             tables.extend(locate(&rows).map(|located| (name, located)));
         }
         if tables.len() > 1 {
-            let names: Vec<&String> = tables.iter().map(|(name, _)| name).collect();
-            return Err(format!("the sheets {names:?} all have tables: say which to read with --sheet NAME"));
+            let names = tables.into_iter().map(|(name, _)| name).collect();
+            return Err(TableError::SeveralSheets { names });
         }
-        let (name, Located { rows, header, .. }) = tables.pop().ok_or(missing)?;
+        let (name, Located { rows, header, .. }) =
+            tables.pop().ok_or_else(|| TableError::NoSheetWithHeader { missing: missing.to_owned() })?;
         // No delimiter can cut a cell of a workbook in two, so no row is too wide.
         let layout = Layout { delimiter: b',', rows, width: usize::MAX, end: LineEnd::Lf };
         Ok((Self { path: path.to_owned(), sheet: Some(name), layout }, header))

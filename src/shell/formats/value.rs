@@ -42,6 +42,24 @@ const NOTHING: &[&str] = &[
 /// # Errors
 /// Why the text is no value.
 pub fn read(text: &str) -> Result<ParsedValue, String> {
+    parse(text).map_err(|error| error.to_string())
+}
+
+/// Why a text is not a number with an optional unit.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NumberError {
+    #[error("it is not a number")]
+    NotANumber,
+    #[error("it is more than a number and its unit")]
+    TrailingText,
+    #[error("it has more than one comma or point: write 1234.5, with nothing between thousands")]
+    SeveralSeparators,
+    #[error("{text} may mean {whole}.{decimals} or {whole}{decimals}: write it without a comma")]
+    AmbiguousComma { text: String, whole: String, decimals: String },
+}
+
+/// [`read`] with a typed error.
+pub(crate) fn parse(text: &str) -> Result<ParsedValue, NumberError> {
     let text = text.trim();
     if NOTHING.contains(&text.to_lowercase().as_str()) {
         return Ok(ParsedValue::Nothing(text.to_owned()));
@@ -54,9 +72,9 @@ pub fn read(text: &str) -> Result<ParsedValue, String> {
     let end = number_end(text);
     let number = &text[..end];
     let unit = text[end..].trim();
-    let value = number_of(number)?.ok_or_else(|| "it is not a number".to_owned())?;
+    let value = number_of(number)?.ok_or(NumberError::NotANumber)?;
     if !(unit.is_empty() || is_unit(unit)) || (number == "0" && unit.starts_with(['x', 'X'])) {
-        return Err("it is more than a number and its unit".to_owned());
+        return Err(NumberError::TrailingText);
     }
     let unit = match unit {
         // Programs that print plain ASCII have no degree sign.
@@ -124,16 +142,20 @@ fn number_end(text: &str) -> usize {
 ///
 /// # Errors
 /// If its comma could be a decimal or a thousands separator.
-fn number_of(text: &str) -> Result<Option<f64>, String> {
+fn number_of(text: &str) -> Result<Option<f64>, NumberError> {
     let text = text.replace('−', "-");
     let value = |text: &str| text.parse::<f64>().ok().filter(|value| value.is_finite());
     let Some((whole, decimals)) = text.split_once(',') else { return Ok(value(&text)) };
     let digits = whole.trim_start_matches(['+', '-']);
     if decimals.contains([',', '.']) || whole.contains('.') {
-        return Err("it has more than one comma or point: write 1234.5, with nothing between thousands".to_owned());
+        return Err(NumberError::SeveralSeparators);
     }
     if decimals.len() == 3 && !digits.is_empty() && !digits.starts_with('0') {
-        return Err(format!("{text} may mean {whole}.{decimals} or {whole}{decimals}: write it without a comma"));
+        return Err(NumberError::AmbiguousComma {
+            text: text.clone(),
+            whole: whole.to_owned(),
+            decimals: decimals.to_owned(),
+        });
     }
     Ok(value(&format!("{whole}.{decimals}")))
 }

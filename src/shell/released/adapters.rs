@@ -45,12 +45,16 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
 
 /// [`http::client`] for a webhook.
 pub fn client(send: &SendConfig, timeout: Duration) -> Result<Client, String> {
-    http::client(&send.webhook, &send.ca_file, timeout)
+    http::client(&send.webhook, &send.ca_file, timeout).map_err(|error| error.to_string())
 }
 
 /// [`ca_file::read`], with reqwest's type of certificates.
 pub fn authorities(path: &Path) -> Result<Vec<Certificate>, String> {
-    ca_file::read(path)?.iter().map(|der| Certificate::from_der(der).map_err(|error| chain(&error))).collect()
+    ca_file::read(path)
+        .map_err(|error| error.to_string())?
+        .iter()
+        .map(|der| Certificate::from_der(der).map_err(|error| chain(&error)))
+        .collect()
 }
 
 /// [`ca_file::explain`] for an error that is text already.

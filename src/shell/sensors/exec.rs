@@ -30,7 +30,7 @@ pub async fn run(config: ExecSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let output = output(&config.command, config.timeout.0).await;
+        let output = output(&config.command, config.timeout.0).await.map_err(|error| error.to_string());
         match output.and_then(|output| read(&output, &config, feed.now())) {
             Ok((readings, refused)) => feed.send_beside(readings, refused).await,
             Err(why) => feed.fail(&config.channel, why).await,
@@ -38,9 +38,26 @@ pub async fn run(config: ExecSource, feed: &Feed) {
     }
 }
 
+/// Why a command yields no output.
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error("command is empty")]
+    Empty,
+    #[error("{program} cannot be started: {error}")]
+    Spawn { program: String, error: std::io::Error },
+    #[error(transparent)]
+    Wait(#[from] std::io::Error),
+    #[error("{program} took longer than {limit_ms} ms")]
+    Timeout { program: String, limit_ms: u128 },
+    #[error("{program} ended with {status}{detail}")]
+    Failed { program: String, status: std::process::ExitStatus, detail: String },
+    #[error("{program} printed more than {OUTPUT_BYTES_MAX} bytes")]
+    TooMuchOutput { program: String },
+}
+
 /// What the command prints. It is killed with all that it started when it takes too long, and with the node.
-async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> {
-    let program = command.first().ok_or("command is empty")?;
+async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandError> {
+    let program = command.first().ok_or(CommandError::Empty)?;
     let child = Command::new(program)
         .args(&command[1..])
         .stdin(Stdio::null())
@@ -48,7 +65,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn();
-    let mut group = Group(child.map_err(|error| format!("{program} cannot be started: {error}"))?);
+    let mut group = Group(child.map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?);
     let mut text = Vec::new();
     let mut words = Vec::new();
     let child = &mut group.0;
@@ -66,15 +83,16 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, String> 
         }
     };
     let status = timeout(limit, run).await;
-    let status = status.map_err(|_| format!("{program} took longer than {} ms", limit.as_millis()))?;
-    let status = status.map_err(|error| error.to_string())?;
+    let status =
+        status.map_err(|_| CommandError::Timeout { program: program.to_owned(), limit_ms: limit.as_millis() })?;
+    let status = status?;
     if !status.success() {
         let words = String::from_utf8_lossy(&words);
         let words = words.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", excerpt(line)));
-        return Err(format!("{program} ended with {status}{}", words.unwrap_or_default()));
+        return Err(CommandError::Failed { program: program.to_owned(), status, detail: words.unwrap_or_default() });
     }
     if text.len() > OUTPUT_BYTES_MAX {
-        Err(format!("{program} printed more than {OUTPUT_BYTES_MAX} bytes"))
+        Err(CommandError::TooMuchOutput { program: program.to_owned() })
     } else {
         Ok(text)
     }

@@ -22,7 +22,7 @@ pub async fn run(config: HttpSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let page = page.fetch().await;
+        let page = page.fetch().await.map_err(|error| error.to_string());
         let now = feed.now();
         match page.and_then(|page| read(&config, &identity, &page, now)) {
             Ok(decoded) => {

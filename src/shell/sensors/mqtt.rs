@@ -56,7 +56,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
     let mut lost_at = Instant::now();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let why = match Subscriber::open(&broker, &id, is_kept).await {
+        let why = match Subscriber::open(&broker, &id, is_kept).await.map_err(|error| error.to_string()) {
             Ok(mut link) => {
                 feed.find();
                 if session.topics != config.topics {

@@ -30,7 +30,7 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        match page.fetch().await {
+        match page.fetch().await.map_err(|error| error.to_string()) {
             Ok(page) => {
                 let (readings, refused) =
                     taken.read(&value::text_of(&page), feed.now(), |what, why| feed.skip(what, why));

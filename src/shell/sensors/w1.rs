@@ -33,8 +33,9 @@ pub async fn run(config: W1Source, feed: &Feed) {
         others.iter().for_each(|path| feed.skip(&file_name(path), "it is no thermometer"));
         let within = TIMEOUT_EACH * thermometers.len() as u32;
         let (values, silent) = reader.read(thermometers, within).await;
-        let reading = |(serial, value): (String, Result<f64, String>)| {
-            let reading = describe(&config.profiles.loaded, &serial).reading(value, feed.now());
+        let reading = |(serial, value): (String, Result<f64, ProbeError>)| {
+            let reading = describe(&config.profiles.loaded, &serial)
+                .reading(value.map_err(|error| error.to_string()), feed.now());
             (channel_of(["w1", &serial, "temperature"]), reading)
         };
         let readings: Readings = values.into_iter().map(reading).collect();
@@ -54,15 +55,30 @@ pub fn is_thermometer(name: &str) -> bool {
     digits.is_some_and(|digits| digits.len() == 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-fn read(device: &Path) -> Result<f64, String> {
-    millidegrees(
-        &file_name(device),
-        &std::fs::read_to_string(device.join("w1_slave")).map_err(|error| error.to_string())?,
-    )
+const WIRING_HINT: &str = "check its wiring and its power";
+
+/// Why a thermometer yields no measurement.
+#[derive(Debug, thiserror::Error)]
+enum ProbeError {
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("the sensor does not answer; {WIRING_HINT}")]
+    NoAnswer,
+    #[error("the checksum of its answer is wrong; {WIRING_HINT}")]
+    Checksum,
+    #[error("the sensor answers with zeros; {WIRING_HINT}")]
+    AllZeros,
+    #[error("the sensor has its power-on value, 85 °C; {WIRING_HINT}")]
+    PowerOnValue,
+    #[error("the thermocouple is open or shorted; {WIRING_HINT}")]
+    ThermocoupleFault,
 }
 
-fn millidegrees(serial: &str, text: &str) -> Result<f64, String> {
-    let wrong = |what: &str| Err(format!("{what}; check its wiring and its power"));
+fn read(device: &Path) -> Result<f64, ProbeError> {
+    millidegrees(&file_name(device), &std::fs::read_to_string(device.join("w1_slave"))?)
+}
+
+fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
     let (first, second) = text.split_once('\n').unwrap_or_default();
     let bytes: Vec<&str> = first.split(' ').take(9).collect();
     // A MAX31850 has a fault bit in its first byte, and the kind of the fault in its third.
@@ -70,13 +86,13 @@ fn millidegrees(serial: &str, text: &str) -> Result<f64, String> {
     // The DS1825 has the same family code, and not the top bit of the fifth byte.
     let has_fault = serial.starts_with("3b-") && bits(4) & 0x80 != 0 && (bits(0) & 1 != 0 || bits(2) & 7 != 0);
     match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
-        None => wrong("the sensor does not answer"),
-        Some(_) if !first.trim_end().ends_with("YES") => wrong("the checksum of its answer is wrong"),
+        None => Err(ProbeError::NoAnswer),
+        Some(_) if !first.trim_end().ends_with("YES") => Err(ProbeError::Checksum),
         // A line that is held low has a right checksum.
-        Some(_) if bytes.iter().all(|byte| *byte == "00") => wrong("the sensor answers with zeros"),
+        Some(_) if bytes.iter().all(|byte| *byte == "00") => Err(ProbeError::AllZeros),
         // A measured 85 °C has 0x10 there.
-        Some(85_000) if bytes.get(6) == Some(&"0c") => wrong("the sensor has its power-on value, 85 °C"),
-        Some(_) if has_fault => wrong("the thermocouple is open or shorted"),
+        Some(85_000) if bytes.get(6) == Some(&"0c") => Err(ProbeError::PowerOnValue),
+        Some(_) if has_fault => Err(ProbeError::ThermocoupleFault),
         Some(millidegrees) => Ok(f64::from(millidegrees)),
     }
 }
@@ -89,6 +105,7 @@ mod tests {
     fn values_that_a_sensor_has_not_measured_are_errors() {
         let read = |bytes: &str, check: &str, value: i32| {
             millidegrees("3b-1", &format!("{bytes} : crc=00 {check}\n{bytes} t={value}\n"))
+                .map_err(|error| error.to_string())
         };
         assert_eq!(read("5e ff 4b 46 7f ff 02 10 b6", "YES", -10_125), Ok(-10_125.0));
         assert_eq!(read("50 05 4b 46 7f ff 10 10 bd", "YES", 85_000), Ok(85_000.0));
@@ -97,7 +114,7 @@ mod tests {
             (read("72 01 4b 46 7f ff 0e 10 57", "NO", 23_125), "checksum"),
             (read("00 00 00 00 00 00 00 00 00", "YES", 0), "zeros"),
             (read("91 01 12 19 f0 ff ff ff 2f", "YES", 25_000), "thermocouple"),
-            (millidegrees("", ""), "does not answer"),
+            (millidegrees("", "").map_err(|error| error.to_string()), "does not answer"),
         ] {
             assert!(wrong.as_ref().is_err_and(|why| why.contains(part)), "{wrong:?}");
         }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -14,40 +14,61 @@ use crate::tls::provider;
 /// What helps if no trusted authority has signed a server's certificate.
 pub const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";
 
+/// Why a file of certificate authorities is unusable. The message follows the name of the setting.
+#[derive(Debug, thiserror::Error)]
+pub enum CaFileError {
+    #[error("cannot be read: {file}: {error}")]
+    Unreadable { file: PathBuf, error: std::io::Error },
+    #[error("names {file}, which is damaged: {error}")]
+    Damaged { file: PathBuf, error: Box<dyn Error + Send + Sync> },
+    #[error("names {file}, which has no certificate; write those of your authorities into it as PEM")]
+    NoCertificate { file: PathBuf },
+}
+
 /// Reads the certificates of authorities from a PEM file.
 ///
 /// # Errors
 /// What is wrong with the file, as words that follow the name of the setting.
-pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let file = path.display();
-    let text = fs::read(path).map_err(|error| format!("cannot be read: {file}: {error}"))?;
-    let damaged = |error: &dyn Error| format!("names {file}, which is damaged: {error}");
+pub fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, CaFileError> {
+    let file = || path.to_owned();
+    let text = fs::read(path).map_err(|error| CaFileError::Unreadable { file: file(), error })?;
+    let damaged = |error: Box<dyn Error + Send + Sync>| CaFileError::Damaged { file: file(), error };
     let found: Vec<_> =
-        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(&error))?;
+        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| damaged(error.into()))?;
     if found.is_empty() {
-        return Err(format!("names {file}, which has no certificate; write those of your authorities into it as PEM"));
+        return Err(CaFileError::NoCertificate { file: file() });
     }
     let mut store = RootCertStore::empty();
-    found.iter().try_for_each(|certificate| store.add(certificate.clone())).map_err(|error| damaged(&error))?;
+    found.iter().try_for_each(|certificate| store.add(certificate.clone())).map_err(|error| damaged(error.into()))?;
     Ok(found)
+}
+
+/// Why a client cannot verify servers.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("ca_file {0}")]
+    CaFile(#[from] CaFileError),
+    #[error("ca_file cannot be used: {error}")]
+    Verifier { error: rustls::client::VerifierBuilderError },
+    #[error(
+        "no authority is known that could vouch for the server; install the package ca-certificates, or name a \
+         file in ca_file"
+    )]
+    NoAuthorities,
 }
 
 /// TLS settings of a client that trusts the authorities in `ca_file` alone, or else those of this machine.
 ///
 /// # Errors
 /// If the file is wrong, or this machine trusts no authority.
-pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
+pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, TrustError> {
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(match ca_file {
-        Some(file) => read(file).map_err(|why| format!("ca_file {why}"))?,
+        Some(file) => read(file)?,
         None => rustls_native_certs::load_native_certs().certs,
     });
     if store.is_empty() {
-        return Err(
-            "no authority is known that could vouch for the server; install the package ca-certificates, or name a \
-                    file in ca_file"
-                .to_owned(),
-        );
+        return Err(TrustError::NoAuthorities);
     }
     Ok(trusting(store))
 }
@@ -76,7 +97,7 @@ mod tests {
     fn a_file_without_authorities_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca.pem");
-        let why = |path: &Path| read(path).unwrap_err();
+        let why = |path: &Path| read(path).unwrap_err().to_string();
         assert!(why(&path).starts_with("cannot be read"));
         fs::write(&path, "").unwrap();
         assert!(why(&path).contains("no certificate"));

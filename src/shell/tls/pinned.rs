@@ -8,15 +8,16 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
+use crate::tls::ca_file::TrustError;
 use crate::tls::{ca_file, provider};
 
 /// TLS settings that accept the very certificates in a file, whatever names and dates they have, and those that they sign.
-pub(crate) fn client_config(file: &Path) -> Result<ClientConfig, String> {
-    let certificates = ca_file::read(file).map_err(|why| format!("ca_file {why}"))?;
+pub(crate) fn client_config(file: &Path) -> Result<ClientConfig, TrustError> {
+    let certificates = ca_file::read(file)?;
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(certificates.clone());
     let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store.clone()), provider()).build();
-    let authorities = authorities.map_err(|error| format!("ca_file cannot be used: {error}"))?;
+    let authorities = authorities.map_err(|error| TrustError::Verifier { error })?;
     let mut config = ca_file::trusting(store);
     config.dangerous().set_certificate_verifier(Arc::new(Pinned { certificates, authorities }));
     Ok(config)

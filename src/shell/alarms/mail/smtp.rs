@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarms::message::one_line;
 use crate::config::SendConfig;
-use crate::config::receivers::read_secret;
+use crate::config::receivers::{SecretError, read_secret};
 use crate::tls::ca_file;
 use sensorctl_runtime::{entropy, task};
 
@@ -43,6 +43,12 @@ pub(super) enum Failure {
     },
 }
 
+impl From<SetupError> for Failure {
+    fn from(error: SetupError) -> Self {
+        Self::Server(error.to_string())
+    }
+}
+
 impl Mail {
     pub fn new(subject: String, text: String) -> Self {
         let date_s = u32::try_from(Timestamp::now().as_second()).unwrap_or_default();
@@ -59,10 +65,10 @@ impl Mail {
 }
 
 pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(), Failure> {
-    let message = encode(send, to, mail).map_err(Failure::Server)?;
+    let message = encode(send, to, mail)?;
     let send = send.clone();
     let sending = task::spawn_blocking(move || {
-        let Err(error) = transport(&send).map_err(Failure::Server)?.send(&message) else { return Ok(()) };
+        let Err(error) = transport(&send)?.send(&message) else { return Ok(()) };
         let why = one_line(&format!("the mail server {}: {error}", send.server));
         if error.status().is_none_or(|code| SERVER_REPLIES.contains(&code.to_string().as_str())) {
             return Err(Failure::Server(why));
@@ -72,11 +78,27 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
     sending.await.map_err(|error| Failure::Server(error.to_string()))?
 }
 
+/// Why a mail or its transport cannot be built from the settings.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SetupError {
+    #[error("{text:?} is no e-mail address: {error}")]
+    InvalidMailbox { text: String, error: lettre::address::AddressError },
+    #[error("the server is no address")]
+    InvalidServer,
+    #[error(transparent)]
+    Message(#[from] lettre::error::Error),
+    #[error(transparent)]
+    Password(#[from] SecretError),
+    #[error(transparent)]
+    CaFile(#[from] ca_file::CaFileError),
+    #[error(transparent)]
+    Tls(#[from] lettre::transport::smtp::Error),
+}
+
 /// The mail for one address. Its header names all, so that people see who else knows.
-fn encode(send: &SendConfig, to: &str, mail: &Mail) -> Result<lettre::Message, String> {
+fn encode(send: &SendConfig, to: &str, mail: &Mail) -> Result<lettre::Message, SetupError> {
     let from = mailbox(&send.from)?;
-    let envelope =
-        Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email]).map_err(|error| error.to_string())?;
+    let envelope = Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email])?;
     let mut builder = lettre::Message::builder()
         .envelope(envelope)
         .from(from)
@@ -86,22 +108,22 @@ fn encode(send: &SendConfig, to: &str, mail: &Mail) -> Result<lettre::Message, S
     for to in &send.to {
         builder = builder.to(mailbox(to)?);
     }
-    builder.singlepart(SinglePart::plain(mail.body())).map_err(|error| error.to_string())
+    Ok(builder.singlepart(SinglePart::plain(mail.body()))?)
 }
 
-pub(super) fn mailbox(text: &str) -> Result<Mailbox, String> {
-    text.parse().map_err(|error| format!("{text:?} is no e-mail address: {error}"))
+pub(super) fn mailbox(text: &str) -> Result<Mailbox, SetupError> {
+    text.parse().map_err(|error| SetupError::InvalidMailbox { text: text.to_owned(), error })
 }
 
 /// The sender's domain in ASCII, for the greeting and the `Message-ID`. A gateway seldom has a name that others can resolve.
-fn own_domain(send: &SendConfig) -> Result<String, String> {
+fn own_domain(send: &SendConfig) -> Result<String, SetupError> {
     let address = mailbox(&send.from)?.email;
     let url = format!("http://{}", address.domain()).parse::<Url>().ok();
     Ok(url.as_ref().and_then(Url::domain).unwrap_or(address.domain()).to_owned())
 }
 
-fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
-    let url: Url = send.server.parse().map_err(|_| "the server is no address".to_owned())?;
+fn transport(send: &SendConfig) -> Result<SmtpTransport, SetupError> {
+    let url: Url = send.server.parse().map_err(|_| SetupError::InvalidServer)?;
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let (port, tls) = match url.scheme() {
         "smtps" => (465, Tls::Wrapper(tls(host, &send.ca_file)?)),
@@ -117,14 +139,13 @@ fn transport(send: &SendConfig) -> Result<SmtpTransport, String> {
 }
 
 /// Trusts the authorities of a file, or without one those of this machine.
-fn tls(host: &str, authorities: &str) -> Result<TlsParameters, String> {
+fn tls(host: &str, authorities: &str) -> Result<TlsParameters, SetupError> {
     let mut builder = TlsParameters::builder(host.to_owned());
     if !authorities.is_empty() {
         builder = builder.certificate_store(CertificateStore::None);
         for der in ca_file::read(authorities.as_ref())? {
-            builder =
-                builder.add_root_certificate(Certificate::from_der(der.to_vec()).map_err(|error| error.to_string())?);
+            builder = builder.add_root_certificate(Certificate::from_der(der.to_vec())?);
         }
     }
-    builder.build().map_err(|error| error.to_string())
+    Ok(builder.build()?)
 }

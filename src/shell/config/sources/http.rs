@@ -122,7 +122,7 @@ pub(super) fn find_files(url: &str, files: [&mut String; 3], folder: &Path, add:
     {
         let found = paths::of_source(text, folder).and_then(|path| match key {
             "ca_file" if !has_tls => Err("belongs to a url that begins with https://".to_owned()),
-            "ca_file" => ca_file::read(&path).map(|_| path),
+            "ca_file" => ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path),
             _ if path.is_file() => Ok(path),
             _ => Err(format!("names {}, and there is no such file", path.display())),
         });

@@ -215,7 +215,7 @@ impl ModbusSource {
         let is_rtu = self.framing == Framing::Rtu || !self.serial.is_empty();
         match self {
             _ if is_rtu && self.unit == 0 => Some(("unit", "is 0, which no device answers in RTU".to_owned())),
-            _ if self.serial.is_empty() => server(&self.server).err().map(|why| ("server", why)),
+            _ if self.serial.is_empty() => server(&self.server).err().map(|error| ("server", error.to_string())),
             _ if !self.server.is_empty() => Some(("serial", "stands beside server; write one of them".to_owned())),
             Self { baud: 0, .. } => Some(("baud", "is 0; write the speed of the line, for instance 9600".to_owned())),
             Self { stop_bits: 1 | 2, .. } => None,
@@ -280,11 +280,20 @@ pub fn meant(table: Table, number: u32) -> Option<String> {
     })
 }
 
+/// Why a device's address is invalid. The message follows the name of the setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum AddressError {
+    #[error("is missing; write the address of the device")]
+    Missing,
+    #[error("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1:{PORT}\"")]
+    Malformed { text: String },
+}
+
 /// Reads `HOST[:PORT]`.
-pub fn server(text: &str) -> Result<(String, u16), String> {
-    let wrong = || format!("is {text:?}; write HOST or HOST:PORT, for instance \"127.0.0.1:{PORT}\"");
+pub fn server(text: &str) -> Result<(String, u16), AddressError> {
+    let wrong = || AddressError::Malformed { text: text.to_owned() };
     if text.is_empty() {
-        return Err("is missing; write the address of the device".to_owned());
+        return Err(AddressError::Missing);
     }
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),

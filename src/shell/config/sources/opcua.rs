@@ -101,7 +101,7 @@ impl Source for OpcuaSource {
         vec![
             lacks,
             interval(self.interval),
-            server(&self.server).err().map(|why| ("server", why)),
+            server(&self.server).err().map(|error| ("server", error.to_string())),
             login,
             self.read.is_empty().then(missing),
             wrong.or(twice),
@@ -139,22 +139,34 @@ fn is_node(text: &str) -> bool {
     }
 }
 
+/// Why a server's address is invalid. The message follows the name of the setting.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum AddressError {
+    #[error("is missing; write the address of the server")]
+    Missing,
+    #[error("is no address; write HOST or {SCHEME}HOST:{PORT}/PATH")]
+    Malformed,
+    #[error("holds a user or a password; write them into user and a file that password_file names")]
+    HasCredentials,
+}
+
 /// Parses `[opc.tcp://]HOST[:PORT][/PATH]` into the full URL, host and port.
-pub fn server(text: &str) -> Result<(String, String, u16), String> {
+pub fn server(text: &str) -> Result<(String, String, u16), AddressError> {
     if text.is_empty() {
-        return Err("is missing; write the address of the server".to_owned());
+        return Err(AddressError::Missing);
     }
-    let wrong = || format!("is no address; write HOST or {SCHEME}HOST:{PORT}/PATH");
+
     let whole = if text.contains("://") { text.to_owned() } else { format!("{SCHEME}{text}") };
-    let mut url: Url = whole.parse().map_err(|_| wrong())?;
+    let mut url: Url = whole.parse().map_err(|_| AddressError::Malformed)?;
     if !url.username().is_empty() || url.password().is_some() {
         // Do not quote the text: it may contain a password.
-        return Err("holds a user or a password; write them into user and a file that password_file names".to_owned());
+        return Err(AddressError::HasCredentials);
     }
-    let host = url.host_str().filter(|host| !host.is_empty() && whole.starts_with(SCHEME)).ok_or_else(wrong)?;
+    let host =
+        url.host_str().filter(|host| !host.is_empty() && whole.starts_with(SCHEME)).ok_or(AddressError::Malformed)?;
     let host = host.trim_matches(['[', ']']).to_owned();
     let port = url.port().unwrap_or(PORT);
-    url.set_port(Some(port)).map_err(|()| wrong())?;
+    url.set_port(Some(port)).map_err(|()| AddressError::Malformed)?;
     Ok((url.to_string(), host, port))
 }
 
@@ -174,7 +186,7 @@ mod tests {
         for text in ["", "http://plant", "opc.tcp://", "plant:x", "a b"] {
             assert!(server(text).is_err(), "{text}");
         }
-        assert!(!server("opc.tcp://me:secret@plant").unwrap_err().contains("secret"));
+        assert!(!server("opc.tcp://me:secret@plant").unwrap_err().to_string().contains("secret"));
     }
 
     #[test]

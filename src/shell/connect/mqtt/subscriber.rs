@@ -6,7 +6,7 @@ use rumqttc::{AckMode, AsyncClient, Event, EventLoop, ManualAck, Outgoing, Packe
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::{IncomingMessage, connect, options};
+use super::{ConnectError, IncomingMessage, connect, options};
 use crate::config::mqtt::Broker;
 use crate::text::chain;
 use sensorctl_runtime::task;
@@ -46,7 +46,7 @@ impl Subscriber {
     ///
     /// # Errors
     /// Why there is no connection.
-    pub async fn open(broker: &Broker, id: &str, is_kept: bool) -> Result<Self, String> {
+    pub async fn open(broker: &Broker, id: &str, is_kept: bool) -> Result<Self, ConnectError> {
         let mut options = options(broker, id)?;
         options.set_clean_session(!is_kept).set_ack_mode(AckMode::Manual);
         let (client, events, is_resumed) = connect(options).await?;

@@ -15,7 +15,7 @@ use std::path::Path;
 use jiff::tz::TimeZone;
 
 use crate::formats::names::Names;
-use crate::formats::table::Table;
+use crate::formats::table::{Table, TableError};
 use crate::formats::times::{Dates, Order};
 use crate::formats::{columns, times};
 use sensorctl_core::id::Channel;
@@ -29,6 +29,23 @@ use series::Series;
 
 /// Rows from which is learned whether dates need an order, and whether a column has names or values.
 const LEARNED_ROWS: u64 = 1000;
+
+/// Why a logger's table cannot be imported.
+#[derive(Debug, thiserror::Error)]
+enum LoggerError {
+    #[error(transparent)]
+    Table(#[from] TableError),
+    #[error("it has no column {name:?}; there are {known}")]
+    UnknownColumn { name: String, known: String },
+    #[error("{name:?} may mean several zones: say which, as in --timezone America/Chicago")]
+    AmbiguousZone { name: String },
+    #[error("{0}")]
+    DateOrder(String),
+    #[error("it has a header and no rows")]
+    NoRows,
+    #[error("line {line}: {why}")]
+    Row { line: u64, why: rows::RowError },
+}
 
 /// The user's settings for a table.
 #[derive(Clone, Debug, Default)]
@@ -122,7 +139,7 @@ impl Logger {
     /// # Errors
     /// If it cannot be read, or in more than one way. The text names the way out.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, String> {
-        Self::new(path, Options { settings, ..Options::default() }, false)
+        Self::new(path, Options { settings, ..Options::default() }, false).map_err(|error| error.to_string())
     }
 
     /// Scans a table, which may also be a recording or the output of `get -o csv`.
@@ -131,7 +148,7 @@ impl Logger {
     /// As [`Logger::open`].
     #[doc(hidden)]
     pub fn open_with(path: &Path, options: Options) -> Result<Self, String> {
-        Self::new(path, options, true)
+        Self::new(path, options, true).map_err(|error| error.to_string())
     }
 
     /// The zone that was taken for that of the logger, if a time named none and neither did the user.
@@ -180,11 +197,11 @@ impl Logger {
     /// If the file cannot be read.
     #[doc(hidden)]
     pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
-        self.each_row(&mut take)
+        self.each_row(&mut take).map_err(|error| error.to_string())
     }
 
     /// The same, compiled once and with the optimizations of this crate.
-    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, String>) -> bool) -> Result<(), LoggerError> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
             Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
@@ -207,12 +224,14 @@ impl Logger {
     #[doc(hidden)]
     pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
         let mut rows: Vec<Vec<String>> = Vec::new();
-        self.table.rows(|line, cells| {
-            if lines.contains(&line) {
-                rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
-            }
-            rows.len() < 2
-        })?;
+        self.table
+            .rows(|line, cells| {
+                if lines.contains(&line) {
+                    rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
+                }
+                rows.len() < 2
+            })
+            .map_err(|error| error.to_string())?;
         let [a, b] = &rows.try_into().unwrap_or([vec![], vec![]]);
         let Header { names, columns, .. } = &self.header;
         let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
@@ -226,7 +245,7 @@ impl Logger {
         Ok(likely.into_iter().map(|i| names[i].clone()).collect())
     }
 
-    fn new(path: &Path, options: Options, knows_own: bool) -> Result<Self, String> {
+    fn new(path: &Path, options: Options, knows_own: bool) -> Result<Self, LoggerError> {
         let missing = match &options.settings.times[..] {
             [] => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
             requested => format!("no row names the column {}", requested.join(" and ")),
@@ -235,7 +254,7 @@ impl Logger {
         let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
         if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
         {
-            return Err(format!("it has no column {name:?}; there are {}", header.names.join(", ")));
+            return Err(LoggerError::UnknownColumn { name: name.to_owned(), known: header.names.join(", ") });
         }
         let zone = options.settings.zone.clone().or(header.columns.offset.map(TimeZone::fixed));
         let mut logger = Self {
@@ -260,7 +279,7 @@ impl Logger {
             && logger.settings.zone.is_none()
             && let Some(name) = names.find(|name| times::has_unclear_zone(name))
         {
-            return Err(format!("{name:?} may mean several zones: say which, as in --timezone America/Chicago"));
+            return Err(LoggerError::AmbiguousZone { name: name.to_owned() });
         }
         Ok(logger)
     }
@@ -270,7 +289,7 @@ impl Logger {
     }
 
     /// Learns how dates and decimals are written.
-    fn learn(&mut self) -> Result<(), String> {
+    fn learn(&mut self) -> Result<(), LoggerError> {
         let Header { columns, names, sensors, .. } = &mut self.header;
         let mut rows = 0;
         let mut dates = Dates::default();
@@ -316,14 +335,14 @@ impl Logger {
         let all = DecimalMarks { point: marks.iter().any(|of| of.point), comma: marks.iter().any(|of| of.comma) };
         self.marks = marks.into_iter().map(|marks| marks.or(all)).collect();
         self.order = match self.settings.order.or(self.header.order.filter(|order| dates.allow(*order))) {
-            None => dates.order()?,
+            None => dates.order().map_err(LoggerError::DateOrder)?,
             order => order,
         };
         Ok(())
     }
 
     /// Counts what each column holds, and finds out in which order the rows stand.
-    fn survey(&mut self) -> Result<(), String> {
+    fn survey(&mut self) -> Result<(), LoggerError> {
         let mut last = None;
         let mut later = 0u64;
         let mut earlier = 0u64;
@@ -338,7 +357,7 @@ impl Logger {
             true
         })?;
         self.newest_first = earlier > later;
-        if is_empty { Err("it has a header and no rows".to_owned()) } else { Ok(()) }
+        if is_empty { Err(LoggerError::NoRows) } else { Ok(()) }
     }
 }
 

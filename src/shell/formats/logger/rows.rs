@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use super::cell::{self, Content, DecimalMarks};
 use super::header::{self, Header, Kind};
 use super::series::Series;
-use super::{Logger, Row, export};
+use super::{Logger, LoggerError, Row, export};
 use crate::formats::columns::{self, Columns, Value};
 use crate::formats::names::part;
 use crate::formats::table::Cells;
 use crate::formats::times::{self, Moment, Passes};
-use sensorctl_core::id::Channel;
+use sensorctl_core::id::{Channel, NameError};
 
 /// More channels than this come from a column that names no sensors.
 pub(super) const CHANNELS_MAX: usize = 10_000;
@@ -34,16 +34,49 @@ pub(super) enum Field<'a> {
     Broken(String),
 }
 
+/// Why a row names no valid sensor. Only that row is skipped.
+#[derive(Debug, thiserror::Error)]
+enum SensorNameError {
+    #[error("its {column} is empty")]
+    EmptyColumn { column: String },
+    #[error("only a gateway itself writes {channel}")]
+    SystemChannel { channel: Channel },
+    #[error("it names no sensor")]
+    Missing,
+    #[error(transparent)]
+    Channel(#[from] NameError),
+}
+
+/// Why a row makes the whole table unreadable.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RowError {
+    #[error("a quote is not closed, so the rows below it are part of one cell: close or remove it")]
+    UnclosedQuote,
+    #[error("a header with other columns begins here: import each table from a file of its own")]
+    SecondHeader,
+    #[error(
+        "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
+         say --sensor-column {name:?} to keep them apart"
+    )]
+    MixedSensors { name: String, here: String, first: String },
+    #[error("{columns} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors")]
+    TooManyChannels { columns: String },
+    #[error(transparent)]
+    Channel(#[from] NameError),
+    #[error("{0}")]
+    LocalTime(String),
+}
+
 impl Logger {
     /// Visits all cells of all rows, until `each` returns false.
-    pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), String> {
+    pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), LoggerError> {
         self.devices.values_mut().for_each(|device| device.passes = Passes::default());
         let mut begun = false;
         let mut fatal = None;
         self.table.clone().rows(|line, cells| {
             let went = self.row(line, &cells, &mut begun, &mut each);
             went.unwrap_or_else(|why| {
-                fatal = Some(format!("line {line}: {why}"));
+                fatal = Some(LoggerError::Row { line, why });
                 false
             })
         })?;
@@ -60,12 +93,10 @@ impl Logger {
         cells: &Cells<'_>,
         begun: &mut bool,
         each: &mut impl FnMut(Field<'_>) -> bool,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, RowError> {
         let broken = |why: String| Field::Broken(format!("line {line}: {why}"));
         if cells.has_open_quote() {
-            return Err(
-                "a quote is not closed, so the rows below it are part of one cell: close or remove it".to_owned()
-            );
+            return Err(RowError::UnclosedQuote);
         }
         let text = time_text(&self.header.columns, cells);
         let moment = if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
@@ -77,7 +108,7 @@ impl Logger {
         let key = names.join("\n");
         if !self.devices.contains_key(&key) {
             if let Err(why) = self.check_names(&names) {
-                return Ok(each(broken(why)));
+                return Ok(each(broken(why.to_string())));
             }
             let device = self.device(&key, &names, cells)?;
             self.devices.insert(key.clone(), device);
@@ -87,10 +118,11 @@ impl Logger {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
             if here != *first {
-                return Err(format!(
-                    "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
-                    say --sensor-column {name:?} to keep them apart"
-                ));
+                return Err(RowError::MixedSensors {
+                    name: name.to_owned(),
+                    here: here.into_owned(),
+                    first: first.to_owned(),
+                });
             }
         }
         let time_ms = match moment {
@@ -100,7 +132,7 @@ impl Logger {
             }
             Moment::Local(local) => {
                 self.is_local = true;
-                device.passes.moment(local, &self.zone, self.newest_first)?
+                device.passes.moment(local, &self.zone, self.newest_first).map_err(RowError::LocalTime)?
             }
         };
         if time_ms < 0 {
@@ -139,14 +171,14 @@ impl Logger {
     ///
     /// # Errors
     /// If it is the header of another table.
-    fn is_heading(&self, cells: &Cells<'_>, time: &str, begun: bool) -> Result<bool, String> {
+    fn is_heading(&self, cells: &Cells<'_>, time: &str, begun: bool) -> Result<bool, RowError> {
         let row: Vec<String> = cells.texts().map(Cow::into_owned).collect();
         let columns = &self.header.columns;
         if begun && self.header.above.iter().any(|above| above == header::filled(&row)) {
             return Ok(true);
         }
         if begun && columns::find_times(&row, &self.settings.times, &[]).is_some() && header::filled(&row).len() > 1 {
-            return Err("a header with other columns begins here: import each table from a file of its own".to_owned());
+            return Err(RowError::SecondHeader);
         }
         // Rows such as `S/N,,1234` describe the columns.
         let is_label = cells.text(0).starts_with(|c: char| c.is_alphabetic() || c == '#')
@@ -157,37 +189,34 @@ impl Logger {
     }
 
     /// Fails if a row with these names belongs to no channel.
-    fn check_names(&self, names: &[Cow<'_, str>]) -> Result<(), String> {
+    fn check_names(&self, names: &[Cow<'_, str>]) -> Result<(), SensorNameError> {
         let Columns { keys, values, .. } = &self.header.columns;
         let empty = keys.iter().zip(names).find(|(_, name)| name.is_empty()).map(|(key, _)| &key.value.header);
         match (self.header.kind, empty) {
-            (Kind::Recording | Kind::Export(_), Some(column)) => Err(format!("its {column} is empty")),
-            (Kind::Export(_), None) => match Channel::new(&self.channel_name(names, &values[0])) {
-                Ok(channel) if channel.is_system() => Err(format!("only a gateway itself writes {channel}")),
-                channel => channel.map(drop).map_err(|error| error.to_string()),
-            },
-            _ if values[0].name.is_empty() && names.iter().all(|name| name.is_empty()) => {
-                Err("it names no sensor".to_owned())
+            (Kind::Recording | Kind::Export(_), Some(column)) => {
+                Err(SensorNameError::EmptyColumn { column: column.to_owned() })
             }
+            (Kind::Export(_), None) => match Channel::new(&self.channel_name(names, &values[0])) {
+                Ok(channel) if channel.is_system() => Err(SensorNameError::SystemChannel { channel }),
+                channel => channel.map(drop).map_err(SensorNameError::Channel),
+            },
+            _ if values[0].name.is_empty() && names.iter().all(|name| name.is_empty()) => Err(SensorNameError::Missing),
             _ => Ok(()),
         }
     }
 
     /// The channels of rows with these names.
-    fn device(&mut self, key: &str, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<Device, String> {
+    fn device(&mut self, key: &str, names: &[Cow<'_, str>], cells: &Cells<'_>) -> Result<Device, RowError> {
         let Header { kind, columns, identifiers, .. } = &self.header;
         if matches!(kind, Kind::Logger) && self.origins.len() + columns.values.len() > CHANNELS_MAX {
             let columns: Vec<&str> = columns.keys.iter().map(|key| key.value.header.as_str()).collect();
-            return Err(format!(
-                "{} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors",
-                columns.join(" and ")
-            ));
+            return Err(RowError::TooManyChannels { columns: columns.join(" and ") });
         }
         let mut series = Vec::new();
         for value in &columns.values {
             let name = self.channel_name(names, value);
             let name = self.names.apart(&format!("{key}\n{}", value.column), name);
-            let channel = Channel::new(&name).map_err(|error| error.to_string())?;
+            let channel = Channel::new(&name)?;
             let header = match kind {
                 Kind::Logger if value.name.is_empty() => names.join(" ").trim().to_owned(),
                 Kind::Logger => value.header.clone(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Decoded, Measured, Pick, number, own_time};
+use super::{Decoded, Measured, Pick, SkipReason, number, own_time};
 use crate::formats::conventions::{is_identifier, name_and_unit};
 use crate::formats::description::{Description, Identity};
 use crate::formats::names::channel_of;
@@ -185,7 +185,7 @@ impl<'a> Walk<'a> {
             Ok(value) => self.decoded.values.push(value),
             Err(why) if self.decoded.empty.len() < FIELDS_MAX => {
                 self.decoded.empty.push(self.channel(at));
-                self.skip(at, &why);
+                self.skip(at, &why.to_string());
             }
             Err(_) => {}
         }
@@ -198,14 +198,14 @@ impl<'a> Walk<'a> {
         found: &Value,
         channel: Channel,
         pick: Option<&Pick>,
-    ) -> Result<Measured, String> {
+    ) -> Result<Measured, SkipReason> {
         let Origin { profile, key, identity, interval, is_complete, .. } = self.origin;
         if pick.is_none() && found.is_string() && at.names.last().is_some_and(|name| is_identifier(name)) {
-            return Err("it is a name".to_owned());
+            return Err(SkipReason::Identifier);
         }
         // Some vendors send null for every setting whose value is not known yet.
         if found.is_null() && pick.is_none() && !profile.null_is_failure {
-            return Err("it has no value".to_owned());
+            return Err(SkipReason::NoValue);
         }
         let mut number = number(found, pick.is_some() || at.names.is_empty())?;
         let rule = profile.field(&at.path, number.value.clone().ok(), self.message);

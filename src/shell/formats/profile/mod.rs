@@ -40,9 +40,22 @@ impl PartialEq for Profiles {
     }
 }
 
+/// Why a profile cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProfileError {
+    #[error("{message}")]
+    Toml { message: String },
+    #[error("line {line}: {message}")]
+    TomlAtLine { line: usize, message: String },
+    #[error("`extends` is {base:?}; the built-in profiles are {known}")]
+    UnknownBase { base: String, known: String },
+    #[error(transparent)]
+    Schema(#[from] schema::SchemaError),
+}
+
 impl Profiles {
     /// Adds a profile of the user without running its examples, and returns its text and itself.
-    pub(super) fn add_unchecked(&mut self, name: &str, text: &str) -> Result<Arc<(String, Profile)>, String> {
+    pub(super) fn add_unchecked(&mut self, name: &str, text: &str) -> Result<Arc<(String, Profile)>, ProfileError> {
         let own = Arc::new((text.to_owned(), parse(name, text)?));
         self.0.push(own.clone());
         Ok(own)
@@ -61,16 +74,18 @@ impl Profiles {
     }
 }
 
-pub(super) fn parse(name: &str, text: &str) -> Result<Profile, String> {
+pub(super) fn parse(name: &str, text: &str) -> Result<Profile, ProfileError> {
     let explain = |error: toml::de::Error| match error.span().and_then(|span| text.get(..span.start)) {
-        Some(before) => format!("line {}: {}", before.matches('\n').count() + 1, error.message()),
-        None => error.message().to_owned(),
+        Some(before) => {
+            ProfileError::TomlAtLine { line: before.matches('\n').count() + 1, message: error.message().to_owned() }
+        }
+        None => ProfileError::Toml { message: error.message().to_owned() },
     };
     let mut profile: Profile = toml::from_str(text).map_err(explain)?;
     if let Some(base) = &profile.extends {
         let Some((_, base)) = BUILTIN_FILES.iter().find(|(name, _)| name == base) else {
             let names: Vec<&str> = BUILTIN_FILES.iter().map(|(name, _)| *name).collect();
-            return Err(format!("`extends` is {base:?}; the built-in profiles are {}", names.join(", ")));
+            return Err(ProfileError::UnknownBase { base: base.to_owned(), known: names.join(", ") });
         };
         profile = extend(text.parse().map_err(explain)?, base.parse().map_err(explain)?).try_into().map_err(explain)?;
     }

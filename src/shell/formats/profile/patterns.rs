@@ -12,8 +12,19 @@ const LEVELS_MAX: usize = 32;
 /// The named parts of a topic.
 pub(super) type Captures<'a> = Vec<(&'a str, String)>;
 
-fn glob(text: &str) -> Result<Pattern, String> {
-    Pattern::new(text).map_err(|error| format!("{text:?} is no pattern: {}", error.msg))
+/// Why a pattern of paths or topics is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PatternError {
+    #[error("{text:?} is no pattern: {reason}")]
+    Glob { text: String, reason: &'static str },
+    #[error("{text:?} has more than three parts of any length")]
+    TooManyWildcards { text: String },
+    #[error("{text:?}: a name in braces stands alone between slashes")]
+    MisplacedCapture { text: String },
+}
+
+fn glob(text: &str) -> Result<Pattern, PatternError> {
+    Pattern::new(text).map_err(|error| PatternError::Glob { text: text.to_owned(), reason: error.msg })
 }
 
 /// Paths of fields, as `ENERGY.Total` or `*_kwh`. Each matches the last keys of a path, or all of them if it begins with a dot.
@@ -22,9 +33,9 @@ fn glob(text: &str) -> Result<Pattern, String> {
 pub(crate) struct Paths(Vec<Pattern>);
 
 impl TryFrom<Vec<String>> for Paths {
-    type Error = String;
+    type Error = PatternError;
 
-    fn try_from(texts: Vec<String>) -> Result<Self, String> {
+    fn try_from(texts: Vec<String>) -> Result<Self, PatternError> {
         texts.iter().map(|text| glob(text)).collect::<Result<_, _>>().map(Self)
     }
 }
@@ -67,27 +78,25 @@ struct Level {
 }
 
 impl TryFrom<String> for TopicPattern {
-    type Error = String;
+    type Error = PatternError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, PatternError> {
         let levels: Vec<Level> = text.split('/').map(Level::parse).collect::<Result<_, _>>()?;
         if levels.iter().filter(|level| *level.count.end() > 1).count() > 3 {
-            return Err(format!("{text:?} has more than three parts of any length"));
+            return Err(PatternError::TooManyWildcards { text });
         }
         Ok(Self(levels))
     }
 }
 
 impl Level {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, PatternError> {
         let one = Self { name: None, count: 1..=1, glob: None };
         let Some(name) = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
             return match text {
                 "+" => Ok(one),
                 "#" => Ok(Self { count: 0..=LEVELS_MAX, ..one }),
-                _ if text.contains(['{', '}']) => {
-                    Err(format!("{text:?}: a name in braces stands alone between slashes"))
-                }
+                _ if text.contains(['{', '}']) => Err(PatternError::MisplacedCapture { text: text.to_owned() }),
                 _ => Ok(Self { glob: Some(glob(text)?), ..one }),
             };
         };

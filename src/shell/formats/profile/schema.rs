@@ -133,6 +133,21 @@ impl InvalidRule {
     }
 }
 
+/// Why a profile's rules are invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SchemaError {
+    #[error("it applies to nothing; write a [[message]], or `extends`")]
+    NoMessageRule,
+    #[error("an [[invalid]] needs `is` or `above`")]
+    NoCondition,
+    #[error("{long:?} is too long; a unit or a quantity has at most {UNIT_BYTES_MAX} bytes")]
+    TooLong { long: String },
+    #[error("[[message]] {number}: {why}")]
+    Message { number: usize, why: MessageRuleError },
+    #[error("[[field]] {number}: {why}")]
+    Field { number: usize, why: &'static str },
+}
+
 /// What some fields measure.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -190,36 +205,45 @@ impl Profile {
     }
 
     /// Checks constraints that the types cannot express.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SchemaError> {
         if self.message.is_empty() {
-            return Err("it applies to nothing; write a [[message]], or `extends`".to_owned());
+            return Err(SchemaError::NoMessageRule);
         }
         if self.invalid.iter().any(|rule| rule.is.is_none() && rule.above.is_none()) {
-            return Err("an [[invalid]] needs `is` or `above`".to_owned());
+            return Err(SchemaError::NoCondition);
         }
         let words = self.field.iter().flat_map(|rule| [&rule.unit, &rule.quantity]).flatten();
         if let Some(long) = words.chain(self.unit_names.values()).find(|word| word.len() > UNIT_BYTES_MAX) {
-            return Err(format!("{long:?} is too long; a unit or a quantity has at most {UNIT_BYTES_MAX} bytes"));
+            return Err(SchemaError::TooLong { long: long.to_owned() });
         }
         for (number, rule) in (1..).zip(&self.message) {
-            rule.check().map_err(|why| format!("[[message]] {number}: {why}"))?;
+            rule.check().map_err(|why| SchemaError::Message { number, why })?;
         }
         for (number, rule) in (1..).zip(&self.field) {
-            rule.check().map_err(|why| format!("[[field]] {number}: {why}"))?;
+            rule.check().map_err(|why| SchemaError::Field { number, why })?;
         }
         Ok(())
     }
 }
 
+/// Why a `[[message]]` is invalid.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MessageRuleError {
+    #[error("`offline` needs the `device` or the `bridge` that it is about")]
+    OfflineWithoutSubject,
+    #[error("{part} is no part of `topic`; a field of the payload is written {{.key}}")]
+    UnknownCapture { part: String },
+}
+
 impl MessageRule {
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), MessageRuleError> {
         if !self.offline.is_empty() && self.device.is_none() && self.bridge.is_none() {
-            return Err("`offline` needs the `device` or the `bridge` that it is about".to_owned());
+            return Err(MessageRuleError::OfflineWithoutSubject);
         }
         let is_captured = |name: &str| self.topic.iter().any(|pattern| pattern.has_name(name));
         let templates = [&self.device, &self.bridge, &self.channel, &self.identity, &self.path];
         match templates.into_iter().flatten().find_map(|template| template.unknown_part(is_captured)) {
-            Some(part) => Err(format!("{part} is no part of `topic`; a field of the payload is written {{.key}}")),
+            Some(part) => Err(MessageRuleError::UnknownCapture { part: part.to_string() }),
             None => Ok(()),
         }
     }

@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
 
-use calamine::{DataRef, ExcelDateTime, Reader, SheetType, Xlsx, XlsxError};
+use calamine::{DataRef, ExcelDateTime, Reader, SheetType, Xlsx};
 use csv::ByteRecord;
 use flate2::bufread::DeflateDecoder;
 use jiff::SignedDuration;
 use jiff::civil::date;
 
+use super::error::TableError;
 use crate::formats::lines::LINE_BYTES_MAX;
 
 /// Largest file, and the most that all its parts may unpack to.
@@ -25,8 +26,8 @@ pub struct Workbook(Xlsx<BufReader<File>>);
 
 impl Workbook {
     /// Opens a file that has passed [`check_size`].
-    pub fn open(path: &Path) -> Result<Self, String> {
-        calamine::open_workbook(path).map(Self).map_err(unreadable)
+    pub fn open(path: &Path) -> Result<Self, TableError> {
+        calamine::open_workbook(path).map(Self).map_err(TableError::Xlsx)
     }
 
     /// The names of the sheets that have cells.
@@ -36,12 +37,12 @@ impl Workbook {
     }
 
     /// Reads the non-empty rows with their numbers, until `take` returns false.
-    pub fn rows(&mut self, sheet: &str, mut take: impl FnMut(u64, &ByteRecord) -> bool) -> Result<(), String> {
+    pub fn rows(&mut self, sheet: &str, mut take: impl FnMut(u64, &ByteRecord) -> bool) -> Result<(), TableError> {
         let is_1904 = self.0.has_1904_epoch();
-        let mut cells = self.0.worksheet_cells_reader(sheet).map_err(unreadable)?;
+        let mut cells = self.0.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
         let mut record = ByteRecord::new();
         let mut line = 0;
-        while let Some(cell) = cells.next_cell().map_err(unreadable)? {
+        while let Some(cell) = cells.next_cell().map_err(TableError::Xlsx)? {
             let Some(text) = text(cell.get_value(), is_1904) else { continue };
             let row = u64::from(cell.get_position().0) + 1;
             let column = cell.get_position().1 as usize;
@@ -53,10 +54,10 @@ impl Workbook {
                 line = row;
             }
             if !(record.len()..COLUMNS_MAX).contains(&column) {
-                return Err(format!("row {row} has cells out of order: save the table again"));
+                return Err(TableError::CellsOutOfOrder { row });
             }
             if record.as_slice().len() + text.len() > LINE_BYTES_MAX {
-                return Err(format!("row {row} has more than {LINE_BYTES_MAX} bytes"));
+                return Err(TableError::RowTooLong { row });
             }
             (record.len()..column).for_each(|_| record.push_field(b""));
             record.push_field(text.as_bytes());
@@ -69,13 +70,16 @@ impl Workbook {
 }
 
 /// Refuses a file that is too large, packed or unpacked.
-pub fn check_size(path: &Path) -> Result<(), String> {
-    let too_large = |what: &str, max: u64| format!("it {what} more than {} MiB: save the table as CSV", max >> 20);
-    if path.metadata().map_err(|error| error.to_string())?.len() > FILE_BYTES_MAX {
-        return Err(too_large("has", FILE_BYTES_MAX));
+pub fn check_size(path: &Path) -> Result<(), TableError> {
+    if path.metadata()?.len() > FILE_BYTES_MAX {
+        return Err(TableError::TooLarge { max_mib: FILE_BYTES_MAX >> 20 });
     }
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    if unpacks_within(&bytes, UNPACKED_BYTES_MAX) { Ok(()) } else { Err(too_large("unpacks to", UNPACKED_BYTES_MAX)) }
+    let bytes = std::fs::read(path)?;
+    if unpacks_within(&bytes, UNPACKED_BYTES_MAX) {
+        Ok(())
+    } else {
+        Err(TableError::UnpacksTooLarge { max_mib: UNPACKED_BYTES_MAX >> 20 })
+    }
 }
 
 /// Whether the parts of a zip file unpack to at most so many bytes. The sizes that it states may be wrong, so each part is
@@ -98,10 +102,6 @@ fn unpacks_within(zip: &[u8], mut left: u64) -> bool {
         }
     }
     true
-}
-
-fn unreadable(error: XlsxError) -> String {
-    format!("it is a zip file that cannot be read as .xlsx ({error}): unpack it, or save the table as CSV")
 }
 
 /// A cell as CSV would have it; none if it is empty.
@@ -173,7 +173,7 @@ mod tests {
         assert!(read(&file, None).unwrap_err().contains("cannot be read as .xlsx"));
         let large = tempfile::NamedTempFile::new().unwrap();
         large.as_file().set_len(FILE_BYTES_MAX + 1).unwrap();
-        assert!(check_size(large.path()).unwrap_err().contains("more than 64 MiB"));
+        assert!(check_size(large.path()).unwrap_err().to_string().contains("more than 64 MiB"));
     }
 
     fn read(bytes: &[u8], sheet: Option<&str>) -> Result<Vec<String>, String> {

@@ -109,7 +109,7 @@ pub(crate) async fn push(
 ) -> Result<Json<PutReply>, Failure> {
     let Acknowledged { ack, text, timeout } = acknowledged(query)?;
     let now = api.node.clock().now().wall;
-    let mut readings = parse_batch(&bytes, now).map_err(Failure::bad_request)?;
+    let mut readings = parse_batch(&bytes, now).map_err(|error| Failure::bad_request(error.to_string()))?;
     api.intake.assign_times(&mut readings, now).await;
     let reply = answer(api.intake.put(readings, ack).await?, timeout).await;
     match reply.map_err(|error| unconfirmed(error, &api.node.params().node, ack))? {

@@ -51,7 +51,7 @@ pub async fn run(config: OpcuaSource, feed: &Feed) {
 }
 
 async fn open(config: &OpcuaSource) -> Result<(Link, Vec<MonitoredItem>), String> {
-    let (url, host, port) = opcua::server(&config.server)?;
+    let (url, host, port) = opcua::server(&config.server).map_err(|error| error.to_string())?;
     let login = match config.user.as_str() {
         "" => None,
         user => {
