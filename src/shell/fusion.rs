@@ -140,7 +140,7 @@ impl Fuser {
     ) -> Result<Vec<EstimateView>, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
-        let following = state.as_mut().expect("it has just caught up");
+        let following = state.as_mut().expect("the state was just updated");
         let subjects = subjects(&following.groups);
         let show = |(key, region): &(GroupKey, Option<RegionId>)| {
             show(&following.groups, key, region.as_ref(), now, explained)
@@ -156,7 +156,7 @@ impl Fuser {
     pub async fn sensors(&self, wanted: &EstimateFilter) -> Result<BTreeSet<Sensor>, AskError> {
         let mut state = self.state.lock().await;
         self.catch_up(&mut state).await?;
-        let groups = &state.as_ref().expect("it has just caught up").groups;
+        let groups = &state.as_ref().expect("the state was just updated").groups;
         let is_wanted = |sensor: &Sensor| {
             groups.of(sensor).iter().any(|(key, region)| wanted.takes(&key.subject(Some(region), None)))
         };
@@ -170,7 +170,7 @@ impl Fuser {
     pub async fn peers_of(&self, sensors: &[(Channel, Option<String>)]) -> Result<Vec<Option<Peers>>, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
-        let groups = &state.as_ref().expect("it has just caught up").groups;
+        let groups = &state.as_ref().expect("the state was just updated").groups;
         let node = &self.node.params().node;
         let mut estimated: BTreeMap<&GroupKey, Estimate> = BTreeMap::new();
         let peers = sensors.iter().map(|(channel, unit)| {
@@ -191,7 +191,7 @@ impl Fuser {
     pub(crate) async fn with_groups<T>(&self, inspect: impl FnOnce(&Groups, Wall) -> T) -> Result<T, AskError> {
         let mut state = self.state.lock().await;
         let now = self.catch_up(&mut state).await?;
-        Ok(inspect(&state.as_ref().expect("it has just caught up").groups, now))
+        Ok(inspect(&state.as_ref().expect("the state was just updated").groups, now))
     }
 
     /// Applies pending changes, or all readings on the first call. Returns the node's wall time.
@@ -242,12 +242,13 @@ impl Fuser {
 
     /// Takes out sensors whose readings the node has dropped.
     async fn drop_gone(&self, groups: &mut Groups) -> Result<(), AskError> {
-        let sought: Vec<Sensor> = groups.known().cloned().collect();
+        let known_sensors: Vec<Sensor> = groups.known().cloned().collect();
         let is_gone = |node: &Node, sensor: &Sensor| {
             node.replica().get(&Key::new(sensor.node.clone(), sensor.channel.clone())).is_none()
         };
-        let gone =
-            self.node.inspect(move |node, _| sought.into_iter().filter(|s| is_gone(node, s)).collect::<Vec<_>>());
+        let gone = self
+            .node
+            .inspect(move |node, _| known_sensors.into_iter().filter(|s| is_gone(node, s)).collect::<Vec<_>>());
         gone.await?.iter().for_each(|sensor| groups.remove(sensor));
         Ok(())
     }

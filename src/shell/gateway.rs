@@ -49,7 +49,7 @@ const SENSED_MAX: usize = 1024;
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long clients wait for a node that has just started.
-const BEGINS_WITHIN: Duration = Duration::from_secs(2);
+const STARTUP_WAIT: Duration = Duration::from_secs(2);
 /// How long its tasks may hold the store after it has stopped.
 const CLOSES_WITHIN: Duration = Duration::from_secs(10);
 /// The polling interval for both waits.
@@ -241,14 +241,15 @@ impl Gateway {
             Arc::new(move || weak.upgrade().map(|tasks| tasks.sources()).unwrap_or_default());
         let why = set_aside.as_ref().map(|(_, why)| why.clone());
         let health = Health::new(node.clone(), sources_status.clone(), intake.clone(), problems, why);
-        let door = if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
+        let shutdown =
+            if matches!(host, Host::OwnProcess) { Shutdown::of(Program::own()) } else { Shutdown::default() };
         let mut output_progress = None;
         if let Some(listener) = api_listener {
-            let gate = OriginCheck::new(own_names(node.params()), config.api_hosts);
+            let origin_check = OriginCheck::new(own_names(node.params()), config.api_hosts);
             let node = node.clone();
             let health = health.clone();
             let intake = intake.clone();
-            let auth = AuthConfig { gate, keyring, access: config.access, door: door.clone() };
+            let auth = AuthConfig { gate: origin_check, keyring, access: config.access, door: shutdown.clone() };
             let events = Events::open(config.data_dir.as_deref());
             if process.is_none() {
                 // Many gateways in one process would constantly watch each other.
@@ -284,7 +285,7 @@ impl Gateway {
             outcome: None,
             stop,
             port,
-            door,
+            door: shutdown,
             serving: output_progress,
         })
     }
@@ -368,13 +369,13 @@ async fn api_port(addr: &str) -> Result<TcpListener, ListenError> {
 /// Waits until the node accepts readings, so that clients are not refused just after a restart. The wait is bounded, so
 /// that they can still query why it does not.
 pub async fn begun(node: NodeHandle) {
-    let begins = async {
+    let ready = async {
         let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
         while !node.inspect(|node, _| node.start().is_some()).await.unwrap_or(true) {
             poll_timer.tick().await;
         }
     };
-    let _ = tokio::time::timeout(BEGINS_WITHIN, begins).await;
+    let _ = tokio::time::timeout(STARTUP_WAIT, ready).await;
 }
 
 /// The names of this machine, and those under which the configuration says that it is reached.

@@ -35,7 +35,7 @@ impl Manager {
         match open(&name) {
             Ok(found) => Self(Some(Arc::new(found))),
             Err(error) => {
-                warn!(socket = %name.display(), err = %error, "NOTIFY_SOCKET cannot be used: the service manager is told nothing");
+                warn!(socket = %name.display(), err = %error, "NOTIFY_SOCKET cannot be used: no status is sent");
                 Self(None)
             }
         }
@@ -52,7 +52,7 @@ impl Manager {
             return;
         }
         let mut poll_timer = tokio::time::interval(POLL_INTERVAL);
-        let mut told = String::new();
+        let mut notified = String::new();
         loop {
             poll_timer.tick().await;
             let Ok(view) = node.view().await else { return };
@@ -62,11 +62,11 @@ impl Manager {
                 None => format!("READY=1\n{}", status(&format!("in cluster {}", node.params().cluster))),
             };
             // A failed notification is retried at the next poll.
-            if message != told && self.notify(&message) {
+            if message != notified && self.notify(&message) {
                 if waits.is_none() {
                     return;
                 }
-                told = message;
+                notified = message;
             }
         }
     }
@@ -77,7 +77,7 @@ impl Manager {
         let Some((_, manager)) = self.0.as_deref() else { return };
         // A previously stored socket may belong to another configuration.
         self.notify("FDSTOREREMOVE=1\nFDNAME=api\n");
-        let told = UnixDatagram::unbound().and_then(|socket| {
+        let notified = UnixDatagram::unbound().and_then(|socket| {
             socket.connect_addr(manager)?;
             let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
             let mut sent = SendAncillaryBuffer::new(&mut space);
@@ -86,7 +86,7 @@ impl Manager {
             let message = [IoSlice::new(b"FDSTORE=1\nFDNAME=api\n")];
             Ok(sendmsg(&socket, &message, &mut sent, SendFlags::DONTWAIT)?)
         });
-        if let Err(error) = told {
+        if let Err(error) = notified {
             debug!(err = %error, "the service manager does not keep the port of the API");
         }
     }
@@ -101,7 +101,7 @@ impl Manager {
         let Some((socket, manager)) = self.0.as_deref() else { return true };
         let sent = socket.send_to_addr(message.as_bytes(), manager);
         if let Err(error) = &sent {
-            debug!(err = %error, "the service manager was not told");
+            debug!(err = %error, "the service manager was not notified");
         }
         sent.is_ok()
     }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_of_others_is_no_command() {
+    fn status_text_cannot_inject_notify_commands() {
         assert_eq!(status("refused: no\nMAINPID=1"), "STATUS=refused: no MAINPID=1\n");
     }
 }

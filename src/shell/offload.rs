@@ -51,8 +51,8 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_go_on_while_offloaded_work_blocks_or_waits() {
-        let ((begin, begun), (give, given)) = (oneshot::channel(), std::sync::mpsc::channel());
-        task::spawn(async move { give.send(begun.await.unwrap()) });
+        let ((begin, started), (give, given)) = (oneshot::channel(), std::sync::mpsc::channel());
+        task::spawn(async move { give.send(started.await.unwrap()) });
         let work = async move {
             tokio::task::yield_now().await;
             begin.send(7).unwrap();
@@ -63,11 +63,11 @@ mod tests {
 
     #[tokio::test]
     async fn offloaded_work_ends_when_nobody_waits_for_it() {
-        let ((begin, begun), (mut give, given)) = (oneshot::channel(), oneshot::channel::<()>());
-        let asker = task::spawn(offload(async move { (begin.send(()), given.await) }));
-        begun.await.unwrap();
-        asker.abort();
+        let ((begin, started), (mut give, given)) = (oneshot::channel(), oneshot::channel::<()>());
+        let caller = task::spawn(offload(async move { (begin.send(()), given.await) }));
+        started.await.unwrap();
+        caller.abort();
         give.closed().await;
-        assert!(asker.await.unwrap_err().is_cancelled());
+        assert!(caller.await.unwrap_err().is_cancelled());
     }
 }

@@ -23,7 +23,7 @@ static GIVEN: Mutex<Option<Vec<TcpListener>>> = Mutex::new(None);
 /// The listener at `addr` that this process was given, if it was.
 pub fn take(addr: &str) -> Option<TcpListener> {
     let wanted: Vec<SocketAddr> = addr.to_socket_addrs().ok()?.collect();
-    let mut given = GIVEN.lock().expect("no holder panics");
+    let mut given = GIVEN.lock().expect("the lock is not poisoned");
     let given = given.get_or_insert_with(given_by_environment);
     let found = given.iter().position(|one| one.local_addr().is_ok_and(|own| wanted.contains(&own)))?;
     let listener = given.swap_remove(found);
@@ -55,14 +55,14 @@ fn own(fd: RawFd) -> Option<TcpListener> {
 pub fn hand_over(mut command: Command, port: Option<BorrowedFd<'_>>) -> io::Error {
     if let Some(port) = port.map(|port| port.as_raw_fd()) {
         command.env(PID, process::id().to_string()).env(COUNT, "1");
-        let place = move || {
+        let move_fd = move || {
             // SAFETY: plain system calls on an open descriptor. The one that they replace belongs to this process, of which
             // nothing runs any more.
-            let is_placed = unsafe { libc::dup2(port, FIRST) != -1 && libc::fcntl(FIRST, libc::F_SETFD, 0) != -1 };
-            if is_placed { Ok(()) } else { Err(io::Error::last_os_error()) }
+            let is_moved = unsafe { libc::dup2(port, FIRST) != -1 && libc::fcntl(FIRST, libc::F_SETFD, 0) != -1 };
+            if is_moved { Ok(()) } else { Err(io::Error::last_os_error()) }
         };
         // SAFETY: it makes two system calls and allocates nothing.
-        unsafe { command.pre_exec(place) };
+        unsafe { command.pre_exec(move_fd) };
     } else {
         command.env_remove(PID).env_remove(COUNT);
     }

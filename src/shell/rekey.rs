@@ -58,7 +58,7 @@ pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     }
     let removed = node.ask(Command::Revoke { about: vec![old.key] }, TIMEOUT).await;
     if !matches!(removed, Ok(Reply::Done)) {
-        return warn!(answer = ?removed, "the gateway's old key still counts; it is removed after the next start");
+        return warn!(answer = ?removed, "the gateway's old key is still valid; it is removed after the next start");
     }
     match Identity::take_next(&old.dir) {
         Ok(()) => info!(key = %keyring.key().short(), "the new key is in use, and the old one counts no more"),
@@ -74,7 +74,7 @@ mod tests {
     use sensorctl_core::time::Wall;
 
     #[test]
-    fn wherever_it_stops_a_gateway_shows_a_key_that_is_on_the_roster() {
+    fn an_interrupted_rekey_always_leaves_a_key_that_is_on_the_roster() {
         let dir = tempfile::tempdir().unwrap();
         let node = NodeId::new("gw-1").unwrap();
         let on_roster = |key| {
@@ -83,19 +83,19 @@ mod tests {
         };
         let own = Identity::open(dir.path()).unwrap().key();
         let mut roster: Roster = [on_roster(own)].into_iter().collect();
-        let shown = |roster: &Roster| {
+        let presented = |roster: &Roster| {
             let (identity, old) = identity(dir.path(), roster).unwrap();
             (identity.key(), old.map(|old| old.key))
         };
         let next = Identity::make_next(dir.path()).unwrap().key();
         assert_eq!(Identity::make_next(dir.path()).unwrap().key(), next, "it is made once");
-        assert_eq!(shown(&roster), (own, None), "nobody knows the new key yet");
+        assert_eq!(presented(&roster), (own, None), "nobody knows the new key yet");
         roster.merge([on_roster(next)]);
-        assert_eq!(shown(&roster), (next, Some(own)));
+        assert_eq!(presented(&roster), (next, Some(own)));
         let removed = roster.removing([own], &node, Wall::from_millis(8));
         roster.merge(removed);
-        assert_eq!(shown(&roster), (next, Some(own)), "it was killed before the files were changed");
+        assert_eq!(presented(&roster), (next, Some(own)), "it was killed before the files were changed");
         Identity::take_next(dir.path()).unwrap();
-        assert_eq!(shown(&roster), (next, None));
+        assert_eq!(presented(&roster), (next, None));
     }
 }

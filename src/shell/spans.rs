@@ -46,7 +46,7 @@ impl Spans {
             ("y" | "year" | "years", Some(count)) => Length::Months(12 * count),
             _ => match every.parse::<Span>().map(|every| u64::try_from(every.0.as_millis())) {
                 Ok(Ok(millis)) if (1..=1200 * MONTH).contains(&millis) => Length::Millis(millis),
-                _ => return Err("every is no duration; write 5m, 1h, 1d, 1w or 1mo".to_owned()),
+                _ => return Err("every is not a duration; write 5m, 1h, 1d, 1w or 1mo".to_owned()),
             },
         };
         let zone = zone.map(crate::formats::times::zone_named).transpose()?;

@@ -40,7 +40,7 @@ impl Drop for Closed {
     }
 }
 
-fn place(node: &str) -> Grant {
+fn gateway_grant(node: &str) -> Grant {
     Grant::Gateway(Assignment { node: NodeId::new(node).unwrap(), region: None })
 }
 
@@ -58,13 +58,13 @@ pub async fn closed(access: &str) -> Closed {
     let intake = Intake::new(node.clone(), Diagnoser::new(node.clone(), fuser.clone(), config.fusion));
     let sources: SourcesStatus = Arc::new(Vec::new);
     let health = Health::new(node.clone(), sources.clone(), intake.clone(), Default::default(), None);
-    let entrance = AuthConfig {
+    let auth = AuthConfig {
         gate: OriginCheck::new(Vec::new(), Vec::new()),
         keyring: keyring.clone(),
         access: config.access,
         door: Shutdown::default(),
     };
-    let api = Api::new(node, sources, health, fuser, intake, entrance, Events::default());
+    let api = Api::new(node, sources, health, fuser, intake, auth, Events::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     let stop = CancellationToken::new();
@@ -82,7 +82,7 @@ pub async fn closed(access: &str) -> Closed {
 impl Closed {
     /// Puts a gateway's key on the roster.
     pub fn admit(&self, key: Hash, node: &str) {
-        self.add(key, place(node));
+        self.add(key, gateway_grant(node));
     }
 
     /// Puts a client's token on the roster.
@@ -90,9 +90,9 @@ impl Closed {
         self.add(token.id(), Grant::Client { name: format!("{role:?}"), role, until: None });
     }
 
-    fn add(&self, about: Hash, grant: Grant) {
+    fn add(&self, subject: Hash, grant: Grant) {
         let mut roster = (*self.keyring.roster()).clone();
-        roster.merge([(about, Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::default()))]);
+        roster.merge([(subject, Line::new(grant, &NodeId::new("gw-1").unwrap(), Wall::default()))]);
         self.keyring.set(Arc::new(roster));
     }
 

@@ -42,7 +42,7 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
         child.wait().await
     };
     // The program may leave a child behind that keeps writing, so its standard error is read for as long as it is open.
-    let (tail, mut said) = tokio::sync::watch::channel(Vec::new());
+    let (tail, mut excerpt) = tokio::sync::watch::channel(Vec::new());
     sensorctl_runtime::task::spawn(async move {
         let (Some(mut stderr), mut part) = (stderr, [0; 1024]) else { return };
         while let Ok(read @ 1..) = stderr.read(&mut part).await {
@@ -57,9 +57,9 @@ pub(super) async fn run(program: &str, args: &[String], body: &str, limit: Durat
         Ok(Err(error)) => Err(error.into()),
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => {
-            let _ = timeout(STDERR_WAIT, async { while said.changed().await.is_ok() {} }).await;
-            let said = one_line(String::from_utf8_lossy(&said.borrow()).trim());
-            Err(CommandError::Failed { program: program.to_owned(), status, stderr: said })
+            let _ = timeout(STDERR_WAIT, async { while excerpt.changed().await.is_ok() {} }).await;
+            let excerpt = one_line(String::from_utf8_lossy(&excerpt.borrow()).trim());
+            Err(CommandError::Failed { program: program.to_owned(), status, stderr: excerpt })
         }
     }
 }

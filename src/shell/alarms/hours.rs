@@ -15,7 +15,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Runs until the node stops.
 pub(super) async fn follow(node: NodeHandle, limited: Vec<(String, Hours)>) {
     let mut sent = None;
-    while let Some(now) = now_of(&node).await {
+    while let Some(now) = wall_time(&node).await {
         let receivers: BTreeSet<String> =
             limited.iter().filter(|(_, hours)| !hours.contains(now)).map(|(name, _)| name.clone()).collect();
         if sent.as_ref() != Some(&receivers)
@@ -30,7 +30,7 @@ pub(super) async fn follow(node: NodeHandle, limited: Vec<(String, Hours)>) {
 /// Waits until these hours begin the next time. Returns false if the node stops first.
 pub(super) async fn next_start(node: &NodeHandle, hours: &Hours) -> bool {
     let mut was_outside = false;
-    while let Some(now) = now_of(node).await {
+    while let Some(now) = wall_time(node).await {
         if was_outside && hours.contains(now) {
             return true;
         }
@@ -40,7 +40,7 @@ pub(super) async fn next_start(node: &NodeHandle, hours: &Hours) -> bool {
     false
 }
 
-async fn now_of(node: &NodeHandle) -> Option<Timestamp> {
+async fn wall_time(node: &NodeHandle) -> Option<Timestamp> {
     let wall = node.inspect(|_, now| now.wall).await.ok()?;
     Some(Timestamp::from_millisecond(wall.as_millis() as i64).unwrap_or_default())
 }

@@ -114,7 +114,7 @@ impl Mailer {
                         has_sent = true;
                     }
                     Err(Failure::Address { why, is_permanent: true }) => {
-                        warn!(to = send.name, address = to, err = %why, "deferred mail is dropped: it is refused for good");
+                        warn!(to = send.name, address = to, err = %why, "deferred mail is dropped: permanently refused");
                         refused.insert(to.clone(), why);
                     }
                     Err(Failure::Address { why, .. } | Failure::Server(why)) => {

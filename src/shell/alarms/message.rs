@@ -267,10 +267,10 @@ fn number(value: f64, limit: Option<f64>) -> String {
     let magnitude = if value == 0.0 { 0 } else { value.abs().log10().floor() as i32 };
     let rounded = ((magnitude + 3).clamp(2, 16)..=16)
         .filter_map(|decimals| format!("{value:.*e}", decimals as usize).parse::<f64>().ok());
-    let mut sound =
+    let mut faithful =
         rounded.filter(|rounded| limit.is_none_or(|limit| rounded.total_cmp(&limit) == value.total_cmp(&limit)));
-    let shown = sound.next().unwrap_or(value);
-    if (-7..16).contains(&magnitude) { shown.to_string() } else { format!("{shown:e}") }
+    let rounded_value = faithful.next().unwrap_or(value);
+    if (-7..16).contains(&magnitude) { rounded_value.to_string() } else { format!("{rounded_value:e}") }
 }
 
 /// A text without line breaks, terminal codes, and marks that turn the direction of writing.
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_never_rounded_to_nothing_or_to_its_limit() {
+    fn a_value_is_never_rounded_to_zero_or_to_its_limit() {
         let cases = [
             (5.314_159, 5.0, "5.314"),
             (0.000_421_7, 0.0001, "0.000422"),

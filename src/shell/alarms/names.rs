@@ -54,11 +54,11 @@ impl Names {
         if about.other_region.is_some() {
             return about.to_string();
         }
-        let called = self.region(region).map_or_else(|| written(region), Into::into);
+        let display_name = self.region(region).map_or_else(|| written(region), Into::into);
         let group = about.group.as_ref().filter(|group| *group != region);
         let group = self.group(region, about).or_else(|| group.map(|group| written(group).into_owned()));
         let rest = About { group: None, ..about.clone() }.to_string();
-        [called.into_owned()]
+        [display_name.into_owned()]
             .into_iter()
             .chain(group)
             .chain(Some(rest).filter(|rest| !rest.is_empty()))
@@ -73,7 +73,7 @@ mod tests {
     use sensorctl_core::fusion::params::{FusionParams, GroupRule};
 
     #[test]
-    fn a_place_is_called_as_people_call_it() {
+    fn locations_use_their_display_names() {
         let group = GroupRule {
             name: "cold-store".into(),
             label: Some("Kühlhaus".into()),

@@ -18,7 +18,7 @@ use crate::config::SendConfig;
 use crate::config::receivers::Service;
 
 /// Messages that become due together arrive within this time.
-const GATHERING: Duration = Duration::from_millis(100);
+const BATCH_WINDOW: Duration = Duration::from_millis(100);
 /// Time between requests to a chat service or a rate-limited receiver.
 const PACE: Duration = Duration::from_secs(1);
 /// Messages wait for a rate limit this long, this often in a row. Otherwise they fail, so that `status` shows it and another
@@ -91,7 +91,7 @@ impl Receiver {
             None => {}
         }
         if bundle::is_bundled(&self.send) {
-            sleep(GATHERING).await;
+            sleep(BATCH_WINDOW).await;
         }
         let batch = self.take_batch(pace);
         if batch.is_empty() {

@@ -34,9 +34,9 @@ type Answer = (u16, &'static str, String);
 async fn mock(answer: fn(&Request, usize) -> Answer) -> (String, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
-    let kept = requests.clone();
+    let recorded = requests.clone();
     let handler = move |uri: Uri, headers: HeaderMap, body: String| async move {
-        let mut all = kept.lock().unwrap();
+        let mut all = recorded.lock().unwrap();
         all.push(Request { uri: uri.to_string(), headers, body });
         let (status, wait, body) = answer(&all[all.len() - 1], all.len());
         (StatusCode::from_u16(status).unwrap(), [("retry-after", wait)], body)
@@ -148,14 +148,14 @@ async fn no_request_is_made_before_a_long_retry_after_has_passed() {
 
 #[tokio::test]
 async fn a_refusal_has_the_reason_without_secrets_and_its_message_does_not_block_others() {
-    let picky = |request: &Request, number| {
+    let strict = |request: &Request, number| {
         if request.body.contains("bad") {
             (400, "", format!("no such room:\n{}", request.uri))
         } else {
             ok(request, number)
         }
     };
-    let (url, _) = mock(picky).await;
+    let (url, _) = mock(strict).await;
     let notifier = notifier(&format!("webhook = '{url}/hook/secret-part'"));
     let (bad, good) = (notification(1, "bad"), notification(2, "good"));
     let why = notifier.send(&bad).await.unwrap_err();
@@ -246,7 +246,7 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let all: Arc<Mutex<Vec<String>>> = Arc::default();
-    let heard = all.clone();
+    let received = all.clone();
     task::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let (read, mut write) = stream.into_split();
@@ -258,15 +258,15 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
                     "DATA" => "354 go on\r\n",
                     _ if in_data => "",
                     "RCPT TO:<closed@example.org>" => "550 no such user\r\n",
-                    "RCPT TO:<grey@example.org>" if !heard.lock().unwrap().contains(&line) => "450 later\r\n",
+                    "RCPT TO:<grey@example.org>" if !received.lock().unwrap().contains(&line) => "450 later\r\n",
                     "RCPT TO:<full@example.org>"
-                        if heard.lock().unwrap().iter().filter(|it| **it == line).count() < 3 =>
+                        if received.lock().unwrap().iter().filter(|it| **it == line).count() < 3 =>
                     {
                         "452 full\r\n"
                     }
                     _ => "250 ok\r\n",
                 };
-                heard.lock().unwrap().push(line);
+                received.lock().unwrap().push(line);
                 let _ = write.write_all(answer.as_bytes()).await;
             }
         }
@@ -276,12 +276,12 @@ async fn mail_server() -> (u16, Arc<Mutex<Vec<String>>>) {
 
 #[tokio::test]
 async fn each_address_gets_a_mail_once_whatever_happens_to_the_others() {
-    let (port, heard) = mail_server().await;
+    let (port, received) = mail_server().await;
     let to = ["closed@example.org", "grey@example.org", "b@example.org"];
     let notifier = notifier(&format!(
         "kind = 'email'\nserver = 'smtp+plain://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = {to:?}"
     ));
-    let mails = || heard.lock().unwrap().iter().filter(|line| *line == "DATA").count();
+    let mails = || received.lock().unwrap().iter().filter(|line| *line == "DATA").count();
     assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (false, 1));
     assert_eq!((notifier.send(&notification(1, "warm")).await.is_ok(), mails()), (true, 2));
     assert!(notifier.test("duty", "gw-1").await.unwrap().unwrap_err().starts_with("closed@example.org: "));
@@ -289,7 +289,7 @@ async fn each_address_gets_a_mail_once_whatever_happens_to_the_others() {
 
 #[tokio::test]
 async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_no_other() {
-    let (port, heard) = mail_server().await;
+    let (port, received) = mail_server().await;
     let to = ["full@example.org", "b@example.org"];
     let notifier = notifier(&format!(
         "kind = 'email'\nserver = 'smtp+plain://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = {to:?}"
@@ -304,7 +304,7 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
 
     assert!(receiver.mailer.send_deferred(&receiver.send).await);
     assert_eq!(receiver.mailer.check_addresses(&receiver.send).await, Ok(()));
-    let lines = heard.lock().unwrap();
+    let lines = received.lock().unwrap();
     let subjects = lines.iter().filter(|line| line.starts_with("Subject:"));
     assert_eq!(subjects.map(|line| line.contains("warm")).collect::<Vec<_>>(), [true, false, true, false]);
 }
@@ -347,8 +347,8 @@ fn problems_of(notifier: &Notifier) -> Arc<Mutex<BTreeMap<String, String>>> {
 /// The envelope's recipient of each mail that the mock has taken.
 fn recipients(lines: &Mutex<Vec<String>>) -> Vec<String> {
     let lines = lines.lock().unwrap();
-    let taken = lines.windows(2).filter(|pair| pair[1] == "DATA");
-    taken.map(|pair| pair[0].trim_start_matches("RCPT TO:<").trim_end_matches('>').to_owned()).collect()
+    let accepted = lines.windows(2).filter(|pair| pair[1] == "DATA");
+    accepted.map(|pair| pair[0].trim_start_matches("RCPT TO:<").trim_end_matches('>').to_owned()).collect()
 }
 
 #[tokio::test]
@@ -443,10 +443,10 @@ async fn mail_is_plain_text_and_never_sent_in_the_clear_unless_that_is_asked_for
             "kind = 'email'\nserver = '{scheme}://127.0.0.1:{port}'\nfrom = 'a@example.org'\nto = ['b@example.org']"
         ))
     };
-    let (port, heard) = mail_server().await;
+    let (port, received) = mail_server().await;
     mail("smtp+plain", port).send(&notification(1, "warm\r\nBcc: c@example.org")).await.unwrap();
-    let heard = heard.lock().unwrap().clone();
-    let starting = |start: &str| heard.iter().filter(|line| line.starts_with(start)).count();
+    let received = received.lock().unwrap().clone();
+    let starting = |start: &str| received.iter().filter(|line| line.starts_with(start)).count();
     let starts = [
         "RCPT TO:<b@example.org>",
         "Subject: alarm 1 rings: warm",
@@ -455,7 +455,7 @@ async fn mail_is_plain_text_and_never_sent_in_the_clear_unless_that_is_asked_for
         "EHLO example.org",
         "Bcc",
     ];
-    assert_eq!(starts.map(starting), [1, 1, 1, 1, 1, 0], "{heard:?}");
+    assert_eq!(starts.map(starting), [1, 1, 1, 1, 1, 0], "{received:?}");
 
     let (port, _) = mail_server().await;
     assert!(mail("smtp", port).send(&notification(1, "warm")).await.is_err(), "the mock offers no STARTTLS");

@@ -186,11 +186,11 @@ mod tests {
         task::spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                // Clients that do not trust it go away.
+                // Clients that do not trust the certificate abort the handshake.
                 let Ok(mut stream) = TlsAcceptor::from(Arc::new(config.clone())).accept(stream).await else { continue };
-                let mut heard = Vec::new();
-                while !heard.ends_with(b"\r\n\r\n") {
-                    stream.read_buf(&mut heard).await.unwrap();
+                let mut body = Vec::new();
+                while !body.ends_with(b"\r\n\r\n") {
+                    stream.read_buf(&mut body).await.unwrap();
                 }
                 stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await.unwrap();
                 stream.shutdown().await.unwrap();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_is_told_only_if_an_authority_of_the_file_knows_it() {
+    async fn a_webhook_needs_a_certificate_signed_by_the_ca_file() {
         let (webhook, own) = serve().await;
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ca.pem");

@@ -54,16 +54,16 @@ pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>
             let local = |time: Timestamp| zone.to_datetime(time).strftime("%Y-%m-%d %H:%M:%S").to_string();
             csv.write_record([row.time.parse().map(local).unwrap_or_default()])
         };
-        write().expect("a vector takes everything");
+        write().expect("writing to a Vec cannot fail");
     }
 }
 
 /// A text as a cell. Control characters are written out, and what a spreadsheet would take for a formula begins with an
 /// apostrophe.
 fn cell(text: &str) -> Cow<'_, str> {
-    let is_obeyed = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
-    let written = |c: char| if is_obeyed(c) { c.escape_default().to_string() } else { c.to_string() };
-    let text: Cow<'_, str> = if text.contains(is_obeyed) { text.chars().map(written).collect() } else { text.into() };
+    let is_control = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
+    let written = |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };
+    let text: Cow<'_, str> = if text.contains(is_control) { text.chars().map(written).collect() } else { text.into() };
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
     if is_formula && text.parse::<f64>().is_err() { format!("'{text}").into() } else { text }
 }

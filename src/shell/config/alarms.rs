@@ -128,14 +128,14 @@ pub(super) fn check(
         }
     }
     if raw.alarm.len() > RULES_MAX {
-        add(&["alarm"], format!("stands there {} times; at most {RULES_MAX} are allowed", raw.alarm.len()));
+        add(&["alarm"], format!("appears {} times; at most {RULES_MAX} are allowed", raw.alarm.len()));
     }
     (rules, receivers::check(&raw.send, folder, add))
 }
 
 /// Warns of receivers that cannot work, and alarms that may reach no receiver.
-pub(super) fn doubts(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
-    receivers::doubts(sends, &mut add);
+pub(super) fn warnings(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
+    receivers::warnings(sends, &mut add);
     for (index, alarm) in raw.alarm.iter().enumerate() {
         for why in alarm.send.iter().filter_map(|name| receivers::unknown(name, sends)) {
             add(&["alarm", &index.to_string(), "send"], why);
@@ -180,8 +180,8 @@ pub fn load(path: &Path) -> Result<(Vec<Checked>, Option<Rules>), ConfigError> {
     let mut found = Vec::new();
     let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), name(path)));
     let (rules, _) = check(&raw, path.parent().unwrap_or(Path::new("")), &mut add);
-    let says_how = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("fusion"));
-    let fused = says_how.then(|| fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why)).0);
+    let has_fusion = text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("fusion"));
+    let fused = has_fusion.then(|| fusion::check(&raw, |path, why| add(&[&["fusion"], path].concat(), why)).0);
     ConfigError::from_findings(found)?;
     if rules.is_empty() {
         return Err(ConfigError::new(format!("{file}: there is no [[alarm]] in it")));

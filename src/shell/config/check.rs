@@ -54,7 +54,7 @@ impl Findings<'_, '_> {
         self.found.push(format!("{}: {name} {why}", self.at.place(path)));
     }
 
-    fn doubt(&mut self, path: &[&str], name: &str, why: &str) {
+    fn warn(&mut self, path: &[&str], name: &str, why: &str) {
         self.doubts.push(format!("{}: {name} {why}", self.at.place(path)));
     }
 
@@ -77,7 +77,7 @@ impl Findings<'_, '_> {
         match address::plain(value) {
             Ok(plain) if plain == *value => {}
             Ok(plain) => {
-                self.doubt(&[section, key], &format!("{section}.{key}"), &format!("is read as {plain:?}; write it so"));
+                self.warn(&[section, key], &format!("{section}.{key}"), &format!("is read as {plain:?}; write it so"));
                 *value = plain;
             }
             Err(why) => return self.add(section, key, format!("is refused: {why}")),
@@ -147,14 +147,14 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     let fusion = super::fusion::check(&raw, |path, why| {
         f.add_at(&[&["fusion"], path].concat(), &format!("fusion.{}", path[0]), &why)
     });
-    for (path, why) in super::fusion::doubts(&raw, &fusion.0) {
+    for (path, why) in super::fusion::warnings(&raw, &fusion.0) {
         let path: Vec<&str> = ["fusion"].into_iter().chain(path.iter().map(String::as_str)).collect();
         f.doubts.push(format!("{}: fusion.{why}", at.place(&path)));
     }
     let folder = folders.sources.unwrap_or(Path::new(""));
     let (alarms, sends) =
         super::alarms::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
-    super::alarms::doubts(&raw, &sends, |path, why| f.doubt(path, &super::alarms::name(path), &why));
+    super::alarms::warnings(&raw, &sends, |path, why| f.warn(path, &super::alarms::name(path), &why));
     let outputs = super::outputs::check(&raw, folder, |path, why| f.add_at(path, &super::alarms::name(path), &why));
     let units = super::units::check(&raw, |path, why| f.add_at(path, &format!("units.{}", path[2]), &why));
     if !f.found.is_empty() {
@@ -223,9 +223,9 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
 /// Where others reach the API. If it listens on all addresses, that is the host where they reach the node.
 fn reached(api: &str, advertise: &str) -> String {
     let host_of = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
-    let is_every = |host: &str| host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let is_wildcard = |host: &str| host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     match (api.rsplit_once(':'), host_of(advertise)) {
-        (Some((host, port)), Some(reached)) if is_every(host) => format!("{reached}:{port}"),
+        (Some((host, port)), Some(reached)) if is_wildcard(host) => format!("{reached}:{port}"),
         _ => api.to_owned(),
     }
 }
@@ -308,7 +308,7 @@ fn data_dir(text: &str, folder: &Path, f: &mut Findings<'_, '_>) -> Option<PathB
     let path = paths::resolve(text, folder).map_err(|why| f.add("node", "data_dir", why)).ok()?;
     if text.starts_with(['~', '$']) && path == folder.join(text) {
         let why = format!("is the folder {}, which is there; write its whole path", path.display());
-        f.doubt(&["node", "data_dir"], "node.data_dir", &why);
+        f.warn(&["node", "data_dir"], "node.data_dir", &why);
     }
     Some(path)
 }
@@ -333,7 +333,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
     let a = &raw.access;
     if a.anyone.contains(&Role::Admin) {
         let why = "has \"admin\": whoever reaches the API of a closed cluster can change it";
-        f.doubt(&["access", "anyone"], "access.anyone", why);
+        f.warn(&["access", "anyone"], "access.anyone", why);
     }
     let certificate = (!a.certificate.is_empty()).then(|| {
         let path = paths::of_source(&a.certificate, folder.unwrap_or(Path::new("")))?;
@@ -345,7 +345,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
     // A token that was already used may stay in place, even if malformed.
     if let Some(Err(why)) = token.as_ref().filter(|token| matches!(token, TokenSource::Text(_))).map(TokenSource::read)
     {
-        f.doubt(&["access", "token"], "access.token", &why);
+        f.warn(&["access", "token"], "access.token", &why);
     }
     if token.is_some() && raw.node.data_dir == IN_MEMORY {
         let why = "needs a data directory: without one the gateway would use it up, and need another at each start";
@@ -355,7 +355,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
         f.add(
             "access",
             "embed_in",
-            format!("has {wrong:?}, which is no origin; write it as \"https://HOST:PORT\", without a path"),
+            format!("has {wrong:?}, which is not an origin; write it as \"https://HOST:PORT\", without a path"),
         );
     }
     let local = a.local.clone();
@@ -416,11 +416,11 @@ fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
     };
     if params.election_timeout < 5 * params.heartbeat_interval {
         let timeout = c.election_timeout;
-        let beat = c.heartbeat_interval;
+        let heartbeat = c.heartbeat_interval;
         f.add(
             s,
             "election_timeout",
-            format!("is {timeout}; keep it at five consensus.heartbeat_interval ({beat}) or more"),
+            format!("is {timeout}; keep it at five consensus.heartbeat_interval ({heartbeat}) or more"),
         );
     }
     params
@@ -506,7 +506,7 @@ fn sources(
             continue;
         }
         for (key, why) in source.warnings(folder) {
-            f.doubt(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
+            f.warn(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         }
     }
     sources

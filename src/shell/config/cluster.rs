@@ -18,7 +18,7 @@ use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_facto
 /// A generated cluster of more nodes than this is many for one machine.
 const MANY: usize = 30;
 /// Budget of readings per second that all nodes together store, replicas included.
-const HELD_A_SECOND: u64 = 5_000;
+const STORED_PER_SECOND: u64 = 5_000;
 /// Bootstrap peers of a node: how many in its own region, and how many other regions supply one each.
 const BOOTSTRAP_OWN: usize = 5;
 const BOOTSTRAP_REMOTE: usize = 5;
@@ -191,7 +191,7 @@ impl ClusterConfig {
             defaults.insert("hierarchy".to_owned(), Table::from_iter([top]).into());
         }
         let holders = if regions.len() > 1 { each } else { total };
-        let interval = Span::millis(((total * holders) as u64 * 1_000 / HELD_A_SECOND).max(1_000));
+        let interval = Span::millis(((total * holders) as u64 * 1_000 / STORED_PER_SECOND).max(1_000));
         for region in regions {
             for i in 0..each {
                 let number = nodes.len() + 1;
@@ -262,7 +262,7 @@ impl ClusterConfig {
         let own = Table::from_iter([("node".to_owned(), identity.into()), ("cluster".to_owned(), cluster.into())]);
         overlay(&mut table, &own);
         if !node.sources.is_empty() {
-            let sources = Value::try_from(&node.sources).expect("our own types are TOML");
+            let sources = Value::try_from(&node.sources).expect("the value serializes to TOML");
             table.insert("sources".into(), sources);
         }
         if let Some(Value::Array(sources)) = table.get_mut("sources") {
@@ -298,7 +298,9 @@ impl ClusterConfig {
 
     /// Adds a node that joins later, and returns its index.
     pub fn add_node(&mut self, region: Option<&str>) -> usize {
-        let number = (1..).find(|n| !self.nodes.iter().any(|node| node.id == format!("gw-{n}"))).expect("some is free");
+        let number = (1..)
+            .find(|n| !self.nodes.iter().any(|node| node.id == format!("gw-{n}")))
+            .expect("the range has a free value");
         let region = region.map_or_else(|| self.nodes[0].region.clone(), str::to_owned);
         // Give it explicit ports, since those of the other nodes must not change.
         let taken: BTreeSet<String> = (0..self.nodes.len()).flat_map(|i| [self.listen(i), self.api(i)]).collect();
@@ -330,7 +332,7 @@ impl ClusterConfig {
 
     /// Serializes the configuration as TOML.
     pub fn to_toml(&self) -> String {
-        toml::to_string_pretty(self).expect("our own types are TOML")
+        toml::to_string_pretty(self).expect("the value serializes to TOML")
     }
 }
 
@@ -360,7 +362,7 @@ fn settle(source: &mut Value, folder: &Path) {
     let Ok(read) = source.clone().try_into::<SourceConfig>() else { return };
     let settled = read.settled(folder);
     if settled != read {
-        *source = Value::try_from(settled).expect("our own types are TOML");
+        *source = Value::try_from(settled).expect("the value serializes to TOML");
     }
     outputs::settle(source, folder);
 }

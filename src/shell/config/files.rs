@@ -24,7 +24,7 @@ impl Destination {
     pub fn parse(url: &str) -> Result<Self, String> {
         let Some(rest) = url.strip_prefix("s3://") else {
             let path = if url.contains("://") { PathBuf::new() } else { paths::expand(url)? };
-            let why = "is no place for files; write the whole path of a folder, as in \"/srv/readings\", or \
+            let why = "is not a valid destination; write the whole path of a folder, as in \"/srv/readings\", or \
                        \"s3://BUCKET/PATH\"";
             return if path.is_absolute() { Ok(Self::Folder(path)) } else { Err(why.to_owned()) };
         };
@@ -53,7 +53,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
     let has_region = !output.s3_region.is_empty();
     for (key, is_set) in [("s3_endpoint", has_endpoint), ("s3_region", has_region), ("s3_role", output.s3_role)] {
         if is_set && !is_s3 {
-            add(key, "belongs to kind = \"parquet\" with a url that begins with s3://".to_owned());
+            add(key, "requires kind = \"parquet\" with a url that begins with s3://".to_owned());
         }
     }
     let Some(destination) = destination else { return };
@@ -74,7 +74,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
         add("s3_region", "is no region of S3; write for instance \"eu-central-1\"".to_owned());
     }
     if !output.token_file.is_empty() {
-        add("token_file", "means nothing to files; S3 takes user and password_file".to_owned());
+        add("token_file", "does not apply to files; S3 takes user and password_file".to_owned());
     }
     match destination {
         Err(why) => add("url", why),
@@ -102,18 +102,18 @@ mod tests {
     #[test]
     fn files_go_to_a_folder_or_to_s3() {
         let s3 = |bucket: &str, path: &str| Destination::S3 { bucket: bucket.into(), path: path.into() };
-        for (url, place) in [
+        for (url, destination) in [
             ("/srv/readings", Destination::Folder("/srv/readings".into())),
             ("s3://readings", s3("readings", "")),
             ("s3://lab.readings/", s3("lab.readings", "")),
             ("s3://lab/all readings/new/", s3("lab", "all readings/new")),
         ] {
-            assert_eq!(Destination::parse(&read(&format!("url = {url:?}")).unwrap().url), Ok(place), "{url}");
+            assert_eq!(Destination::parse(&read(&format!("url = {url:?}")).unwrap().url), Ok(destination), "{url}");
         }
     }
 
     #[test]
-    fn what_cannot_be_meant_is_refused_with_a_way_out() {
+    fn invalid_destinations_are_refused_with_a_hint() {
         for (wrong, why) in [
             ("url = \"readings\"", "write the whole path"),
             ("url = \"http://h/readings\"", "write the whole path"),

@@ -43,7 +43,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     let rules = match Rules::new(params) {
         Ok(rules) => rules,
         Err(error) => {
-            let (key, index) = place_of(&error.rule, r);
+            let (key, index) = position_of(&error.rule, r);
             add(&[key, &index.to_string()], format!("is refused: {error}"));
             Rules::default()
         }
@@ -62,7 +62,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
 }
 
 /// Warnings, each with its path within `[fusion]`.
-pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)> {
+pub(super) fn warnings(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)> {
     let r = &raw.fusion;
     let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Vec<_>>();
     let of_groups = rules
@@ -72,18 +72,20 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
     let mut found: Vec<_> = of_groups.collect();
     for (index, group) in r.group.iter().enumerate() {
         for text in &group.nodes {
-            if let Some(letter) = impossible(text, |letter| NodeId::new(letter).is_ok()) {
-                let why =
-                    format!("group {:?}: no gateway has {letter:?} in its name, so {text:?} matches none", group.name);
+            if let Some(character) = impossible(text, |character| NodeId::new(character).is_ok()) {
+                let why = format!(
+                    "group {:?}: no gateway has {character:?} in its name, so {text:?} matches none",
+                    group.name
+                );
                 found.push((at(&["group", &index.to_string(), "nodes"]), why));
             }
         }
     }
-    let is_channel = |letter: &str| Channel::new(letter).is_ok();
+    let is_channel = |character: &str| Channel::new(character).is_ok();
     for (index, rule) in r.sensor.iter().enumerate() {
         let channel = rule.sensors.split_once(':').map_or(rule.sensors.as_str(), |(_, channel)| channel);
-        if let Some(letter) = impossible(channel, is_channel) {
-            let why = format!("sensor: no channel has {letter:?}, so {:?} matches none", rule.sensors);
+        if let Some(character) = impossible(channel, is_channel) {
+            let why = format!("sensor: no channel has {character:?}, so {:?} matches none", rule.sensors);
             found.push((at(&["sensor", &index.to_string(), "sensors"]), why));
         }
     }
@@ -97,21 +99,21 @@ pub(super) fn doubts(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String)>
         }
     }
     for (index, text) in r.exclude.iter().enumerate() {
-        if let Some(letter) = impossible(text, is_channel) {
-            let why = format!("exclude: no channel has {letter:?}, so {text:?} excludes none");
+        if let Some(character) = impossible(text, is_channel) {
+            let why = format!("exclude: no channel has {character:?}, so {text:?} excludes none");
             found.push((at(&["exclude", &index.to_string()]), why));
         }
     }
     found
 }
 
-/// A letter of a glob that `is_letter` does not allow in a name.
-fn impossible(glob: &str, is_letter: impl Fn(&str) -> bool) -> Option<char> {
-    glob.chars().find(|letter| !"*?[]!".contains(*letter) && !is_letter(&letter.to_string()))
+/// A letter of a glob that `is_allowed` does not allow in a name.
+fn impossible(glob: &str, is_allowed: impl Fn(&str) -> bool) -> Option<char> {
+    glob.chars().find(|character| !"*?[]!".contains(*character) && !is_allowed(&character.to_string()))
 }
 
 /// The list that contains a rejected rule, and its index there.
-fn place_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
+fn position_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
     // Of two groups with one name the second is refused.
     let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
     let sensor = || fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));

@@ -13,7 +13,7 @@ use crate::config::{Overrides, text};
 use sensorctl_core::roster::Welcome;
 use sensorctl_runtime::access::seed;
 
-const TOLD_FILE: &str = "joined.toml";
+const JOINED_FILE: &str = "joined.toml";
 /// The settings that a cluster gives to a gateway that joins.
 const SETTINGS: [&str; 6] =
     ["node.id", "node.region", "node.uplink", "cluster.name", "cluster.bootstrap", "cluster.voters"];
@@ -27,7 +27,7 @@ impl ExplicitSettings {
     pub fn new(file: &str, overrides: &Overrides) -> Self {
         let table: Table = file.parse().unwrap_or_default();
         let has = |path: &str| {
-            let (section, key) = path.split_once('.').expect("they are written above");
+            let (section, key) = path.split_once('.').expect("the keys were inserted above");
             table.get(section).and_then(Value::as_table).is_some_and(|section| section.contains_key(key))
         };
         Self(SETTINGS.into_iter().filter(|path| has(path) || overrides.sets(path)).collect())
@@ -41,7 +41,7 @@ impl ExplicitSettings {
 
 /// Fills in unset settings from the data directory.
 pub(super) fn fill(raw: &mut RawNode, configured: &ExplicitSettings, dir: &Path) -> Result<(), ConfigError> {
-    let path = dir.join(TOLD_FILE);
+    let path = dir.join(JOINED_FILE);
     let absent = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
     if fs::metadata(&path).is_err_and(|error| absent.contains(&error.kind())) {
         return Ok(());
@@ -99,10 +99,10 @@ pub fn write_with(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()
     ]);
     node.extend(metered.then(|| ("uplink".to_owned(), Value::from("metered"))));
     let cluster = RawCluster { name: welcome.cluster.clone(), bootstrap: welcome.peers.clone(), voters };
-    let cluster = Value::try_from(cluster).expect("our own types are TOML");
+    let cluster = Value::try_from(cluster).expect("the value serializes to TOML");
     let all = Table::from_iter([("node".to_owned(), node.into()), ("cluster".to_owned(), cluster)]);
-    let text = format!("# What the cluster told this gateway. What its own file says comes first.\n\n{all}");
-    seed::replace(dir, TOLD_FILE, text.as_bytes())
+    let text = format!("# Settings received from the cluster. The gateway's own file overrides them.\n\n{all}");
+    seed::replace(dir, JOINED_FILE, text.as_bytes())
 }
 
 #[cfg(test)]
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_gateway_was_told_counts_where_its_file_says_nothing() {
+    fn settings_from_joining_apply_unless_the_file_sets_them() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("gw.toml");
         let load = |text: &str| {
@@ -139,7 +139,7 @@ mod tests {
         assert!(!load("[node]\nuplink = \"unmetered\"\n").unwrap().params.uplink.metered);
         let params = load("[node]\nid = \"attic\"\n[cluster]\nbootstrap = [\"gw-9:1\", \"gw-8:1\"]\n").unwrap().params;
         assert_eq!((params.node.as_str(), params.region.as_str(), params.bootstrap.len()), ("attic", "eu", 2));
-        fs::write(dir.path().join("data").join(TOLD_FILE), "[node").unwrap();
+        fs::write(dir.path().join("data").join(JOINED_FILE), "[node").unwrap();
         assert!(load("").unwrap_err().to_string().contains("joined.toml is damaged"));
     }
 }

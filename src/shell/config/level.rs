@@ -37,13 +37,13 @@ pub(super) fn filter(text: &str) -> Result<String, String> {
         if !parts.is_empty() && !parts.iter().any(is_valid) {
             return Err(wrong());
         }
-        parts.into_iter().map(in_short).collect::<Vec<_>>().join(",")
+        parts.into_iter().map(normalize).collect::<Vec<_>>().join(",")
     };
     EnvFilter::try_new(&filter).map(|_| filter).map_err(|_| wrong())
 }
 
 /// A part of a filter with its level as tracing calls it.
-fn in_short(part: &str) -> String {
+fn normalize(part: &str) -> String {
     match part.split_once('=') {
         Some((module, word)) => format!("{}={}", module.trim(), level(word).unwrap_or(word.trim())),
         None => level(part).unwrap_or(part).to_owned(),
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn a_level_is_known_by_the_names_that_other_programs_give_it() {
-        for (text, meant) in [
+        for (text, expected) in [
             ("warning", "warn"),
             (" info", "info"),
             ("ERR", "error"),
@@ -74,15 +74,15 @@ mod tests {
             ("sensorctl::core", "sensorctl::core"),
             ("", ""),
         ] {
-            assert_eq!(filter(text).as_deref(), Ok(meant), "{text}");
+            assert_eq!(filter(text).as_deref(), Ok(expected), "{text}");
         }
     }
 
     #[test]
-    fn a_word_that_would_silence_everything_is_refused() {
+    fn an_unknown_level_that_would_disable_logging_is_refused() {
         for text in ["verbose", "wran", "info;debug", "sensorctl=loud"] {
-            let said = filter(text).unwrap_err();
-            assert!(said.contains(text) && said.contains("error, warn, info"), "{said}");
+            let message = filter(text).unwrap_err();
+            assert!(message.contains(text) && message.contains("error, warn, info"), "{message}");
         }
     }
 }

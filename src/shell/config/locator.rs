@@ -52,9 +52,9 @@ impl<'a> Locator<'a> {
         let mut start = None;
         for (root, skipped) in &self.roots {
             let steps = root.iter().map(String::as_str).chain(path.iter().skip(*skipped).map(AsRef::as_ref));
-            let (found, is_whole) = self.find(steps);
+            let (found, is_exact) = self.find(steps);
             start = found;
-            if is_whole {
+            if is_exact {
                 break;
             }
         }

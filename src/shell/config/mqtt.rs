@@ -91,7 +91,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
         text => text.to_owned(),
     };
     for (key, topic) in [("prefix", &prefix), ("discovery", &mqtt.discovery)] {
-        if let Some(why) = objection(topic) {
+        if let Some(why) = prefix_error(topic) {
             add(key, format!("is {topic:?}, which {why}"));
         }
     }
@@ -192,9 +192,9 @@ fn server(text: &str) -> Result<(String, u16, bool), AddressError> {
 }
 
 /// Why this topic prefix is invalid, if it is.
-fn objection(topic: &str) -> Option<&'static str> {
+fn prefix_error(topic: &str) -> Option<&'static str> {
     match topic {
-        _ if topic.contains(['+', '#']) => Some("holds + or #: these stand for many topics"),
+        _ if topic.contains(['+', '#']) => Some("holds + or #: these are wildcards"),
         _ if topic.starts_with(['$', '/']) => Some("begins with $ or /: leave that out"),
         _ if topic.chars().any(char::is_control) => Some("holds a control character"),
         _ if topic.len() > PREFIX_BYTES_MAX => Some("is too long"),
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn servers_are_read_as_people_write_them() {
         let read = |text| server(text).map(|(host, port, tls)| format!("{host} {port} {tls}"));
-        for (text, meant) in [
+        for (text, expected) in [
             ("127.0.0.1", "127.0.0.1 1883 false"),
             ("broker.lan:1884", "broker.lan 1884 false"),
             ("mqtt://broker/", "broker 1883 false"),
@@ -228,7 +228,7 @@ mod tests {
             ("[::1]:1885", "::1 1885 false"),
             ("::1", "::1 1883 false"),
         ] {
-            assert_eq!(read(text).as_deref(), Ok(meant), "{text}");
+            assert_eq!(read(text).as_deref(), Ok(expected), "{text}");
         }
         for text in ["http://broker", "broker:", "broker:0", "broker:70000", "mqtt://", "a b"] {
             assert!(read(text).is_err(), "{text}");
@@ -238,8 +238,8 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_apart_in_topics() {
+    fn distinct_names_give_distinct_topics() {
         assert_eq!(topic_part("a+b/c#d%2B"), "a%2Bb/c%23d%252B");
-        assert_eq!(objection(&topic_part("+#")), None);
+        assert_eq!(prefix_error(&topic_part("+#")), None);
     }
 }

@@ -167,7 +167,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         }
         match (output.user.is_empty(), output.password_file.is_empty(), output.token_file.is_empty()) {
             (false, true, _) => add("password_file", "is missing; name a file with the password of user".to_owned()),
-            (true, false, _) => add("user", "is missing; it belongs to the password".to_owned()),
+            (true, false, _) => add("user", "is missing; password_file requires it".to_owned()),
             (false, false, false) => add("token_file", "cannot stand beside user; choose one".to_owned()),
             _ => {}
         }
@@ -180,7 +180,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             [("credentials_file", !output.credentials_file.is_empty()), ("stream", output.stream.is_some())]
         {
             if is_set && output.kind != OutputKind::Nats {
-                add(key, "belongs to kind = \"nats\"".to_owned());
+                add(key, "requires kind = \"nats\"".to_owned());
             }
         }
         let has_login = !output.user.is_empty() || !output.token_file.is_empty();
@@ -247,7 +247,7 @@ enum AddressError {
 fn address(kind: OutputKind, text: &str) -> Result<(), AddressError> {
     let schemes @ [plain, secure] = kind.schemes();
     let url = text.parse::<Url>().ok().filter(|url| schemes.contains(&url.scheme()) && url.has_host());
-    let url = url.ok_or_else(|| AddressError::Malformed { plain, secure })?;
+    let url = url.ok_or(AddressError::Malformed { plain, secure })?;
     let is_secret = |key: &str| SECRETS.contains(&key.to_ascii_lowercase().as_str());
     if !url.username().is_empty() || url.password().is_some() || url.query_pairs().any(|(key, _)| is_secret(&key)) {
         return Err(AddressError::HasCredentials);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_a_cluster_lie_beside_its_own() {
+    fn paths_are_relative_to_the_cluster_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("influx.password"), "secret").unwrap();
         let mut output: Value = toml::from_str("password_file = \"influx.password\"\ntoken_file = \"none\"").unwrap();

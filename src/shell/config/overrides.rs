@@ -140,7 +140,7 @@ fn known() -> Vec<(String, Vec<String>)> {
     let mut all = RawNode::default();
     // Files leave it out while it is empty, so that older versions can read them.
     all.node.public_url.push('/');
-    let table: Table = all.to_toml().parse().expect("what we write we can read");
+    let table: Table = all.to_toml().parse().expect("serialized settings parse again");
     let sections = table.into_iter().filter_map(|(section, value)| match value {
         Value::Table(keys) => Some((section, keys.into_iter().map(|(key, _)| key).collect())),
         _ => None,

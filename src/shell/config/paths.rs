@@ -114,13 +114,13 @@ mod tests {
             assert_eq!(read(text).as_deref(), Ok(path), "{text}");
         }
         for text in ["~bob/data", "$DATA/x", "/home/$USER/x"] {
-            let said = read(text).unwrap_err().to_string();
-            assert!(said.contains("write the whole path"), "{said}");
+            let message = read(text).unwrap_err().to_string();
+            assert!(message.contains("write the whole path"), "{message}");
         }
     }
 
     #[test]
-    fn a_folder_that_is_called_like_a_home_stays_in_use() {
+    fn an_existing_folder_with_a_tilde_name_is_not_expanded() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(folder.path().join("~/data")).unwrap();
         assert_eq!(resolve("~/data", folder.path()).unwrap(), folder.path().join("~/data"));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_finds_what_lies_beside_its_file_and_first_what_lies_here() {
+    fn source_paths_prefer_the_working_directory_to_the_config_folder() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("readings.ndjson"), "").unwrap();
         std::fs::write(folder.path().join("Cargo.toml"), "").unwrap();

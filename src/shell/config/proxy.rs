@@ -11,7 +11,7 @@ pub(crate) fn check(proxy: &str) -> Result<(), String> {
     if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) {
         return Ok(());
     }
-    Err("is no address of a proxy; write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT".to_owned())
+    Err("is not a proxy address; write http://HOST:PORT, or http://USER:PASSWORD@HOST:PORT".to_owned())
 }
 
 /// The address without its user and password.

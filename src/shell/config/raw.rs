@@ -24,8 +24,8 @@ use sensorctl_runtime::history;
 
 /// The core's defaults, for a gateway of any name.
 fn default_params() -> Params {
-    let node = NodeId::new("gw-1").expect("a good name");
-    let region = RegionId::new("main").expect("a good name");
+    let node = NodeId::new("gw-1").expect("the name is valid");
+    let region = RegionId::new("main").expect("the name is valid");
     Params::new("sensors", node, region, "127.0.0.1:7401".into())
 }
 
@@ -68,7 +68,7 @@ impl RawNode {
 impl RawNode {
     /// Serializes the configuration as TOML.
     pub fn to_toml(&self) -> String {
-        toml::to_string_pretty(self).expect("our own types are TOML")
+        toml::to_string_pretty(self).expect("the value serializes to TOML")
     }
 }
 

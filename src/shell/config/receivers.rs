@@ -212,7 +212,7 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
         let index = index.to_string();
         let mut add = |key: &str, why: &str| add(&["send", &index, key], why.to_owned());
         match send.name.trim() {
-            "" => add("name", "is missing; alarms name those whom they tell"),
+            "" => add("name", "is missing; alarms refer to receivers by name"),
             name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
                 add("name", "is too long, or more than one line");
             }
@@ -371,7 +371,7 @@ pub(crate) fn read_secret(file: &str) -> Result<String, SecretError> {
 }
 
 /// Warns of missing programs and files of validated receivers. The gateway still starts.
-pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
+pub(super) fn warnings(sends: &[SendConfig], mut add: impl FnMut(&[&str], String)) {
     for (index, send) in sends.iter().enumerate() {
         let index = index.to_string();
         if let Some(program) = send.command.first().filter(|program| !is_installed(program)) {
@@ -385,7 +385,7 @@ pub(super) fn doubts(sends: &[SendConfig], mut add: impl FnMut(&[&str], String))
         let files = single.into_iter().chain(send.header_files.values().map(|file| ("header_files", file)));
         for (key, file) in files.filter(|(_, file)| !file.is_empty()) {
             match read_secret(file) {
-                Err(why) => add(&["send", &index, key], format!("is of no use: {why}")),
+                Err(why) => add(&["send", &index, key], format!("is unusable: {why}")),
                 Ok(url) if key == "webhook_file" && !is_web_address(&url) => {
                     add(&["send", &index, key], "holds no address; write https://HOST/PATH into it".to_owned());
                 }
@@ -456,19 +456,19 @@ mod tests {
     }
 
     #[test]
-    fn missing_programs_files_and_names_are_doubted() {
+    fn missing_programs_files_and_names_cause_warnings() {
         let sends =
             [send("command = ['/no/such/ring']"), send("command = ['sh']"), send("token_file = '/no/such/token'")];
-        let mut doubted = Vec::new();
-        doubts(&sends, |path, _| doubted.push(path.join(".")));
-        assert_eq!(doubted, ["send.0.command", "send.2.token_file"]);
+        let mut problems = Vec::new();
+        warnings(&sends, |path, _| problems.push(path.join(".")));
+        assert_eq!(problems, ["send.0.command", "send.2.token_file"]);
         assert!(unknown("m", &sends).is_some() && unknown("n", &sends).is_none());
     }
 
     #[test]
-    fn what_is_shown_has_no_secret() {
-        let shown =
+    fn displayed_settings_contain_no_secret() {
+        let rendered =
             send("webhook = 'https://u:secret@h:8/secret?t=secret'\nheaders = { x-key = 'secret' }").without_secrets();
-        assert_eq!((shown.webhook.as_str(), shown.headers["x-key"].as_str()), ("https://h:8/(hidden)", HIDDEN));
+        assert_eq!((rendered.webhook.as_str(), rendered.headers["x-key"].as_str()), ("https://h:8/(hidden)", HIDDEN));
     }
 }

@@ -86,7 +86,7 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
         format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
     };
     // The inputs of a derived value may be groups in the gateways' files, which only a gateway can tell.
-    let warnings = fusion::doubts(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
+    let warnings = fusion::warnings(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
     Ok(RulesFile { tables, doubts: warnings.map(warning).collect(), complete_at: saved::complete_at(text) })
 }
 
@@ -144,7 +144,7 @@ fn tables(raw: &RawNode, mut scopes: Scopes) -> Vec<Table> {
 
 fn check_alarms(raw: &RawNode, tables: &[Table], add: &mut impl FnMut(&[&str], String)) {
     if raw.alarm.len() > ALARMS_MAX {
-        return add(&[ALARM], format!("stands there {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
+        return add(&[ALARM], format!("appears {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
     }
     let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
     for (at, (alarm, table)) in raw.alarm.iter().zip(&tables).enumerate() {
@@ -243,7 +243,7 @@ pub fn summary(before: &[Table], after: &[Table]) -> String {
     let all = differences(before, after);
     let listed = all.iter().take(LISTED_MAX).map(Difference::describe);
     let listed = listed
-        .map(|(how, table)| format!("{how} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
+        .map(|(verb, table)| format!("{verb} {} {:?}", table.kind, table.name().chars().take(60).collect::<String>()));
     let listed = listed.collect::<Vec<_>>().join(", ");
     match all.len() {
         0 if before.iter().zip(after).all(|(a, b)| a.is_same(b)) => "took saved rules into a file".to_owned(),
@@ -283,7 +283,7 @@ above = 41.0
 "#;
 
     #[test]
-    fn rules_are_shown_as_a_file_that_has_them() {
+    fn rendered_rules_parse_to_the_same_rules() {
         let tables = parse(TEXT, "rules.toml").unwrap().tables;
         assert_eq!(render(&tables), TEXT);
         let other = parse(&TEXT.replace("5.0", "4.0").replace("\"**\"", "\"a\""), "rules.toml").unwrap().tables;
@@ -301,9 +301,9 @@ above = 41.0
             (TEXT.replace("above = 41.0", "abvoe = 41.0"), "rules.toml:23", "abvoe"),
             (TEXT.replace("1e-7", "-1"), "rules.toml:", "sigma must not be negative"),
         ];
-        for (text, place, why) in refused {
-            let said = parse(&text, "rules.toml").unwrap_err().to_string();
-            assert!(said.starts_with(place) && said.contains(why), "{said}");
+        for (text, location, why) in refused {
+            let message = parse(&text, "rules.toml").unwrap_err().to_string();
+            assert!(message.starts_with(location) && message.contains(why), "{message}");
         }
     }
 }

@@ -69,7 +69,8 @@ pub trait Source {
     }
 
     /// Resolves its dependencies: the default broker, and files in `folder`. Errors go to the callback.
-    fn meet(&mut self, _usual: Option<&Broker>, _folder: &FsPath, _add: &mut dyn FnMut(&'static str, String)) {}
+    fn meet(&mut self, _default_broker: Option<&Broker>, _folder: &FsPath, _add: &mut dyn FnMut(&'static str, String)) {
+    }
 
     /// Whether its sensors push at their own pace, so that it is unknown whether all have reported.
     fn listens(&self) -> bool {
@@ -354,7 +355,7 @@ fn timeout(timeout: Span) -> Finding {
 /// What is wrong with the entries of `pick`.
 fn picks(picks: &[Pick]) -> Finding {
     let wrong = |pick: &Pick| match pick.channel.as_str() {
-        "" => Some("has an entry without a channel; write what the number is called here".to_owned()),
+        "" => Some("has an entry without a channel; name the channel for this value".to_owned()),
         _ if pick.unit.len() > UNIT_BYTES_MAX => Some(format!("has a unit of more than {UNIT_BYTES_MAX} bytes")),
         name => channel(&name.replace(['{', '}'], "")).map(|(_, why)| format!("has a channel that {why}")),
     };
@@ -384,12 +385,12 @@ pub(super) fn mistakes(file: &Table) -> Vec<(Path, String)> {
         let sources = list.as_array().into_iter().flatten().enumerate();
         sources.map(move |(i, source)| ([path.clone(), vec![i.to_string()]].concat(), source))
     });
-    sources.flat_map(|(path, source)| mistakes_of(path, source)).collect()
+    sources.flat_map(|(path, source)| errors_of(path, source)).collect()
 }
 
-fn mistakes_of(path: Path, source: &Value) -> Vec<(Path, String)> {
+fn errors_of(path: Path, source: &Value) -> Vec<(Path, String)> {
     let read = |source: Value| source.try_into::<SourceConfig>().err().map(|error| error.message().to_owned());
-    let Some(whole) = read(source.clone()) else { return Vec::new() };
+    let Some(error_text) = read(source.clone()) else { return Vec::new() };
     // Every setting but the kind may be left out: each is tried alone.
     let kind = source.get("kind").cloned();
     if let Some(why) = kind.clone().and_then(|kind| read(Table::from_iter([("kind".to_owned(), kind)]).into())) {
@@ -403,5 +404,5 @@ fn mistakes_of(path: Path, source: &Value) -> Vec<(Path, String)> {
     let found: Vec<(Path, String)> = settings
         .filter_map(|(key, value)| Some(([&path[..], std::slice::from_ref(key)].concat(), alone(key, value)?)))
         .collect();
-    if found.is_empty() { vec![(path, whole)] } else { found }
+    if found.is_empty() { vec![(path, error_text)] } else { found }
 }

@@ -8,20 +8,20 @@ fn error(text: &str) -> String {
     NodeConfig::parse(text, "node.toml", &Overrides::default()).map(|_| ()).unwrap_err().to_string()
 }
 
-const WHOLE: &str = "[cluster]\nbootstrap = [\"127.0.0.1:7402\"]\n[cluster.voters]\nmain = [\"gw-1\", \"gw-2\"]\n";
+const MINIMAL: &str = "[cluster]\nbootstrap = [\"127.0.0.1:7402\"]\n[cluster.voters]\nmain = [\"gw-1\", \"gw-2\"]\n";
 
 #[test]
-fn an_unknown_setting_is_named_with_its_line_and_what_was_meant() {
-    let text = format!("{WHOLE}\n[consensus]\nhearbeat_interval = \"100ms\"\n");
+fn an_unknown_setting_is_reported_with_its_line_and_a_suggestion() {
+    let text = format!("{MINIMAL}\n[consensus]\nhearbeat_interval = \"100ms\"\n");
     assert_eq!(error(&text), "node.toml:7: unknown setting `hearbeat_interval`; did you mean `heartbeat_interval`?");
-    let text = format!("{WHOLE}[[sources]]\nkind = \"sytem\"\n");
+    let text = format!("{MINIMAL}[[sources]]\nkind = \"sytem\"\n");
     assert!(error(&text).ends_with("unknown value `sytem`; did you mean `system`?"), "{}", error(&text));
 }
 
 #[test]
-fn all_that_cannot_be_read_is_told_at_once() {
+fn all_parse_errors_are_reported_at_once() {
     let text = format!(
-        "{WHOLE}[gossip]\npush_delay = 2\nfanuot = 3\n[consensu]\na = 1\nb = 2\n[[sources]]\nkind = \"exec\"\n\
+        "{MINIMAL}[gossip]\npush_delay = 2\nfanuot = 3\n[consensu]\na = 1\nb = 2\n[[sources]]\nkind = \"exec\"\n\
          command = 5\n[[sources]]\nkind = \"file\"\npth = \"x\"\n[node]\nid = gw-1\nregion = “main”\n"
     );
     let found = error(&text);
@@ -29,26 +29,26 @@ fn all_that_cannot_be_read_is_told_at_once() {
     let at = |n: u32| format!("node.toml:{n}");
     let expected = [at(18), at(19), at(6), at(7), at(8), at(13), at(16)];
     assert_eq!(lines, expected, "{found}");
-    let endless = format!("{WHOLE}[node]\nid = \"a\"\nprotocol = [1,\n[log]\nlevel = \"info\"\nformat = \"text\"\n");
+    let endless = format!("{MINIMAL}[node]\nid = \"a\"\nprotocol = [1,\n[log]\nlevel = \"info\"\nformat = \"text\"\n");
     assert_eq!(error(&endless).lines().count(), 1, "{}", error(&endless));
 }
 
 #[test]
 fn a_wrong_type_is_named_with_its_line() {
-    let text = format!("{WHOLE}[gossip]\npush_delay = 2\n");
+    let text = format!("{MINIMAL}[gossip]\npush_delay = 2\n");
     assert!(
         error(&text).starts_with("node.toml:6: invalid type: integer `2`, expected a duration"),
         "{}",
         error(&text)
     );
-    let text = format!("{WHOLE}[gossip]\npush_delay = \"soon\"\n");
+    let text = format!("{MINIMAL}[gossip]\npush_delay = \"soon\"\n");
     assert!(error(&text).contains("\"soon\" is not a duration; write for instance"), "{}", error(&text));
 }
 
 #[test]
 fn values_out_of_range_and_contradictions_are_all_reported_at_once() {
     let text = format!(
-        "{WHOLE}[consensus]\nheartbeat_interval = \"200ms\"\nelection_timeout = \"300ms\"\nvoters_max = 99\n\
+        "{MINIMAL}[consensus]\nheartbeat_interval = \"200ms\"\nelection_timeout = \"300ms\"\nvoters_max = 99\n\
          [node]\nlisten = \"0.0.0.0:7401\"\n"
     );
     let error = error(&text);
@@ -58,7 +58,7 @@ fn values_out_of_range_and_contradictions_are_all_reported_at_once() {
 }
 
 #[test]
-fn a_node_that_could_never_find_anybody_is_refused() {
+fn a_node_that_cannot_discover_peers_is_refused() {
     assert!(error("").contains("cluster.voters must list the cluster's initial voters"));
     assert!(error("[cluster.voters]\nmain = [\"gw-1\", \"gw-2\"]\n").contains("cluster.bootstrap is empty"));
     assert!(error("[cluster.voters]\nmain = [\"gw-1\", \"gw-1\"]\n").contains("listed already"));
@@ -67,7 +67,7 @@ fn a_node_that_could_never_find_anybody_is_refused() {
 
 #[test]
 fn a_flag_wins_over_the_environment_and_that_over_the_file() {
-    let text = format!("{WHOLE}[log]\nlevel = \"error\"\n[consensus]\nbodies_kept = 7\n");
+    let text = format!("{MINIMAL}[log]\nlevel = \"error\"\n[consensus]\nbodies_kept = 7\n");
     let vars = [("SENSORCTL_LOG_LEVEL", "warn"), ("SENSORCTL_CONSENSUS_BODIES_KEPT", "8"), ("SENSORCTL_HOME", "x")];
     let mut overrides = Overrides::from_env(vars.map(|(k, v)| (k.to_owned(), v.to_owned())).into_iter()).unwrap();
     overrides.add_flag("log.level=debug").unwrap();
@@ -85,7 +85,7 @@ fn a_misspelt_override_is_refused_wherever_it_comes_from() {
     assert_eq!(error, "--set log.levl: unknown setting `log.levl`; did you mean `log.level`?");
     let mut overrides = Overrides::default();
     overrides.add_flag("consensus.voters_max=many").unwrap();
-    let error = NodeConfig::parse(WHOLE, "node.toml", &overrides).unwrap_err().to_string();
+    let error = NodeConfig::parse(MINIMAL, "node.toml", &overrides).unwrap_err().to_string();
     assert!(error.starts_with("--set consensus.voters_max: invalid type"), "{error}");
 }
 
@@ -122,12 +122,13 @@ fn every_field_is_documented_at_its_default() {
     assert_eq!(kinds, SourceConfig::KINDS);
     let table: toml::Table = RawNode::default().to_toml().parse().unwrap();
     for (section, value) in &table {
-        let shown = text.split(&format!("\n[{section}]")).nth(1).unwrap_or_else(|| panic!("[{section}] is not shown"));
-        let shown = shown.split("\n[").next().unwrap();
+        let documented =
+            text.split(&format!("\n[{section}]")).nth(1).unwrap_or_else(|| panic!("[{section}] is not shown"));
+        let documented = documented.split("\n[").next().unwrap();
         for key in value.as_table().unwrap().keys().filter(|key| *key != "voters") {
-            let comment_above = shown
+            let comment_above = documented
                 .lines()
-                .zip(shown.lines().skip(1))
+                .zip(documented.lines().skip(1))
                 .any(|(above, line)| line.starts_with(&format!("{key} =")) && above.starts_with('#'));
             assert!(comment_above, "[{section}] {key} is not documented");
         }
@@ -157,7 +158,7 @@ fn a_cluster_says_which_of_its_nodes_is_wrong() {
 }
 
 #[test]
-fn a_node_that_is_added_takes_ports_of_its_own_and_moves_nobody() {
+fn an_added_node_gets_free_ports_and_others_keep_theirs() {
     let mut cluster = ClusterConfig::flat("lab", 3);
     let before: Vec<String> = (0..3).map(|i| cluster.api(i)).collect();
     let added = cluster.add_node(None);
@@ -170,64 +171,64 @@ fn a_node_that_is_added_takes_ports_of_its_own_and_moves_nobody() {
 #[test]
 fn a_unit_that_does_not_convert_to_its_groups_names_both() {
     let text = format!(
-        "{WHOLE}[[fusion.group]]\nname = \"hall\"\nchannels = [\"**/temp\"]\nunit = \"°C\"\n\
+        "{MINIMAL}[[fusion.group]]\nname = \"hall\"\nchannels = [\"**/temp\"]\nunit = \"°C\"\n\
          [[sources]]\nkind = \"simulated\"\nchannel = \"hall/temp\"\nunit = \"hPa\"\n"
     );
-    let said = error(&text);
+    let message = error(&text);
     let expected = "hall takes hall/temp of source simulated, but hPa does not convert to °C";
-    assert!(said.contains("fusion.group") && said.contains(expected), "{said}");
+    assert!(message.contains("fusion.group") && message.contains(expected), "{message}");
     assert!(NodeConfig::parse(&text.replace("hPa", "°F"), "node.toml", &Overrides::default()).is_ok());
     let twice = text.replace("hPa", "K").replace("[\"**/temp\"]", "[]");
     assert!(error(&twice).contains("channels is empty"), "{}", error(&twice));
-    assert!(error(&format!("{WHOLE}[fusion]\ncoverage = 0.0\n")).contains("fusion.coverage is 0"));
-    let said = error(&format!("{WHOLE}[fusion]\nexclude = [\"[\"]\n"));
-    assert!(said.contains("fusion.exclude is refused"), "{said}");
+    assert!(error(&format!("{MINIMAL}[fusion]\ncoverage = 0.0\n")).contains("fusion.coverage is 0"));
+    let message = error(&format!("{MINIMAL}[fusion]\nexclude = [\"[\"]\n"));
+    assert!(message.contains("fusion.exclude is refused"), "{message}");
 }
 
 #[test]
 fn a_mistake_in_any_source_or_dotted_key_is_reported_at_its_own_line() {
     let sources = "[[sources]]\nkind = \"system\"\n[[sources]]\nkind = \"exec\"\n";
-    let after = |rest: &str| error(&format!("{WHOLE}{sources}{rest}"));
-    let said = after("command = [\"a\"]\ntimeout = \"1ms\"\n");
-    assert_eq!(said, "node.toml:10: sources.timeout of exec is 1ms; it must be 10ms or more");
+    let after = |rest: &str| error(&format!("{MINIMAL}{sources}{rest}"));
+    let message = after("command = [\"a\"]\ntimeout = \"1ms\"\n");
+    assert_eq!(message, "node.toml:10: sources.timeout of exec is 1ms; it must be 10ms or more");
     assert_eq!(after("comand = [\"a\"]\n"), "node.toml:9: unknown setting `comand`; did you mean `command`?");
     assert!(after("command = [\"a\"]\nunit = 3\n").starts_with("node.toml:10: invalid type: integer `3`"));
     assert!(after("").starts_with("node.toml:7: sources.command of exec is empty"), "{}", after(""));
-    let said = after("command = [\"a\"]\n[[sources]]\nkind = \"file\"\npath = \"a\"\nname = \"exec\"\n");
-    assert_eq!(said, "node.toml:13: sources.name of exec is that of another source; give each a name of its own");
-    let said = error(&format!("consensus.voters_max = 99\n{WHOLE}"));
-    assert_eq!(said, "node.toml:1: consensus.voters_max is 99; it must lie between 1 and 15");
+    let message = after("command = [\"a\"]\n[[sources]]\nkind = \"file\"\npath = \"a\"\nname = \"exec\"\n");
+    assert_eq!(message, "node.toml:13: sources.name of exec is that of another source; give each a name of its own");
+    let message = error(&format!("consensus.voters_max = 99\n{MINIMAL}"));
+    assert_eq!(message, "node.toml:1: consensus.voters_max is 99; it must lie between 1 and 15");
     let groups = "[[fusion.group]]\nname = \"a\"\nchannels = [\"a\"]\n".repeat(2);
-    assert!(error(&format!("{WHOLE}{groups}")).starts_with("node.toml:8: fusion.group is refused"));
+    assert!(error(&format!("{MINIMAL}{groups}")).starts_with("node.toml:8: fusion.group is refused"));
 }
 
 #[test]
 fn a_cluster_says_where_in_its_own_file_a_setting_is_wrong() {
-    let said = |text: &str| ClusterConfig::parse(text, "lab.toml").unwrap_err().to_string();
+    let message = |text: &str| ClusterConfig::parse(text, "lab.toml").unwrap_err().to_string();
     let text = "name = \"lab\"\n[defaults.log]\nlevl = \"info\"\n[[nodes]]\nid = \"gw-1\"\n";
-    assert_eq!(said(text), "lab.toml:3: node gw-1: unknown setting `levl`; did you mean `level`?");
+    assert_eq!(message(text), "lab.toml:3: node gw-1: unknown setting `levl`; did you mean `level`?");
     let nodes = "name = \"lab\"\n[[nodes]]\nid = \"gw-1\"\n[[nodes]]\nid = \"gw-2\"\n";
-    let own = said(&format!("{nodes}settings.consensus.voters_max = 0\n"));
+    let own = message(&format!("{nodes}settings.consensus.voters_max = 0\n"));
     assert!(own.starts_with("lab.toml:6: node gw-2: consensus.voters_max is 0"), "{own}");
-    let source = said(&format!("{nodes}[[nodes.sources]]\nkind = \"system\"\ninterval = \"0s\"\n"));
+    let source = message(&format!("{nodes}[[nodes.sources]]\nkind = \"system\"\ninterval = \"0s\"\n"));
     assert!(source.starts_with("lab.toml:8: node gw-2: sources.interval of system is 0s"), "{source}");
-    let region = said(&format!("{nodes}region = \"EU\"\n"));
+    let region = message(&format!("{nodes}region = \"EU\"\n"));
     assert!(region.starts_with("lab.toml:6: node gw-2: node.region is refused") && !region.contains('\n'), "{region}");
-    let listen = said(&format!("{nodes}listen = \"nowhere\"\n"));
+    let listen = message(&format!("{nodes}listen = \"nowhere\"\n"));
     assert!(listen.starts_with("lab.toml:6: node gw-2: node.listen is"), "{listen}");
-    let address = said(&format!("{nodes}api = \"nowhere\"\n"));
+    let address = message(&format!("{nodes}api = \"nowhere\"\n"));
     assert!(address.starts_with("lab.toml:6: node gw-2: node.api is"), "{address}");
 }
 
 #[test]
-fn a_value_of_any_length_is_repeated_in_short() {
-    let said = error(&format!("{WHOLE}[node]\nlisten = \"{}\"\n", "x".repeat(1_000_000)));
-    assert!(said.len() < 600 && said.contains("write HOST:PORT"), "{said}");
+fn long_values_are_truncated_in_errors() {
+    let message = error(&format!("{MINIMAL}[node]\nlisten = \"{}\"\n", "x".repeat(1_000_000)));
+    assert!(message.len() < 600 && message.contains("write HOST:PORT"), "{message}");
 }
 
 #[test]
 fn tests_and_the_simulator_run_on_the_defaults_that_users_get() {
-    let config = NodeConfig::parse(WHOLE, "node.toml", &Overrides::default()).unwrap();
+    let config = NodeConfig::parse(MINIMAL, "node.toml", &Overrides::default()).unwrap();
     let (users, p) = (
         config.params,
         Params::new("sensors", NodeId::new("gw-1").unwrap(), RegionId::new("main").unwrap(), "a".into()),
@@ -239,10 +240,13 @@ fn tests_and_the_simulator_run_on_the_defaults_that_users_get() {
 
 #[test]
 fn a_host_name_with_scheme_or_port_says_how_to_write_it() {
-    let with = |host: &str| format!("{WHOLE}[node]\napi_hosts = [{host:?}]\n");
+    let with = |host: &str| format!("{MINIMAL}[node]\napi_hosts = [{host:?}]\n");
     for host in ["https://sensors.example.org", "sensors.example.org:443", "", "[a"] {
-        let said = error(&with(host));
-        assert!(said.starts_with("node.toml:6: node.api_hosts names") && said.contains("without scheme"), "{said}");
+        let message = error(&with(host));
+        assert!(
+            message.starts_with("node.toml:6: node.api_hosts names") && message.contains("without scheme"),
+            "{message}"
+        );
     }
     assert!(NodeConfig::parse(&with("*.Plant.example"), "node.toml", &Overrides::default()).is_ok());
 }
@@ -257,7 +261,7 @@ fn durations_are_written_as_they_are_read() {
 }
 
 #[test]
-fn many_nodes_on_one_machine_read_less_and_contact_few() {
+fn large_local_clusters_have_lower_rates_and_few_bootstrap_peers() {
     let names: Vec<String> = (1..=30).map(|i| format!("region-{i:02}")).collect();
     let many = ClusterConfig::regions("many", &names, 30);
     let node = |config: &ClusterConfig, i: usize| {
@@ -276,7 +280,7 @@ fn many_nodes_on_one_machine_read_less_and_contact_few() {
     assert_eq!(few.params.scope, sensorctl_core::state::entry::Scope::Global);
 }
 
-/// What is doubtful in the file called `name` in `folder`.
+/// The warnings for the file called `name` in `folder`.
 fn doubts(folder: &Path, name: &str, text: &str) -> String {
     let path = folder.join(name);
     std::fs::write(&path, text).unwrap();
@@ -287,7 +291,7 @@ fn doubts(folder: &Path, name: &str, text: &str) -> String {
 fn the_data_directory_may_lie_in_the_home_directory() {
     let load = |folder: &Path, value: &str| {
         let path = folder.join("node.toml");
-        std::fs::write(&path, format!("{WHOLE}[node]\ndata_dir = {value:?}\n")).unwrap();
+        std::fs::write(&path, format!("{MINIMAL}[node]\ndata_dir = {value:?}\n")).unwrap();
         NodeConfig::load(&path, &Overrides::default())
     };
     let folder = tempfile::tempdir().unwrap();
@@ -296,8 +300,11 @@ fn the_data_directory_may_lie_in_the_home_directory() {
         assert_eq!(load(folder.path(), text).unwrap().data_dir, Some(home.join("sensorctl-test")), "{text}");
     }
     assert_eq!(load(folder.path(), "data").unwrap().data_dir, Some(folder.path().join("data")));
-    let said = load(folder.path(), "~bob/data").unwrap_err().to_string();
-    assert!(said.contains("node.toml:6: node.data_dir is \"~bob/data\"") && said.contains("whole path"), "{said}");
+    let message = load(folder.path(), "~bob/data").unwrap_err().to_string();
+    assert!(
+        message.contains("node.toml:6: node.data_dir is \"~bob/data\"") && message.contains("whole path"),
+        "{message}"
+    );
 
     // Data that lies in a folder of that very name stays in use.
     std::fs::create_dir_all(folder.path().join("~/old")).unwrap();
@@ -318,19 +325,19 @@ fn an_address_with_http_before_it_is_read_and_named() {
 #[test]
 fn patterns_that_can_never_match_are_named_with_their_lines() {
     let folder = tempfile::tempdir().unwrap();
-    let said = doubts(
+    let message = doubts(
         folder.path(),
         "node.toml",
         &format!(
-            "{WHOLE}[fusion]\nexclude = [\"cpu load\"]\n[[fusion.group]]\nname = \"cold\"\n\
+            "{MINIMAL}[fusion]\nexclude = [\"cpu load\"]\n[[fusion.group]]\nname = \"cold\"\n\
              channels = [\"cold/a/temp, cold/b/temp\"]\nnodes = [\"GW-1\"]\n\
              [[fusion.sensor]]\nsensors = \"gw-1:cold/*/temp \"\nsigma = 1.0\n"
         ),
     );
     for part in ["node.toml:9: ", "no channel has ','", "node.toml:10: ", "has 'G' in its name", "node.toml:12: "] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(message.contains(part), "{part}: {message}");
     }
-    assert!(said.contains("node.toml:6: fusion.exclude: no channel has ' '"), "{said}");
+    assert!(message.contains("node.toml:6: fusion.exclude: no channel has ' '"), "{message}");
 }
 
 #[test]
@@ -338,8 +345,8 @@ fn sources_whose_files_and_programs_are_missing_are_named() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("here.csv"), "timestamp,node,sensor,value\n").unwrap();
     std::fs::write(folder.path().join("read.py"), "").unwrap();
-    let source = |rest: &str| format!("{WHOLE}[[sources]]\n{rest}\n");
-    let said = |rest: &str| doubts(folder.path(), "node.toml", &source(rest));
+    let source = |rest: &str| format!("{MINIMAL}[[sources]]\n{rest}\n");
+    let message = |rest: &str| doubts(folder.path(), "node.toml", &source(rest));
     for (rest, expected) in [
         ("kind = \"replay\"\npath = \"here.csv\"", ""),
         ("kind = \"replay\"\npath = \"gone.csv\"", "node.toml:7: sources.path of replay"),
@@ -352,8 +359,8 @@ fn sources_whose_files_and_programs_are_missing_are_named() {
         ("kind = \"exec\"\ncommand = [\"./read.py\"]", "chmod +x"),
         ("kind = \"exec\"\ncommand = [\"cat\", \"~/x\"]", "only a shell knows"),
     ] {
-        let said = said(rest);
-        assert!(said.contains(expected) && said.is_empty() == expected.is_empty(), "{rest}: {said}");
+        let message = message(rest);
+        assert!(message.contains(expected) && message.is_empty() == expected.is_empty(), "{rest}: {message}");
     }
 }
 
@@ -368,15 +375,15 @@ fn a_cluster_finds_the_files_of_its_sources_beside_its_own() {
     let node = NodeConfig::parse(&cluster.node_toml(0, Path::new("d")), "x", &Overrides::default()).unwrap();
     let SourceConfig::Replay(replay) = &node.sources[0] else { panic!("{:?}", node.sources) };
     assert!(Path::new(&replay.path).is_absolute() && replay.locate().is_ok(), "{}", replay.path);
-    let said = doubts(folder.path(), "lab.toml", &text.replace("here", "gone"));
-    assert!(said.starts_with("lab.toml:6: node gw-1: sources.path of replay"), "{said}");
+    let message = doubts(folder.path(), "lab.toml", &text.replace("here", "gone"));
+    assert!(message.starts_with("lab.toml:6: node gw-1: sources.path of replay"), "{message}");
 }
 
 #[test]
 fn a_cluster_finds_the_passwords_of_its_brokers_beside_its_own_file() {
     let folder = tempfile::tempdir().unwrap();
-    let (usual, own) = (folder.path().join("usual"), folder.path().join("own"));
-    for file in [&usual, &own] {
+    let (default, own) = (folder.path().join("usual"), folder.path().join("own"));
+    for file in [&default, &own] {
         std::fs::write(file, "secret").unwrap();
     }
     let text = "name = \"lab\"\n[defaults.mqtt]\nserver = \"a\"\nuser = \"me\"\npassword_file = \"usual\"\n\
@@ -385,18 +392,18 @@ fn a_cluster_finds_the_passwords_of_its_brokers_beside_its_own_file() {
     assert_eq!(doubts(folder.path(), "lab.toml", text), "");
     let cluster = ClusterConfig::load(&folder.path().join("lab.toml")).unwrap();
     let node = NodeConfig::parse(&cluster.node_toml(0, Path::new("d")), "x", &Overrides::default()).unwrap();
-    assert_eq!(node.mqtt.unwrap().broker.password_file, Some(usual));
+    assert_eq!(node.mqtt.unwrap().broker.password_file, Some(default));
     let SourceConfig::Mqtt(source) = &node.sources[0] else { panic!("{:?}", node.sources) };
     assert_eq!(source.broker.as_ref().unwrap().password_file, Some(own));
 }
 
 #[test]
-fn characters_that_nobody_sees_are_named() {
-    let said = error("[node]\n\u{a0}id = \"gw-1\"\n");
-    assert!(said.starts_with("node.toml:2: has a no-break space (U+00A0)"), "{said}");
-    let said = error("[node]\nid = “gw-1”\n");
-    assert!(said.starts_with("node.toml:2: has a curly quote, “ (U+201C)"), "{said}");
-    let text = WHOLE.replace("[cluster]\n", "[cluster]\nname = \"lab\u{200b}\"\n");
+fn invisible_characters_are_reported() {
+    let message = error("[node]\n\u{a0}id = \"gw-1\"\n");
+    assert!(message.starts_with("node.toml:2: has a no-break space (U+00A0)"), "{message}");
+    let message = error("[node]\nid = “gw-1”\n");
+    assert!(message.starts_with("node.toml:2: has a curly quote, “ (U+201C)"), "{message}");
+    let text = MINIMAL.replace("[cluster]\n", "[cluster]\nname = \"lab\u{200b}\"\n");
     let config = NodeConfig::parse(&text, "node.toml", &Overrides::default()).unwrap();
     assert_eq!(config.doubts, ["node.toml:2: \"lab\\u{200b}\" has a zero-width space (U+200B); delete it"]);
 }
@@ -417,8 +424,8 @@ fn variables_that_kubernetes_adds_for_a_service_are_not_settings() {
         ("SENSORCTL_NODE_PORT_7501_TCP_PROTO", "tcp"),
     ];
     assert_eq!(from_env(&added).unwrap().params.node.as_str(), "gw-1");
-    let meant = from_env(&[("SENSORCTL_NODE_PORT", "7501")]).unwrap_err().to_string();
-    assert!(meant.contains("unknown setting `port`"), "{meant}");
+    let message = from_env(&[("SENSORCTL_NODE_PORT", "7501")]).unwrap_err().to_string();
+    assert!(message.contains("unknown setting `port`"), "{message}");
 }
 
 #[test]
@@ -430,20 +437,20 @@ fn digits_alone_may_be_a_name() {
 }
 
 #[test]
-fn an_api_on_all_addresses_is_told_to_others_by_the_address_where_they_reach_the_gateway() {
-    let told = |node: &str| {
+fn a_wildcard_api_is_advertised_with_the_peer_address() {
+    let advertised = |node: &str| {
         let text = format!("[cluster]\nbootstrap = [\"127.0.0.1:7402\"]\n[node]\n{node}");
         NodeConfig::parse(&text, "gw-1", &Overrides::default()).unwrap().params.api.unwrap().to_string()
     };
     let every = "listen = \"0.0.0.0:7401\"\nadvertise = \"gw-1.lan:7401\"\napi = \"0.0.0.0:7501\"";
-    assert_eq!(told(every), "gw-1.lan:7501");
-    assert_eq!(told("listen = \"127.0.0.1:7401\"\napi = \"[::]:7501\""), "127.0.0.1:7501");
-    assert_eq!(told("api = \"127.0.0.1:7600\""), "127.0.0.1:7600");
+    assert_eq!(advertised(every), "gw-1.lan:7501");
+    assert_eq!(advertised("listen = \"127.0.0.1:7401\"\napi = \"[::]:7501\""), "127.0.0.1:7501");
+    assert_eq!(advertised("api = \"127.0.0.1:7600\""), "127.0.0.1:7600");
 }
 
 #[test]
-fn who_may_use_the_api_is_said_by_role_and_a_certificate_comes_with_its_key() {
-    let section = |lines: &str| format!("{WHOLE}[access]\n{lines}\n");
+fn api_access_is_set_by_role_and_a_certificate_needs_its_key() {
+    let section = |lines: &str| format!("{MINIMAL}[access]\n{lines}\n");
     let wrong = error(&section("local = [\"raed\"]"));
     assert!(wrong.ends_with("unknown value `raed`; did you mean `read`?"), "{wrong}");
     let pair = rcgen::generate_simple_self_signed(["gw-1.example".to_owned()]).unwrap();
@@ -470,7 +477,7 @@ fn who_may_use_the_api_is_said_by_role_and_a_certificate_comes_with_its_key() {
 #[test]
 fn an_alarm_is_read_and_what_is_wrong_with_one_is_named_with_its_line() {
     let good = format!(
-        "{WHOLE}[[alarm]]\nname = \"warm\"\ngroup = \"cold\"\nabove = 5.0\nfor = \"10m\"\nsend = [\"duty\"]\n\
+        "{MINIMAL}[[alarm]]\nname = \"warm\"\ngroup = \"cold\"\nabove = 5.0\nfor = \"10m\"\nsend = [\"duty\"]\n\
          [[send]]\nname = \"duty\"\nwebhook = \"http://127.0.0.1:9/ring\"\n"
     );
     let config = NodeConfig::parse(&good, "node.toml", &Overrides::default()).unwrap();
@@ -495,8 +502,8 @@ fn an_alarm_is_read_and_what_is_wrong_with_one_is_named_with_its_line() {
         ),
         ("webhook = \"http", "ca_file = \"no.pem\"\nwebhook = \"https", "node.toml:13: send.ca_file cannot be read"),
     ] {
-        let said = error(&good.replace(from, to));
-        assert!(said.starts_with(expected), "{said}, not {expected}");
+        let message = error(&good.replace(from, to));
+        assert!(message.starts_with(expected), "{message}, not {expected}");
     }
 }
 
@@ -517,8 +524,8 @@ fn a_broker_is_named_once_for_all_that_use_it() {
         ("a/#", "a/#/b", "node.toml:6: sources.topics of mqtt has \"a/#/b\""),
         ("[\"a/#\"]", "[]", "node.toml:6: sources.topics of mqtt is missing"),
     ] {
-        let said = error(&good.replace(from, to));
-        assert!(said.lines().any(|line| line.starts_with(expected)), "{said}, not {expected}");
+        let message = error(&good.replace(from, to));
+        assert!(message.lines().any(|line| line.starts_with(expected)), "{message}, not {expected}");
     }
     assert!(error("[[sources]]\nkind = \"mqtt\"\ntopics = [\"a\"]\n").contains("sources.server of mqtt is missing"));
 }

@@ -109,18 +109,18 @@ pub(super) fn misleading(line: &str) -> Option<String> {
             Some(_) => in_text = in_text.or_else(|| is_quote(c).then_some(c)),
             None if c == '"' || c == '\'' => inside = Some(c),
             None if c == '#' => return None,
-            None if !c.is_ascii() => return Some(called(c)),
+            None if !c.is_ascii() => return Some(character_name(c)),
             None => {}
         }
     }
-    in_text.map(called)
+    in_text.map(character_name)
 }
 
 fn is_quote(c: char) -> bool {
     "“”„‟‘’‚‛«»‹›″′＂＇".contains(c)
 }
 
-fn called(c: char) -> String {
+fn character_name(c: char) -> String {
     match hidden_name(c) {
         Some(name) => format!("has {name}; delete it or type a plain space"),
         None if is_quote(c) => format!("has a curly quote, {c} (U+{:04X}); type a straight one, \" or '", u32::from(c)),
@@ -135,22 +135,22 @@ mod tests {
     #[test]
     fn a_file_that_is_no_utf_8_says_what_it_is() {
         let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        for (bytes, line, said) in [
+        for (bytes, line, expected) in [
             (utf_16("\u{FEFF}[node]\n"), None, "UTF-16"),
             (utf_16("[node]\n"), None, "UTF-16"),
             (b"PK\x03\x04".to_vec(), None, "zip"),
             (b"a = 1\nb = \"\xB0C\"\n".to_vec(), Some(2), "0xB0 is not UTF-8"),
         ] {
             let (found, why) = decode(bytes).unwrap_err();
-            assert!(found == line && why.contains(said), "{found:?} {why}");
+            assert!(found == line && why.contains(expected), "{found:?} {why}");
         }
         assert_eq!(decode("°C".into()).as_deref(), Ok("°C"));
         assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
     }
 
     #[test]
-    fn what_people_do_not_see_is_named() {
-        for (line, said) in [
+    fn invisible_and_lookalike_characters_are_named() {
+        for (line, expected) in [
             ("\u{A0}id = 1", Some("a no-break space (U+00A0)")),
             ("id = “gw-1”", Some("a curly quote, “ (U+201C)")),
             ("id = \"gw-1”", Some("a curly quote, ” (U+201D)")),
@@ -161,8 +161,8 @@ mod tests {
         ] {
             let found = misleading(line);
             assert!(
-                found.as_deref().is_some_and(|found| said.is_some_and(|said| found.contains(said)))
-                    || found.is_none() && said.is_none(),
+                found.as_deref().is_some_and(|found| expected.is_some_and(|expected| found.contains(expected)))
+                    || found.is_none() && expected.is_none(),
                 "{line}: {found:?}"
             );
         }

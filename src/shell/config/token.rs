@@ -132,21 +132,21 @@ mod tests {
     #[test]
     fn a_token_is_found_in_the_setting_and_in_a_file_also_with_the_command_before_it() {
         let dir = tempfile::tempdir().unwrap();
-        let made = token(Kind::Gateway);
+        let created = token(Kind::Gateway);
         let read = |text: &str| TokenSource::of(&RawToken(text.to_owned()), dir.path()).unwrap().unwrap().read();
-        for text in [made.clone(), format!("{COMMAND}{made}\n"), made.to_uppercase()] {
-            assert_eq!(read(&text).unwrap().to_string(), made);
+        for text in [created.clone(), format!("{COMMAND}{created}\n"), created.to_uppercase()] {
+            assert_eq!(read(&text).unwrap().to_string(), created);
             fs::write(dir.path().join("gateways.token"), text).unwrap();
-            assert_eq!(read("gateways.token").unwrap().to_string(), made);
+            assert_eq!(read("gateways.token").unwrap().to_string(), created);
         }
         assert!(read("nowhere.token").unwrap_err().contains("nowhere.token, which cannot be read"));
-        assert!(read(&made[..50]).unwrap_err().contains("copy the whole line"));
+        assert!(read(&created[..50]).unwrap_err().contains("copy the whole line"));
         assert!(read(&token(Kind::Client)).unwrap_err().contains("sensorctl token gateway"));
     }
 
     #[test]
-    fn whoever_reads_what_is_said_about_a_setting_learns_no_token() {
-        for (text, shown) in [
+    fn messages_about_the_setting_never_reveal_the_token() {
+        for (text, expected) in [
             ("sctl_abc", "sctl_…"),
             ("SCTL_abc", "SCTL_…"),
             ("line 3: \"sctl_ab\\u{200b}c\" has a blank, sctl_d e", "line 3: \"sctl_…\" has a blank, sctl_… e"),
@@ -154,7 +154,7 @@ mod tests {
             ("/run/secrets/sctl_token", "/run/secrets/sctl_token"),
             ("sctl_", "sctl_"),
         ] {
-            assert_eq!(masked(text), shown);
+            assert_eq!(masked(text), expected);
         }
         let source = TokenSource::of(&RawToken("sctl_abc".to_owned()), Path::new(""));
         assert_eq!(format!("{source:?} {:?}", RawToken("sctl_abc".to_owned())), "Ok(Some(Text)) \"sctl_…\"");

@@ -20,7 +20,7 @@ const PAGE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Page<'a> {
     settings: WebSettings<'a>,
     /// What errors call the server.
-    who: &'static str,
+    server_label: &'static str,
     accept: &'static str,
     timeout: Duration,
     client: Option<Client>,
@@ -38,25 +38,25 @@ enum Scheme {
 pub(crate) enum FetchError {
     #[error(transparent)]
     Client(#[from] http::ClientError),
-    #[error("the address is none")]
+    #[error("the url is invalid")]
     InvalidUrl,
     #[error("{file} cannot be read: {error}")]
     UnreadableSecret { file: String, error: std::io::Error },
-    #[error("{who} does not answer: {}{hint}", chain(.error))]
-    Unreachable { who: &'static str, error: reqwest::Error, hint: &'static str },
-    #[error("{who} asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic")]
-    UnsupportedDigest { who: &'static str },
+    #[error("{server_label} does not answer: {}{hint}", chain(.error))]
+    Unreachable { server_label: &'static str, error: reqwest::Error, hint: &'static str },
+    #[error("{server_label} asks for a kind of Digest login that is not supported; set it to SHA-256, MD5 or Basic")]
+    UnsupportedDigest { server_label: &'static str },
     #[error("{0}")]
     Digest(String),
-    #[error("{who} answers {status}{advice}")]
-    Status { who: &'static str, status: StatusCode, advice: String },
-    #[error("{who} sends more than {} MiB", PAGE_BYTES_MAX >> 20)]
-    TooLarge { who: &'static str },
+    #[error("{server_label} answers {status}{advice}")]
+    Status { server_label: &'static str, status: StatusCode, advice: String },
+    #[error("{server_label} sends more than {} MiB", PAGE_BYTES_MAX >> 20)]
+    TooLarge { server_label: &'static str },
 }
 
 impl<'a> Page<'a> {
-    pub fn new(settings: WebSettings<'a>, who: &'static str, accept: &'static str, timeout: Duration) -> Self {
-        Self { settings, who, accept, timeout, client: None, scheme: None }
+    pub fn new(settings: WebSettings<'a>, server_label: &'static str, accept: &'static str, timeout: Duration) -> Self {
+        Self { settings, server_label, accept, timeout, client: None, scheme: None }
     }
 
     /// # Errors
@@ -65,32 +65,37 @@ impl<'a> Page<'a> {
         // Made anew after a failure: another authority may have signed the server's certificate by then.
         let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;
-        let mut answer = self.ask(&client).await?;
-        if is_refusal(answer.status()) && !self.settings.user.is_empty() {
-            self.scheme = Some(scheme(&answer).ok_or(FetchError::UnsupportedDigest { who: self.who })?);
-            answer = self.ask(&client).await?;
+        let mut response = self.send(&client).await?;
+        if is_refusal(response.status()) && !self.settings.user.is_empty() {
+            self.scheme =
+                Some(scheme(&response).ok_or(FetchError::UnsupportedDigest { server_label: self.server_label })?);
+            response = self.send(&client).await?;
         }
-        if !answer.status().is_success() {
-            return Err(FetchError::Status { who: self.who, status: answer.status(), advice: self.advice(&answer) });
+        if !response.status().is_success() {
+            return Err(FetchError::Status {
+                server_label: self.server_label,
+                status: response.status(),
+                advice: self.advice(&response),
+            });
         }
         let mut page = Vec::new();
-        while let Some(part) = answer.chunk().await.map_err(|error| self.failed(error))? {
+        while let Some(part) = response.chunk().await.map_err(|error| self.failed(error))? {
             page.extend(part);
             if page.len() > PAGE_BYTES_MAX {
-                return Err(FetchError::TooLarge { who: self.who });
+                return Err(FetchError::TooLarge { server_label: self.server_label });
             }
         }
         self.client = Some(client);
         Ok(page)
     }
 
-    async fn ask(&mut self, client: &Client) -> Result<Response, FetchError> {
-        let mut answer = self.request(client)?.send().await;
+    async fn send(&mut self, client: &Client) -> Result<Response, FetchError> {
+        let mut response = self.request(client)?.send().await;
         // A server may close a kept connection just as it is used again: RFC 9112, section 9.3.1.
-        if answer.as_ref().is_err_and(|error| !error.is_connect() && !error.is_timeout()) {
-            answer = self.request(client)?.send().await;
+        if response.as_ref().is_err_and(|error| !error.is_connect() && !error.is_timeout()) {
+            response = self.request(client)?.send().await;
         }
-        answer.map_err(|error| self.failed(error))
+        response.map_err(|error| self.failed(error))
     }
 
     fn request(&mut self, client: &Client) -> Result<RequestBuilder, FetchError> {
@@ -119,20 +124,21 @@ impl<'a> Page<'a> {
             }
             _ => "",
         };
-        FetchError::Unreachable { who: self.who, error: error.without_url(), hint }
+        FetchError::Unreachable { server_label: self.server_label, error: error.without_url(), hint }
     }
 
-    fn advice(&self, answer: &Response) -> String {
-        let moved = answer.headers().get(LOCATION).and_then(|location| answer.url().join(location.to_str().ok()?).ok());
+    fn advice(&self, response: &Response) -> String {
+        let moved =
+            response.headers().get(LOCATION).and_then(|location| response.url().join(location.to_str().ok()?).ok());
         match moved {
-            Some(to) if answer.status().is_redirection() => {
+            Some(to) if response.status().is_redirection() => {
                 format!(
                     "; redirects are not followed, so write {}{} as url",
                     to.origin().ascii_serialization(),
                     to.path()
                 )
             }
-            _ if !is_refusal(answer.status()) => String::new(),
+            _ if !is_refusal(response.status()) => String::new(),
             _ if self.settings.user.is_empty() && self.settings.token_file.is_empty() => {
                 "; log in by user and password_file, or by token_file".to_owned()
             }
@@ -228,9 +234,12 @@ mod tests {
             let url = format!("{base}/{path}?key=secret");
             let mut page = Page::new(WebSettings { url: &url, ..login }, "it", "*/*", Duration::from_secs(30));
             let _ = page.fetch().await;
-            let said =
+            let outcome =
                 page.fetch().await.map_or_else(|error| error.to_string(), |page| String::from_utf8(page).unwrap());
-            assert!(said.contains(part) && (said.starts_with("Digest") || !said.contains("secret")), "{path}: {said}");
+            assert!(
+                outcome.contains(part) && (outcome.starts_with("Digest") || !outcome.contains("secret")),
+                "{path}: {outcome}"
+            );
         }
     }
 }

@@ -61,8 +61,9 @@ impl Folder {
     }
 
     async fn run(&self, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Result<(), String> {
-        let hangs = || format!("{} does not answer; is its disk on a machine that is away?", self.dir.display());
-        let permit = self.free.clone().try_acquire_owned().map_err(|_| hangs())?;
+        let unresponsive =
+            || format!("{} does not answer; is its disk on a machine that is offline?", self.dir.display());
+        let permit = self.free.clone().try_acquire_owned().map_err(|_| unresponsive())?;
         let working = task::spawn_blocking(move || {
             let done = work();
             drop(permit);
@@ -70,7 +71,7 @@ impl Folder {
         });
         match tokio::time::timeout(TIMEOUT, working).await {
             Ok(done) => done.expect("writing does not panic").map_err(|error| hint(&self.dir, &error)),
-            Err(_) => Err(hangs()),
+            Err(_) => Err(unresponsive()),
         }
     }
 }
@@ -111,11 +112,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_is_not_there_is_not_made() {
+    async fn a_missing_folder_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
         let folder = Folder::new(dir.path().join("mounted"), "gw-1");
-        for said in [folder.find().await, folder.put("date=2026-12-24", "a.parquet", Vec::new()).await] {
-            assert!(said.unwrap_err().contains("is not there; is its disk mounted?"));
+        for outcome in [folder.find().await, folder.put("date=2026-12-24", "a.parquet", Vec::new()).await] {
+            assert!(outcome.unwrap_err().contains("is not there; is its disk mounted?"));
         }
         assert!(!dir.path().join("mounted").exists());
         fs::write(dir.path().join("mounted"), "").unwrap();
@@ -123,8 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_said() {
-        let said = hint(Path::new("/srv"), &io::Error::from_raw_os_error(libc::ENOSPC));
-        assert_eq!(said, "the disk of /srv is full; make room there");
+    fn a_full_disk_is_reported() {
+        let outcome = hint(Path::new("/srv"), &io::Error::from_raw_os_error(libc::ENOSPC));
+        assert_eq!(outcome, "the disk of /srv is full; make room there");
     }
 }

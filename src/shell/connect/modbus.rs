@@ -120,7 +120,7 @@ impl Device {
 
     /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
     pub async fn read(&self, table: Table, first: u16, count: usize) -> Result<Vec<u16>, ReadError> {
-        self.server.ask(&self.endpoint, self.timing, self.unit, (table, first, count)).await
+        self.server.query(&self.endpoint, self.timing, self.unit, (table, first, count)).await
     }
 }
 
@@ -156,7 +156,7 @@ impl Server {
     /// If there is no response within five seconds, or the device refuses the request.
     pub async fn read(&self, unit: u8, table: Table, first: u16, count: usize) -> Result<Vec<u16>, Failure> {
         let timing = Timing { timeout: Duration::from_secs(5), pause: Duration::ZERO, connect_pause: Duration::ZERO };
-        self.ask(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
+        self.query(&self.endpoint, timing, unit, (table, first, count)).await.map_err(|error| match error {
             ReadError::Unreachable(why) | ReadError::Unanswered(why) => Failure::Silent(why),
             ReadError::Refused(why) => Failure::Refused(why),
         })
@@ -167,7 +167,7 @@ impl Server {
             Endpoint::Network { host, port, .. } => (host.clone(), *port),
             Endpoint::Serial { path, .. } => (path.clone(), 0),
         };
-        let mut servers = SERVERS.lock().expect("no holder panics");
+        let mut servers = SERVERS.lock().expect("the lock is not poisoned");
         servers.retain(|_, server| server.strong_count() > 0);
         let known = servers.entry(key).or_default();
         known.upgrade().unwrap_or_else(|| {
@@ -177,7 +177,7 @@ impl Server {
         })
     }
 
-    async fn ask(&self, endpoint: &Endpoint, timing: Timing, unit: u8, range: Range) -> Result<Vec<u16>, ReadError> {
+    async fn query(&self, endpoint: &Endpoint, timing: Timing, unit: u8, range: Range) -> Result<Vec<u16>, ReadError> {
         let late = self.line.lock().await.late.get(&unit).copied();
         if let Some(until) = late {
             sleep_until(until).await;
@@ -201,7 +201,7 @@ impl Server {
                 return line.keep(link, Err(error));
             }
             let requested_at = Instant::now();
-            let answer = timeout(timing.timeout, link.ask(unit, range)).await;
+            let answer = timeout(timing.timeout, link.query(unit, range)).await;
             if endpoint.is_rtu() && matches!(answer, Ok(Ok(Ok(_)))) {
                 if !is_old || line.foreign.contains_key(&header) {
                     sleep(SECOND_ANSWER_WAIT + requested_at.elapsed()).await;
@@ -231,7 +231,7 @@ impl Server {
                 // Servers close idle connections.
                 Ok(Err(LinkError::Closed)) if is_old => continue,
                 Ok(Err(LinkError::Closed)) => "the connection has ended before the answer".to_owned(),
-                Ok(Err(LinkError::Strange(why))) => why,
+                Ok(Err(LinkError::Unexpected(why))) => why,
                 Err(_) => format!("device {unit} does not answer in {} s", timing.timeout.as_secs_f64()),
             };
             if endpoint.is_rtu() {
@@ -296,7 +296,7 @@ fn header(unit: u8, (table, _, count): Range) -> Header {
 /// Why a connection is of no more use.
 enum LinkError {
     Closed,
-    Strange(String),
+    Unexpected(String),
 }
 
 /// Why a connection or a serial port cannot be opened.
@@ -352,14 +352,14 @@ impl Link {
 
     /// Empties the input. In RTU, returns the answers that have come since the last call.
     fn take_answers(&mut self) -> Vec<Header> {
-        let mut bytes = std::mem::take(&mut *self.received.lock().expect("no holder panics"));
+        let mut bytes = std::mem::take(&mut *self.received.lock().expect("the lock is not poisoned"));
         // The descriptor does not block.
         let _ = (&self.input).take(64 * RECEIVED_BYTES_MAX as u64).read_to_end(&mut bytes);
         if self.endpoint.is_rtu() { rtu_line::answers(&bytes) } else { Vec::new() }
     }
 
     /// The registers, or the code with which the device refuses.
-    async fn ask(&mut self, unit: u8, (table, first, count): Range) -> Result<Result<Vec<u16>, u8>, LinkError> {
+    async fn query(&mut self, unit: u8, (table, first, count): Range) -> Result<Result<Vec<u16>, u8>, LinkError> {
         let quantity = u16::try_from(count).unwrap_or(u16::MAX);
         let request = match table {
             Table::Coil => Request::ReadCoils(first, quantity),
@@ -387,14 +387,14 @@ impl Link {
             Err(Error::Protocol(_)) => format!("device {unit} answers something else than was asked"),
             Err(Error::Transport(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
                 if self.endpoint.is_rtu() {
-                    "the answer is no Modbus RTU; check baud, parity and framing".to_owned()
+                    "the answer is not Modbus RTU; check baud, parity and framing".to_owned()
                 } else {
-                    "what answers there does not speak Modbus TCP; a converter may need framing = \"rtu\"".to_owned()
+                    "the server does not speak Modbus TCP; a converter may need framing = \"rtu\"".to_owned()
                 }
             }
             Err(Error::Transport(_)) => return Err(LinkError::Closed),
         };
-        Err(LinkError::Strange(why))
+        Err(LinkError::Unexpected(why))
     }
 }
 

@@ -65,8 +65,8 @@ impl Link {
             options.set_last_will(LastWill::new(topic, payload, QoS::AtLeastOnce, true));
         }
         let (client, events, _) = connect(options).await.map_err(|error| error.to_string())?;
-        let (hear, received) = mpsc::channel(inbox);
-        let task = task::spawn(pass_on(events, hear));
+        let (deliver, received) = mpsc::channel(inbox);
+        let task = task::spawn(forward_incoming(events, deliver));
         Ok(Self { client, incoming: received, task })
     }
 
@@ -94,7 +94,7 @@ impl Link {
     /// Why the connection has ended.
     pub async fn why(mut self) -> String {
         self.incoming.close();
-        (&mut self.task).await.unwrap_or_else(|_| "it was ended".to_owned())
+        (&mut self.task).await.unwrap_or_else(|_| "the connection was closed".to_owned())
     }
 }
 
@@ -162,14 +162,14 @@ async fn accepted(events: &mut EventLoop) -> Result<bool, ConnectError> {
 }
 
 /// Drives a connection until it breaks, and forwards incoming messages.
-async fn pass_on(mut events: EventLoop, hear: mpsc::Sender<IncomingMessage>) -> String {
+async fn forward_incoming(mut events: EventLoop, deliver: mpsc::Sender<IncomingMessage>) -> String {
     loop {
         match events.poll().await {
             Ok(Event::Incoming(Packet::Publish(message))) => {
                 let Ok(topic) = String::from_utf8(message.topic.to_vec()) else { continue };
                 let received =
                     IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
-                if hear.send(received).await.is_err() {
+                if deliver.send(received).await.is_err() {
                     return "nobody listens any more".to_owned();
                 }
             }

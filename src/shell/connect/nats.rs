@@ -33,7 +33,7 @@ const STREAMS: &str = "$JS.API.STREAM.NAMES";
 /// JetStream's errors if it is off, for all or for this client.
 const OFF: [u32; 2] = [10_039, 10_076];
 /// The class of permanent errors: the message itself is invalid.
-const WRONG: u16 = 400;
+const BAD_REQUEST: u16 = 400;
 
 /// Where a server is.
 #[derive(Clone, Debug)]
@@ -125,13 +125,13 @@ pub struct Link {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
-    error: Option<Objection>,
+    error: Option<JetStreamError>,
     stream: Option<String>,
     streams: Option<Vec<String>>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Objection {
+struct JetStreamError {
     code: u16,
     #[serde(default)]
     err_code: u32,
@@ -143,9 +143,9 @@ struct Objection {
 #[derive(Default)]
 struct Round<'a> {
     /// Subjects of unacknowledged messages, by reply number.
-    silent: BTreeMap<u64, &'a str>,
+    unacked: BTreeMap<u64, &'a str>,
     /// Subjects without subscribers.
-    unheard: BTreeSet<&'a str>,
+    no_responders: BTreeSet<&'a str>,
     /// Subjects of stream lookups, by reply number.
     requests: BTreeMap<u64, &'a str>,
     /// The reason for each permanently rejected message.
@@ -168,10 +168,10 @@ impl Link {
         credentials: Option<&str>,
         name: &str,
     ) -> Result<Self, String> {
-        let (objections, errors) = mpsc::unbounded_channel();
+        let (error_sender, errors) = mpsc::unbounded_channel();
         let on_event = move |event| {
             if let Event::ServerError(ServerError::Other(why)) = event {
-                let _ = objections.send(why);
+                let _ = error_sender.send(why);
             }
             std::future::ready(())
         };
@@ -185,7 +185,7 @@ impl Link {
         }
         options = match (credentials, login.clone()) {
             (Some(text), _) => {
-                options.credentials(text).map_err(|error| format!("credentials_file is none: {error}"))?
+                options.credentials(text).map_err(|error| format!("credentials_file is invalid: {error}"))?
             }
             (None, Login::Nobody) => options,
             (None, Login::User(user, password)) => options.user_and_password(user, password),
@@ -230,7 +230,7 @@ impl Link {
             let published = timeout(ANSWER_TIMEOUT, self.publish_part(part, &mut round)).await;
 
             if let Err(error) = published.unwrap_or(Err(RoundError::Timeout)) {
-                let open = round.silent.keys().next().map_or(0, |number| number - first);
+                let open = round.unacked.keys().next().map_or(0, |number| number - first);
                 return Err(PublishError::Later(error.to_string(), index + open as usize));
             }
             refused.append(&mut round.refused);
@@ -240,7 +240,7 @@ impl Link {
 
     async fn publish_part<'a>(&mut self, messages: &'a [Message], round: &mut Round<'a>) -> Result<(), RoundError> {
         for Message { subject, id, payload } in messages {
-            let to = self.answer_to();
+            let to = self.next_reply_subject();
             if HEAD_BYTES + id.len() + payload.len() > self.client.max_payload() {
                 round.refused.push(format!("a message on {subject} is longer than the server's max_payload"));
                 continue;
@@ -250,36 +250,36 @@ impl Link {
             let published =
                 self.client.publish_with_reply_and_headers(subject.clone(), to, headers, payload.clone().into());
             published.await?;
-            round.silent.insert(self.number, subject);
+            round.unacked.insert(self.number, subject);
         }
-        while round.silent.values().any(|subject| !self.plain.contains(*subject)) {
-            let Ok(received) = timeout(QUICK_ACK, self.hear(round)).await else { break };
+        while round.unacked.values().any(|subject| !self.plain.contains(*subject)) {
+            let Ok(received) = timeout(QUICK_ACK, self.receive(round)).await else { break };
             received?;
         }
-        self.ask_streams(round).await?;
-        round.silent.retain(|_, subject| !self.plain.contains(*subject));
-        if let Some(subject) = round.unheard.iter().find(|subject| !self.plain.contains(**subject)) {
+        self.look_up_streams(round).await?;
+        round.unacked.retain(|_, subject| !self.plain.contains(*subject));
+        if let Some(subject) = round.no_responders.iter().find(|subject| !self.plain.contains(**subject)) {
             return Err(RoundError::StreamSilent { subject: (*subject).to_owned() });
         }
-        while !round.silent.is_empty() {
-            self.hear(round).await?;
+        while !round.unacked.is_empty() {
+            self.receive(round).await?;
         }
         self.check_connected()
     }
 
     /// Looks up which unacknowledged subjects have no stream. At least one lookup is always sent: its reply proves that
     /// the server has read all messages.
-    async fn ask_streams(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
-        let unanswered = || round.silent.values().chain(&round.unheard).copied();
+    async fn look_up_streams(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
+        let unanswered = || round.unacked.values().chain(&round.no_responders).copied();
         let unknown = unanswered().filter(|subject| !self.plain.contains(*subject));
         for subject in unknown.chain(unanswered().take(1)).collect::<BTreeSet<&str>>() {
-            let to = self.answer_to();
-            let question = json!({"subject": subject}).to_string();
-            self.client.publish_with_reply(STREAMS, to, question.into()).await?;
+            let to = self.next_reply_subject();
+            let request = json!({"subject": subject}).to_string();
+            self.client.publish_with_reply(STREAMS, to, request.into()).await?;
             round.requests.insert(self.number, subject);
         }
         while !round.requests.is_empty() {
-            self.hear(round).await?;
+            self.receive(round).await?;
         }
         // Errors come by way of another task.
         tokio::task::yield_now().await;
@@ -287,7 +287,7 @@ impl Link {
     }
 
     /// Notes the next answer or error.
-    async fn hear(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
+    async fn receive(&mut self, round: &mut Round<'_>) -> Result<(), RoundError> {
         let message = tokio::select! {
             Some(why) = self.errors.recv() => return on_error(round, why),
             message = self.answers.next() => message.ok_or(RoundError::Closed)?,
@@ -295,27 +295,27 @@ impl Link {
         let Some(number) = message.subject.rsplit('.').next().and_then(|number| number.parse().ok()) else {
             return Ok(());
         };
-        let is_heard = message.status != Some(StatusCode::NO_RESPONDERS);
-        let answer = is_heard.then(|| serde_json::from_slice::<Answer>(&message.payload).unwrap_or_default());
+        let has_responder = message.status != Some(StatusCode::NO_RESPONDERS);
+        let answer = has_responder.then(|| serde_json::from_slice::<Answer>(&message.payload).unwrap_or_default());
         if let Some(subject) = round.requests.remove(&number) {
             return self.on_streams(subject, answer);
         }
         match answer {
-            None => round.unheard.extend(round.silent.remove(&number)),
-            Some(Answer { error: Some(error), .. }) if error.code == WRONG => {
+            None => round.no_responders.extend(round.unacked.remove(&number)),
+            Some(Answer { error: Some(error), .. }) if error.code == BAD_REQUEST => {
                 round
                     .refused
-                    .extend(round.silent.remove(&number).map(|_| format!("its stream says: {}", error.description)));
+                    .extend(round.unacked.remove(&number).map(|_| format!("its stream says: {}", error.description)));
             }
             Some(Answer { error: Some(error), .. }) => return Err(RoundError::Stream(error.description)),
             Some(Answer { stream: Some(_), .. }) if self.streams != Streams::Ignored => {
                 self.streams = Streams::Expected;
-                if round.silent.remove(&number).is_none_or(|subject| self.plain.contains(subject)) {
+                if round.unacked.remove(&number).is_none_or(|subject| self.plain.contains(subject)) {
                     // A stream has been made since.
                     self.plain.clear();
                 }
             }
-            Some(Answer { stream: Some(_), .. }) => drop(round.silent.remove(&number)),
+            Some(Answer { stream: Some(_), .. }) => drop(round.unacked.remove(&number)),
             // Another subscriber has replied.
             Some(_) => {}
         }
@@ -344,7 +344,7 @@ impl Link {
     }
 
     /// The subject of the next answer.
-    fn answer_to(&mut self) -> String {
+    fn next_reply_subject(&mut self) -> String {
         self.number += 1;
         format!("{}.{}", self.inbox, self.number)
     }
@@ -358,7 +358,7 @@ fn on_error(round: &mut Round<'_>, why: String) -> Result<(), RoundError> {
     match denied_subject {
         Some(STREAMS) => Err(RoundError::LookupDenied { why }),
         Some(denied) => {
-            let denied = round.silent.extract_if(.., |_, subject| *subject == denied);
+            let denied = round.unacked.extract_if(.., |_, subject| *subject == denied);
             round.refused.extend(denied.map(|_| format!("the server says: {why}")));
             Ok(())
         }

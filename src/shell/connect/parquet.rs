@@ -71,12 +71,12 @@ pub fn write(region: &str, samples: &Series) -> Vec<u8> {
 
 /// The same with all columns.
 pub(crate) fn write_readings(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Vec<u8> {
-    readings_file(region, samples, extras).expect("the columns are those of the schema, and memory takes all")
+    readings_file(region, samples, extras).expect("the columns match the schema, and the writer is in memory")
 }
 
 /// Writes estimates as a file.
 pub(crate) fn write_estimates(rows: &[EstimateRow<'_>]) -> Vec<u8> {
-    estimates_file(rows).expect("the columns are those of the schema, and memory takes all")
+    estimates_file(rows).expect("the columns match the schema, and the writer is in memory")
 }
 
 fn writer(schema: &str) -> Result<SerializedFileWriter<Vec<u8>>> {
@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    /// What other readers make of the files is tried by `tools/connect/parquet.py`.
+    /// Compatibility with other readers is tested by `tools/connect/parquet.py`.
     #[test]
     fn a_file_has_each_reading_in_encodings_that_all_readers_know() {
         let sample = |number: u64| {

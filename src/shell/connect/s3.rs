@@ -68,7 +68,7 @@ impl Bucket {
     /// Why the object was not stored.
     pub async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
         let path = Path::parse(key).map_err(|error| error.to_string())?;
-        self.store()?.put(&path, bytes.into()).await.map(drop).map_err(|error| in_words(&error.to_string()))
+        self.store()?.put(&path, bytes.into()).await.map(drop).map_err(|error| describe_error(&error.to_string()))
     }
 
     /// Checks that the bucket exists and accepts the credentials. Write permission shows only on a write.
@@ -77,7 +77,9 @@ impl Bucket {
     /// Why the bucket cannot be used.
     pub async fn find(&self, _now: Wall) -> Result<(), String> {
         match self.store()?.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
-            Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => Err(in_words(&why)),
+            Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => {
+                Err(describe_error(&why))
+            }
             _ => Ok(()),
         }
     }
@@ -143,7 +145,7 @@ fn xml_element<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The code and message of an error response, with a hint.
-fn in_words(why: &str) -> String {
+fn describe_error(why: &str) -> String {
     let Some(code) = xml_element(why, "Code") else { return why.to_owned() };
     let hint = match code {
         "AuthorizationHeaderMalformed" | "PermanentRedirect" | "IllegalLocationConstraintException" => {
@@ -187,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_said_in_words_with_a_way_out() {
+    fn an_error_response_is_described_with_a_hint() {
         let why = "it answers 404 Not Found: <?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code><Message>The bucket does \
                    not exist.</Message></Error>";
-        assert_eq!(in_words(why), "it answers NoSuchBucket: The bucket does not exist; make the bucket");
-        assert_eq!(in_words("connection refused"), "connection refused");
+        assert_eq!(describe_error(why), "it answers NoSuchBucket: The bucket does not exist; make the bucket");
+        assert_eq!(describe_error("connection refused"), "connection refused");
     }
 }

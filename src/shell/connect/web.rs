@@ -40,7 +40,7 @@ impl Target {
     /// # Errors
     /// What is wrong with the authorities.
     pub fn new(config: OutputConfig) -> Result<Self, String> {
-        let url: Url = config.url.parse().map_err(|_| "the address is none".to_owned())?;
+        let url: Url = config.url.parse().map_err(|_| "the url is invalid".to_owned())?;
         Ok(Self {
             client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)
                 .map_err(|error| error.to_string())?,
@@ -125,8 +125,8 @@ mod tests {
 
     /// Responds with the status that its path names, and echoes the client's credentials.
     async fn answer(Asked(status): Asked<u16>, headers: HeaderMap) -> (StatusCode, String) {
-        let who = headers.get("authorization").map(|who| who.to_str().unwrap().to_owned());
-        (StatusCode::from_u16(status).unwrap(), who.unwrap_or_default())
+        let credentials = headers.get("authorization").map(|credentials| credentials.to_str().unwrap().to_owned());
+        (StatusCode::from_u16(status).unwrap(), credentials.unwrap_or_default())
     }
 
     async fn target(output: &str) -> Target {
@@ -137,27 +137,27 @@ mod tests {
         Target::new(toml::from_str(&format!("kind = \"influx\"\nurl = \"{url}\"\n{output}")).unwrap()).unwrap()
     }
 
-    async fn asked(target: &Target, path: &str) -> Answer {
+    async fn post_to(target: &Target, path: &str) -> Answer {
         ask(target.post(target.url.join(path).unwrap())).await
     }
 
     #[tokio::test]
-    async fn what_may_be_taken_later_is_told_from_what_never_will_be() {
+    async fn temporary_and_permanent_failures_are_distinguished() {
         let target = target("").await;
-        assert_eq!(asked(&target, "204").await, Answer::Taken);
+        assert_eq!(post_to(&target, "204").await, Answer::Taken);
         for status in ["401", "404", "429", "500", "503"] {
-            assert!(matches!(asked(&target, status).await, Answer::Later(why) if why.contains(status)), "{status}");
+            assert!(matches!(post_to(&target, status).await, Answer::Later(why) if why.contains(status)), "{status}");
         }
         for status in ["400", "413", "422"] {
             assert!(
-                matches!(asked(&target, status).await, Answer::Refused(_, why) if why.contains(status)),
+                matches!(post_to(&target, status).await, Answer::Refused(_, why) if why.contains(status)),
                 "{status}"
             );
         }
     }
 
     #[test]
-    fn a_pause_is_asked_for_in_seconds_or_by_a_date() {
+    fn retry_after_may_be_seconds_or_a_date() {
         let of = |text: &str| retry_after(&HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]));
         let texts = ["7", "86400", "Sun, 06 Nov 1994 08:49:37 GMT", "Fri, 31 Dec 2100 23:59:59 GMT", "soon", "NaN"];
         assert_eq!(
@@ -171,11 +171,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("token");
         let target = target(&format!("token_file = {file:?}")).await;
-        assert!(matches!(asked(&target, "400").await, Answer::Later(why) if why.contains("cannot be read")));
+        assert!(matches!(post_to(&target, "400").await, Answer::Later(why) if why.contains("cannot be read")));
         for token in ["first", "second"] {
             std::fs::write(&file, format!("{token}\n")).unwrap();
-            let Answer::Refused(_, said) = asked(&target, "400").await else { panic!("it answers 400") };
-            assert!(said.ends_with(&format!("Token {token}")), "{said}");
+            let Answer::Refused(_, message) = post_to(&target, "400").await else { panic!("it answers 400") };
+            assert!(message.ends_with(&format!("Token {token}")), "{message}");
         }
     }
 }

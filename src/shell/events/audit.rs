@@ -20,7 +20,7 @@ use sensorctl_core::time::Wall;
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stands between what happened and who did it.
-const BY: &str = ", by ";
+const ACTOR_SEPARATOR: &str = ", by ";
 
 /// Notes each change once.
 pub struct Audit {
@@ -53,9 +53,11 @@ impl Audit {
     pub fn new(events: Events) -> Self {
         let before = events.list(|_| true);
         let since = if before.len() >= EVENTS_MAX { before.first().map(|first| first.time.clone()) } else { None };
-        let what = |text: &str| text.split(BY).next().unwrap_or_default().to_owned();
-        let noted =
-            before.iter().filter(|event| event.text.contains(BY)).map(|event| (event.time.clone(), what(&event.text)));
+        let what = |text: &str| text.split(ACTOR_SEPARATOR).next().unwrap_or_default().to_owned();
+        let noted = before
+            .iter()
+            .filter(|event| event.text.contains(ACTOR_SEPARATOR))
+            .map(|event| (event.time.clone(), what(&event.text)));
         let state = State { done: None, noted: noted.collect(), since: since.unwrap_or_default() };
         Self { events, state: Mutex::new(state) }
     }
@@ -76,11 +78,14 @@ impl Audit {
             }
             // A token's name must not look like the end of what happened.
             let time = rfc3339(at);
-            let what = what.replace(BY, " by ");
+            let what = what.replace(ACTOR_SEPARATOR, " by ");
             if time < state.since || !state.noted.insert((time, what.clone())) {
                 continue;
             }
-            let text = actor.map_or_else(|| format!("{what}{BY}{on}"), |actor| format!("{what}{BY}{actor} on {on}"));
+            let text = actor.map_or_else(
+                || format!("{what}{ACTOR_SEPARATOR}{on}"),
+                |actor| format!("{what}{ACTOR_SEPARATOR}{actor} on {on}"),
+            );
             info!(kind, "{text}");
             let gateway = gateway.map(ToString::to_string);
             self.events.note(Event { level: "info".into(), kind: kind.into(), gateway, text, ..Event::default() }, at);
@@ -92,10 +97,10 @@ impl Audit {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         for change in &rules.history {
             let time = rfc3339(change.at);
-            let what = format!("rules {}: {}", change.number, change.what).replace(BY, " by ");
+            let what = format!("rules {}: {}", change.number, change.what).replace(ACTOR_SEPARATOR, " by ");
             if time >= state.since && state.noted.insert((time, what.clone())) {
                 let kind = "rules_changed";
-                let text = format!("{what}{BY}{}", change.by);
+                let text = format!("{what}{ACTOR_SEPARATOR}{}", change.by);
                 info!(kind, "{text}");
                 self.events
                     .note(Event { level: "info".into(), kind: kind.into(), text, ..Event::default() }, change.at);
@@ -129,16 +134,16 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
     for (id, line) in roster.lines() {
         let gateway = line.place().map(|assignment| &assignment.node);
         let token = joined_with.get(id).and_then(|(id, line)| token_name(id, line)).map(|name| format!("token {name}"));
-        let (made, removed) = match (token_name(id, line), gateway, line.admin_setting()) {
+        let (created, removed) = match (token_name(id, line), gateway, line.admin_setting()) {
             (Some(name), ..) => (
                 ("token_made", format!("token {name} ({}) was made", token_role(line))),
                 Some(("token_removed", format!("token {name} was removed"))),
             ),
             (_, Some(node), _) => {
-                let how = if token.is_some() { "joined" } else { "was put on the roster" };
+                let verb = if token.is_some() { "joined" } else { "was put on the roster" };
                 let key = id.short();
                 (
-                    ("gateway_joined", format!("{node} {how} with key {key}")),
+                    ("gateway_joined", format!("{node} {verb} with key {key}")),
                     Some(("gateway_removed", format!("{node} with key {key} was removed"))),
                 )
             }
@@ -149,7 +154,7 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
             _ => continue,
         };
         let by = token.or_else(|| actor(Action::Added(*id)));
-        changes.push(Change { kind: made.0, what: made.1, at: line.at, on: &line.by, actor: by, gateway });
+        changes.push(Change { kind: created.0, what: created.1, at: line.at, on: &line.by, actor: by, gateway });
         if let Some(((kind, what), (at, on))) = removed.zip(line.removed.as_ref()) {
             changes.push(Change { kind, what, at: *at, on, actor: actor(Action::Removed(*id)), gateway });
         }

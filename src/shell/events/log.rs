@@ -38,11 +38,11 @@ impl Log {
         let next = events.iter().map(|event| event.id + 1).max().unwrap_or_default();
         let mut log = Self { events, next, file: None, lines: lines.count() };
         log.forget_oldest();
-        let is_whole = bytes.last().is_none_or(|last| *last == b'\n');
-        let opened = if is_whole { append(&path) } else { log.rewrite(&path) };
+        let is_terminated = bytes.last().is_none_or(|last| *last == b'\n');
+        let opened = if is_terminated { append(&path) } else { log.rewrite(&path) };
         match opened {
             Ok(file) => log.file = Some((path, file)),
-            Err(error) => warn!(path = %path.display(), err = %error, "events are not kept over a restart"),
+            Err(error) => warn!(path = %path.display(), err = %error, "events are not persisted"),
         }
         log
     }
@@ -59,7 +59,7 @@ impl Log {
         self.events.push_back(event);
         self.forget_oldest();
         if let Err(error) = self.write(&line) {
-            warn!(err = %error, "an event is not kept over a restart");
+            warn!(err = %error, "an event is not persisted");
         }
         id
     }

@@ -4,9 +4,9 @@
 //! [`Events::note`].
 
 mod audit;
-mod judge;
+mod conditions;
 mod log;
-mod rings;
+mod alarms;
 mod watch;
 
 use std::path::Path;
@@ -19,7 +19,7 @@ use sensorctl_core::time::Wall;
 use log::Log;
 
 pub(crate) use audit::{Audit, token_name, token_role};
-pub use judge::standing;
+pub use conditions::standing;
 pub use watch::watch;
 
 /// The events that a gateway has noted. Cheap to clone.
@@ -35,18 +35,18 @@ impl Events {
     /// Notes an event, and gives it its number and time. Writes a line to a file.
     pub fn note(&self, event: Event, now: Wall) -> u64 {
         tracing::debug!(kind = event.kind, "{}", event.text);
-        self.0.lock().expect("no holder panics").add(Event { time: rfc3339(now), ..event })
+        self.0.lock().expect("the lock is not poisoned").add(Event { time: rfc3339(now), ..event })
     }
 
     /// The events that match `wanted`, oldest first.
     pub fn list(&self, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
-        let log = self.0.lock().expect("no holder panics");
+        let log = self.0.lock().expect("the lock is not poisoned");
         log.events().filter(|event| wanted(event)).cloned().collect()
     }
 
     /// The newest, newest first.
     pub fn newest(&self, most: usize, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
-        let log = self.0.lock().expect("no holder panics");
+        let log = self.0.lock().expect("the lock is not poisoned");
         log.events().rev().filter(|event| wanted(event)).take(most).cloned().collect()
     }
 }

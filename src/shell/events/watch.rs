@@ -8,8 +8,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::alarms::Names;
 use crate::api::events::Event;
-use crate::events::judge::{Judge, Standing};
-use crate::events::rings::Rings;
+use crate::events::alarms::AlarmEvents;
+use crate::events::conditions::{Condition, Debouncer};
 use crate::events::{Audit, Events};
 use crate::fusion::{EstimateView, Fuser};
 use crate::offload::offload;
@@ -39,16 +39,17 @@ const SILENT_TOGETHER: usize = 4;
 /// Notes what happens until the node stops.
 pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
     let before = events.list(|_| true);
-    let mut detector = Judge::after(before.iter());
-    let mut rings = Rings::after(before.iter());
+    let mut detector = Debouncer::after(before.iter());
+    let mut alarm_events = AlarmEvents::after(before.iter());
     let names = Names::of(node.params());
     let audit = Arc::new(Audit::new(events.clone()));
-    let led = before.into_iter().filter(|event| event.kind == "leader");
-    let mut leaders: BTreeMap<String, String> = led.filter_map(|event| Some((event.region?, event.gateway?))).collect();
-    let mut turns = tokio::time::interval(INTERVAL);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let leaderships = before.into_iter().filter(|event| event.kind == "leader");
+    let mut leaders: BTreeMap<String, String> =
+        leaderships.filter_map(|event| Some((event.region?, event.gateway?))).collect();
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         let agreed = |node: &Node| Some(node.group()?.committed()?.header().alarms.as_deref().cloned());
         let known = move |node: &Node, now| (node.view(now), now, agreed(node), node.newest_rules().clone());
         let Ok((view, now, alarms, rule_set)) = node.inspect(known).await else { return };
@@ -65,9 +66,9 @@ pub async fn watch(node: NodeHandle, fuser: Fuser, events: Events) {
         if let Some(alarms) = alarms {
             let region = node.params().region.as_str();
             let before = if view.regions.len() > 1 { format!("{region}:") } else { String::new() };
-            changed.extend(rings.look(region, &before, &alarms.unwrap_or_default(), &names.with_rules(rules)));
+            changed.extend(alarm_events.update(region, &before, &alarms.unwrap_or_default(), &names.with_rules(rules)));
         }
-        for event in changed.into_iter().chain(detector.judge(now.mono, active)) {
+        for event in changed.into_iter().chain(detector.evaluate(now.mono, active)) {
             // Now and then the file of events is written anew and synced.
             let events = events.clone();
             offload(async move { events.note(event, now.wall) }).await;
@@ -90,45 +91,45 @@ fn of_deletions(node: &NodeHandle) -> Option<Event> {
 }
 
 /// A region's display name.
-fn called<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
+fn region_name<'a>(view: &'a View, region: &'a RegionId) -> &'a str {
     let label = view.regions.iter().find(|known| known.id == *region).and_then(|known| known.label.as_deref());
     label.unwrap_or(region.as_str())
 }
 
 fn new_leaders(view: &View, leaders: &mut BTreeMap<String, String>) -> Vec<Event> {
-    let led = view.regions.iter().filter_map(|region| Some((&region.id, region.leader.as_ref()?)));
-    let changed = led.filter_map(|(region, leader)| {
+    let leaderships = view.regions.iter().filter_map(|region| Some((&region.id, region.leader.as_ref()?)));
+    let changed = leaderships.filter_map(|(region, leader)| {
         let before = leaders.insert(region.to_string(), leader.to_string());
         let text = match before {
             Some(before) if before == leader.as_str() => return None,
-            Some(before) => format!("{leader} leads {} now, after {before}", called(view, region)),
-            None => format!("{leader} leads {}", called(view, region)),
+            Some(before) => format!("{leader} leads {} now, after {before}", region_name(view, region)),
+            None => format!("{leader} leads {}", region_name(view, region)),
         };
         Some(Event { gateway: Some(leader.to_string()), ..event("info", "leader", region, text) })
     });
     changed.collect()
 }
 
-fn of_gateways(view: &View) -> Vec<Standing> {
+fn of_gateways(view: &View) -> Vec<Condition> {
     let unreachable: BTreeSet<&RegionId> = view
         .regions
         .iter()
         .filter(|region| RegionState::of(view, region) == RegionState::Unreachable)
         .map(|r| &r.id)
         .collect();
-    let regions = unreachable.iter().map(|region| Standing {
-        begins: event("bad", "region_lost", region, format!("{} cannot be reached", called(view, region))),
-        ends: ("region_back", format!("{} is back", called(view, region))),
+    let regions = unreachable.iter().map(|region| Condition {
+        start_event: event("bad", "region_lost", region, format!("{} cannot be reached", region_name(view, region))),
+        end_event: ("region_back", format!("{} is back", region_name(view, region))),
         delay: REGION_LOST_AFTER,
         covered: false,
     });
     let lost = view.members.iter().filter(|member| member.liveness == Liveness::Dead);
     let gateways = lost.map(|member| {
         let node = &member.node;
-        let begins = event("bad", "gateway_lost", &member.region, format!("{node} is offline"));
-        Standing {
-            begins: Event { gateway: Some(node.to_string()), ..begins },
-            ends: ("gateway_back", format!("{node} is back")),
+        let start_event = event("bad", "gateway_lost", &member.region, format!("{node} is offline"));
+        Condition {
+            start_event: Event { gateway: Some(node.to_string()), ..start_event },
+            end_event: ("gateway_back", format!("{node} is back")),
             delay: LOST_AFTER,
             covered: unreachable.contains(&member.region),
         }
@@ -137,43 +138,43 @@ fn of_gateways(view: &View) -> Vec<Standing> {
 }
 
 /// Conditions on whether this gateway's region has a leader and its readings are checkpointed.
-fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Standing> {
+fn of_saving(node: &NodeHandle, view: &View, now: Now) -> Vec<Condition> {
     let region = &node.params().region;
     if view.cluster.is_none() || !view.in_region {
         return Vec::new();
     }
-    let name = called(view, region);
-    let is_led = view.group.leader.is_some();
+    let name = region_name(view, region);
+    let has_leader = view.group.leader.is_some();
     let late = stale_after(node.params().consensus.checkpoint_interval).as_millis() as i64;
     let is_saved = view.group.checkpoint.as_ref().is_none_or(|saved| now.wall.millis_after(saved.taken_at) <= late);
-    let leader = (!is_led).then(|| Standing {
-        begins: event("bad", "no_leader", region, format!("{name} has no leader, and commits no checkpoints")),
-        ends: ("leader_back", format!("{name} has a leader again")),
+    let leader = (!has_leader).then(|| Condition {
+        start_event: event("bad", "no_leader", region, format!("{name} has no leader, and commits no checkpoints")),
+        end_event: ("leader_back", format!("{name} has a leader again")),
         delay: LOST_AFTER,
         covered: false,
     });
-    let saved = (!is_saved).then(|| Standing {
-        begins: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
-        ends: ("saved", format!("{name} commits checkpoints again")),
+    let saved = (!is_saved).then(|| Condition {
+        start_event: event("bad", "not_saved", region, format!("{name} commits no checkpoints")),
+        end_event: ("saved", format!("{name} commits checkpoints again")),
         // A gateway that has just started learns of the newest checkpoint a moment later.
         delay: SUSPECT_AFTER,
-        covered: !is_led,
+        covered: !has_leader,
     });
     leader.into_iter().chain(saved).collect()
 }
 
-fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standing> {
+fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Condition> {
     let alive: BTreeSet<&NodeId> =
         view.members.iter().filter(|member| member.liveness == Liveness::Alive).map(|member| &member.node).collect();
     let mut active = Vec::new();
     let mut seen = BTreeSet::new();
-    let mut silent = BTreeMap::<&NodeId, Vec<Standing>>::new();
+    let mut silent = BTreeMap::<&NodeId, Vec<Condition>>::new();
     for room in rooms {
         let subject = &room.estimate.subject;
         let is_automatic = subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group);
         let group = if is_automatic { written(&subject.quantity).into_owned() } else { subject.group.clone() };
         let name = room.label(rules).unwrap_or_else(|| group.clone());
-        let about = |level: &str, kind: &str, text: String| Event {
+        let room_event = |level: &str, kind: &str, text: String| Event {
             level: level.into(),
             kind: kind.into(),
             region: subject.region.as_ref().map(ToString::to_string),
@@ -184,9 +185,13 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
         let contradict = room.estimate.status == Status::Inconsistent;
         // Groups that no rule has made may mix different things.
         if contradict && !is_automatic {
-            active.push(Standing {
-                begins: about("bad", "sensors_disagree", format!("{name}: the sensors contradict each other")),
-                ends: ("sensors_agree", format!("{name}: the sensors agree again")),
+            active.push(Condition {
+                start_event: room_event(
+                    "bad",
+                    "sensors_disagree",
+                    format!("{name}: the sensors contradict each other"),
+                ),
+                end_event: ("sensors_agree", format!("{name}: the sensors agree again")),
                 delay: SUSPECT_AFTER,
                 covered: false,
             });
@@ -200,21 +205,24 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Standin
             let node = &part.sensor.node;
             let channel = part.sensor.channel.written().into_owned();
             let sensor = format!("{node} {channel}");
-            let of =
-                |begins: Event| Event { gateway: Some(node.to_string()), channel: Some(channel.clone()), ..begins };
+            let of = |start_event: Event| Event {
+                gateway: Some(node.to_string()),
+                channel: Some(channel.clone()),
+                ..start_event
+            };
             let is_lost = !alive.contains(node);
             if reason == "stale" {
-                silent.entry(node).or_default().push(Standing {
-                    begins: of(about("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
-                    ends: ("sensor_back", format!("{name}: {sensor} is back online")),
+                silent.entry(node).or_default().push(Condition {
+                    start_event: of(room_event("warn", "sensor_silent", format!("{name}: {sensor} is offline"))),
+                    end_event: ("sensor_back", format!("{name}: {sensor} is back online")),
                     delay: SUSPECT_AFTER,
                     covered: is_lost,
                 });
             }
             let why = why(part, reason, subject.unit.as_deref());
-            active.push(Standing {
-                begins: of(about("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
-                ends: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
+            active.push(Condition {
+                start_event: of(room_event("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
+                end_event: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
                 // Silence neither begins nor ends a rejection.
                 covered: is_lost || reason == "stale" || (contradict && reason == OUTLIER),
@@ -246,10 +254,10 @@ fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
 }
 
 /// One cause for many silent sensors of a gateway.
-fn together(node: &NodeId, all: Vec<Standing>) -> Standing {
+fn together(node: &NodeId, all: Vec<Condition>) -> Condition {
     let covered = all.iter().all(|one| one.covered);
-    let region = all.into_iter().find_map(|one| one.begins.region);
-    let begins = Event {
+    let region = all.into_iter().find_map(|one| one.start_event.region);
+    let start_event = Event {
         level: "warn".into(),
         kind: "sensor_silent".into(),
         region,
@@ -257,9 +265,9 @@ fn together(node: &NodeId, all: Vec<Standing>) -> Standing {
         text: format!("several sensors of {node} are offline"),
         ..Event::default()
     };
-    Standing {
-        begins,
-        ends: ("sensor_back", format!("the sensors of {node} are back online")),
+    Condition {
+        start_event,
+        end_event: ("sensor_back", format!("the sensors of {node} are back online")),
         delay: SUSPECT_AFTER,
         covered,
     }
@@ -273,7 +281,7 @@ mod tests {
     use sensorctl_runtime::task;
 
     #[tokio::test]
-    async fn a_gateway_notes_who_leads() {
+    async fn a_gateway_logs_the_leader() {
         let text = "[node]\nlisten = \"127.0.0.1:0\"\napi = \"\"\ndata_dir = \":memory:\"\n[cluster.voters]\nmain = [\"gw-1\"]\n";
         let config = NodeConfig::parse(text, "node.toml", &Overrides::default()).unwrap();
         let gateway = Gateway::start(config, None).await.unwrap();
@@ -281,9 +289,9 @@ mod tests {
         let fuser = Fuser::new(gateway.node.clone(), 0.0);
         let watching = task::spawn(watch(gateway.node.clone(), fuser, events.clone()));
         let noted = async {
-            let mut turns = tokio::time::interval(Duration::from_millis(50));
+            let mut ticks = tokio::time::interval(Duration::from_millis(50));
             loop {
-                turns.tick().await;
+                ticks.tick().await;
                 if let Some(event) = events.newest(1, |event| event.kind == "leader").pop() {
                     return event;
                 }

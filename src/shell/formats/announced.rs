@@ -82,7 +82,7 @@ struct AvailabilityTopic {
 impl Announced {
     /// What is to be stored, if it has changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(self).expect("our own types are JSON"))
+        std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(self).expect("the value serializes to JSON"))
     }
 
     /// Records a message if it is an announcement, and returns whether it was.
@@ -136,12 +136,12 @@ impl Announced {
     }
 
     /// Records a message if it is on an availability topic, and returns whether it was.
-    pub(crate) fn hear_availability(&mut self, topic: &str, message: &Value) -> bool {
-        let is_one = self.availability_topics.contains(topic);
-        if is_one {
+    pub(crate) fn record_availability(&mut self, topic: &str, message: &Value) -> bool {
+        let is_availability = self.availability_topics.contains(topic);
+        if is_availability {
             self.availability.insert(topic.to_owned(), message.clone());
         }
-        is_one
+        is_availability
     }
 
     pub(crate) fn is_offline(&self, channel: &Channel) -> bool {
@@ -179,14 +179,14 @@ impl Announced {
             for feature in features.iter() {
                 let text = |key: &str| feature.get(key).and_then(Value::as_str);
                 let property = text("property");
-                let placed =
+                let at_path =
                     |value: Value| within(property.map_or(value.clone(), |property| json!({ property: value })));
                 if let Some(inner) = feature.get("features").and_then(Value::as_array) {
-                    self.features(topic, inner, &placed, depth + 1);
+                    self.features(topic, inner, &at_path, depth + 1);
                 } else if property.is_some()
                     && let Some(unit) = text("unit")
                 {
-                    self.learn_unit(topic, placed(json!(0)), unit);
+                    self.learn_unit(topic, at_path(json!(0)), unit);
                 }
             }
         }
@@ -194,12 +194,12 @@ impl Announced {
 
     /// A device as Homie 5 describes it.
     fn homie_device(&mut self, device: &str, description: &Value) {
-        for (node, about) in description["nodes"].as_object().into_iter().flatten() {
-            for (property, about) in about["properties"].as_object().into_iter().flatten() {
+        for (node, attributes) in description["nodes"].as_object().into_iter().flatten() {
+            for (property, attributes) in attributes["properties"].as_object().into_iter().flatten() {
                 self.learn_unit(
                     &format!("{device}/{node}/{property}"),
                     json!(0),
-                    about["unit"].as_str().unwrap_or_default(),
+                    attributes["unit"].as_str().unwrap_or_default(),
                 );
             }
         }
@@ -256,8 +256,8 @@ mod tests {
         let message = topics::read(topic, payload.as_bytes(), Wall::from_millis(1));
         let Ok(Message::Readings(_, mut readings)) = message else { panic!("{message:?}") };
         announced.complete(&mut readings);
-        let shown = readings.iter().map(|(channel, reading)| (channel, reading.unit.as_deref().unwrap_or("-")));
-        shown.map(|(channel, unit)| format!("{channel} {unit}")).collect()
+        let rendered = readings.iter().map(|(channel, reading)| (channel, reading.unit.as_deref().unwrap_or("-")));
+        rendered.map(|(channel, unit)| format!("{channel} {unit}")).collect()
     }
 
     #[test]

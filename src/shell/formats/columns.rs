@@ -78,7 +78,7 @@ const TIME: &[&str] = &[
     "utcdatetime",
     "epoch",
 ];
-const BESIDE_TIME: &[&str] = &[
+const TIME_QUALIFIERS: &[&str] = &[
     "unix",
     "local",
     "lokal",
@@ -231,8 +231,8 @@ pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[Stri
     };
     let first = |of: &[&str]| all.iter().copied().find(|i| is_only(i, of));
     if let (Some(date), Some(clock)) = (first(DATE), first(CLOCK)) {
-        let whole = all.iter().find(|i| !is_only(i, DATE) && !is_only(i, CLOCK));
-        return Some(whole.map_or(vec![date, clock], |whole| vec![*whole]));
+        let date_time = all.iter().find(|i| !is_only(i, DATE) && !is_only(i, CLOCK));
+        return Some(date_time.map_or(vec![date, clock], |date_time| vec![*date_time]));
     }
     let is_bare = |i: &usize| [DATE, CLOCK].iter().any(|of| of.contains(&&*words(&header[*i])));
     Some(vec![*all.iter().find(|i| !is_bare(i)).or(all.first())?])
@@ -241,7 +241,7 @@ pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[Stri
 /// Classifies the columns other than the times. `sensors` are those that the user declared to name sensors.
 pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], sample: &[String]) -> Option<Columns> {
     let words: Vec<String> = header.iter().map(|field| words(field)).collect();
-    let is_one = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
+    let is_any_of = |i: &usize, of: &[&str]| of.contains(&words[*i].as_str());
     let all = named_times(header, sample);
     let offset = times.iter().rev().find_map(|i| offset_of(&header[*i]));
     let has_date_parts = date_parts(header).as_ref() == Some(&times);
@@ -249,11 +249,12 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
     let quality = (0..header.len()).find(is_quality);
     let mut columns = Columns { times, offset, has_date_parts, quality, ..Columns::default() };
     let rest = (0..header.len()).filter(|i| !columns.times.contains(i) && !sensors.contains(i) && quality != Some(*i));
-    let (others, rest): (Vec<usize>, Vec<usize>) = rest.partition(|i| all.contains(i) || is_one(i, COUNTS));
-    let (keys, data): (Vec<usize>, Vec<usize>) = rest.iter().partition(|i| is_one(i, DEVICE) || is_one(i, SENSOR));
+    let (others, rest): (Vec<usize>, Vec<usize>) = rest.partition(|i| all.contains(i) || is_any_of(i, COUNTS));
+    let (keys, data): (Vec<usize>, Vec<usize>) =
+        rest.iter().partition(|i| is_any_of(i, DEVICE) || is_any_of(i, SENSOR));
     let value = VALUE.iter().find_map(|name| data.iter().copied().find(|i| words[*i] == *name));
-    let unit = data.iter().copied().find(|i| is_one(i, UNIT));
-    let has_sensor = keys.iter().any(|i| is_one(i, SENSOR));
+    let unit = data.iter().copied().find(|i| is_any_of(i, UNIT));
+    let has_sensor = keys.iter().any(|i| is_any_of(i, SENSOR));
     let is_alone = data.iter().all(|i| Some(*i) == value || Some(*i) == unit);
     let value_of = |column: usize| {
         let (name, unit) = unit_of(&header[column]);
@@ -269,13 +270,13 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
     } else if data.is_empty() {
         columns.values = keys.iter().map(|i| value_of(*i)).collect();
     } else {
-        let is_one_quantity = data.iter().all(|i| is_one(i, VALUE) || is_one(i, SUMMARY) || Some(*i) == unit);
+        let is_one_quantity = data.iter().all(|i| is_any_of(i, VALUE) || is_any_of(i, SUMMARY) || Some(*i) == unit);
         columns.unit = if is_one_quantity || data.len() == 2 { unit } else { None };
         columns.values = data.into_iter().filter(|i| Some(*i) != columns.unit).map(value_of).collect();
     }
     // The device stands before its sensor, whatever their order in the table.
     let keys = keys.into_iter().filter(|i| columns.values.iter().all(|value| value.column != *i));
-    let (devices, others): (Vec<usize>, Vec<usize>) = keys.partition(|i| is_one(i, DEVICE));
+    let (devices, others): (Vec<usize>, Vec<usize>) = keys.partition(|i| is_any_of(i, DEVICE));
     let keys = [sensors, &devices, &others].concat();
     columns.keys = keys.into_iter().map(|column| Key { column, value: value_of(column) }).collect();
     left_out.sort_unstable();
@@ -316,7 +317,7 @@ pub(crate) fn words(header: &str) -> String {
 pub fn is_time(header: &str) -> bool {
     let words = &*words(header);
     let is_beside = |word: &str| {
-        BESIDE_TIME.contains(&word)
+        TIME_QUALIFIERS.contains(&word)
             || times::is_zone(word)
             || PATTERN.contains(&word)
             || word.bytes().all(|byte| byte.is_ascii_digit())
@@ -467,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_unit_is_known_by_its_place() {
+    fn a_unit_is_recognized_by_its_position() {
         for (header, name, unit) in [
             ("Inside (°C)", "Inside", Some("°C")),
             ("Outside temp [°F]", "Outside temp", Some("°F")),

@@ -137,7 +137,7 @@ impl Identity {
     }
 
     /// The name from the settings in its place, unless that is empty.
-    pub fn unless_named(self, name: &str) -> Self {
+    pub fn or_configured(self, name: &str) -> Self {
         if name.is_empty() { self } else { Self::worldwide(name) }
     }
 

@@ -143,18 +143,18 @@ mod tests {
 
     #[test]
     fn lines_are_read_as_exporters_write_them() {
-        let shown = |line: &str| {
+        let rendered = |line: &str| {
             let Sample { metric, labels, value, time } = read(line).unwrap().unwrap();
             let labels: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
             format!("{metric} {} {value} {:?}", labels.join(","), time.map(Wall::as_millis))
         };
-        for (line, meant) in [
+        for (line, expected) in [
             ("up 1", "up  1 None"),
             (r#"t_celsius{sensor="temp1",chip="a b"} 4.5e+01"#, "t_celsius chip=a b,sensor=temp1 45 None"),
             (r#"x{a="q\"}\\\n",} NaN 1700000000500"#, "x a=q\"}\\\n NaN Some(1700000000500)"),
             ("x 2 1700000000.5", "x  2 Some(1700000000500)"),
         ] {
-            assert_eq!(shown(line), meant, "{line}");
+            assert_eq!(rendered(line), expected, "{line}");
         }
         assert_eq!([read(""), read("# HELP up Whether it is up")], [Ok(None), Ok(None)]);
         for line in ["<html>", "up", "up one", r#"up{a="b} 1"#, "up{a} 1"] {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn units_stand_in_names_and_labels() {
+    fn units_are_read_from_names_and_labels() {
         let unit = |line| read(line).unwrap().unwrap().unit();
         assert_eq!(unit("node_hwmon_temp_celsius 45").as_deref(), Some("°C"));
         assert_eq!(unit("node_disk_read_bytes_total 45").as_deref(), Some("B"));

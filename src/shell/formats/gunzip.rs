@@ -22,7 +22,7 @@ impl<R: BufRead> Read for Gunzip<R> {
             if read > 0 || into.is_empty() {
                 return Ok(read);
             }
-            let mut rest = self.0.take().expect("it was there").into_inner();
+            let mut rest = self.0.take().expect("the decoder is present").into_inner();
             if skip_zeros(&mut rest)? {
                 self.0 = Some(GzDecoder::new(rest));
             }

@@ -250,10 +250,10 @@ pub fn with_time(line: &[u8], time: Wall) -> Cow<'_, [u8]> {
     }
     let Some(text) = json(line).ok() else { return line.into() };
     let fields = serde_json::from_str::<BTreeMap<String, IgnoredAny>>(&text).unwrap_or_default();
-    let begun = if !fields.is_empty() && !fields.contains_key("time") { text.strip_suffix('}') } else { None };
+    let unclosed = if !fields.is_empty() && !fields.contains_key("time") { text.strip_suffix('}') } else { None };
     let time = i64::try_from(time.as_millis()).ok().and_then(|time| jiff::Timestamp::from_millisecond(time).ok());
-    match begun.zip(time) {
-        Some((begun, time)) => format!("{begun},\"time\":\"{time:.3}\"}}").into_bytes().into(),
+    match unclosed.zip(time) {
+        Some((unclosed, time)) => format!("{unclosed},\"time\":\"{time:.3}\"}}").into_bytes().into(),
         None => line.into(),
     }
 }
@@ -275,7 +275,7 @@ pub(crate) enum BatchError {
     Encoding(#[from] EncodingError),
     #[error("body is not JSON: {error}")]
     Syntax { error: serde_json::Error },
-    #[error("body is not JSON: {error}; readings that stand one a line go to /v1/readings/stream")]
+    #[error("body is not JSON: {error}; newline-delimited readings go to /v1/readings/stream")]
     TrailingData { error: serde_json::Error },
     #[error(transparent)]
     Schema(serde_json::Error),
@@ -372,7 +372,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     let mut rest = text;
     while let Some(c) = rest.chars().next() {
         let word = NOT_FINITE.iter().find(|word| !in_text && rest.starts_with(**word));
-        let taken = match (c, word) {
+        let consumed = match (c, word) {
             (_, Some(word)) => {
                 quoted.extend(["\"", word, "\""]);
                 rest = &rest[word.len()..];
@@ -382,8 +382,8 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
             _ => c.len_utf8(),
         };
         in_text ^= c == '"';
-        quoted.push_str(&rest[..taken]);
-        rest = &rest[taken..];
+        quoted.push_str(&rest[..consumed]);
+        rest = &rest[consumed..];
     }
     Ok(quoted.into())
 }
@@ -447,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_cannot_be_is_that_of_arrival_and_the_note_says_so() {
+    fn an_implausible_time_is_replaced_by_the_arrival_time_with_a_note() {
         let read = |time: &str, note: &str| {
             let body = format!(r#"{{"channel":"a","value":1,"time":"{time}","note":"{note}"}}"#);
             read_batch(body.as_bytes(), NOW).unwrap().remove(0).1
@@ -459,8 +459,8 @@ mod tests {
             assert_eq!(reading.time, NOW, "{wrong}");
             assert!(reading.note.unwrap().starts_with("roof; time of arrival: the sensor's clock says "), "{wrong}");
         }
-        let little = read("2023-11-14T22:13:29Z", "roof");
-        assert_eq!((little.time, little.note.as_deref()), (NOW + Duration::from_secs(9), Some("roof")));
+        let slightly_ahead = read("2023-11-14T22:13:29Z", "roof");
+        assert_eq!((slightly_ahead.time, slightly_ahead.note.as_deref()), (NOW + Duration::from_secs(9), Some("roof")));
         let full = "n".repeat(NOTE_BYTES_MAX);
         assert_eq!(read("2036-02-07T06:28:16Z", &full).note.unwrap(), full);
         assert_eq!(read("2023-11-11T22:13:20Z", "").time, Wall::from_millis(NOW.as_millis() - 3 * 86_400_000));
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_reading_says_which_and_why() {
+    fn an_invalid_reading_is_reported_with_its_number_and_reason() {
         let error = |body: &str| read_batch(body.as_bytes(), NOW).unwrap_err();
         assert!(
             error(r#"[{"channel":"a","value":1},{"channel":"b"}]"#).contains("reading 2: a reading without a value")
@@ -506,7 +506,7 @@ mod tests {
     fn too_many_readings_are_refused_while_they_are_counted() {
         let batch = |count: usize| format!("[{}]", vec![r#"{"channel":"a","value":1}"#; count].join(","));
         assert_eq!(read_batch(batch(BATCH_MAX).as_bytes(), NOW).unwrap().len(), BATCH_MAX);
-        // What follows the reading that is one too many is not looked at.
+        // Parsing stops at the first reading above the limit.
         let body = batch(BATCH_MAX + 1).replace(']', ",broken");
         assert!(read_batch(body.as_bytes(), NOW).unwrap_err().starts_with("more than 10000 readings"));
         assert!(read_batch(b"[1,2,3", NOW).unwrap_err().starts_with("reading 1: invalid type: integer `1`"));
@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn what_common_clients_write_is_plain() {
+    fn json_of_common_clients_takes_the_fast_path() {
         for body in [
             r#"{"channel":"a","value":-1e-3}"#,
             r#"[{"unit": "°C", "value": 21, "channel": "a/b"}, {"channel": "c", "value": 0.1, "sigma": 2}] "#,

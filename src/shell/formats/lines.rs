@@ -36,12 +36,12 @@ impl Default for Lines {
 impl Lines {
     /// Takes the next bytes. A line ends with a line feed, a carriage return, or both.
     pub fn add(&mut self, bytes: &[u8]) {
-        for piece in bytes.split_inclusive(|byte| *byte == b'\r') {
-            let feed = if self.after_return { piece.strip_prefix(b"\n") } else { None };
-            let piece = feed.unwrap_or(piece);
-            let line = piece.strip_suffix(b"\r");
+        for chunk in bytes.split_inclusive(|byte| *byte == b'\r') {
+            let feed = if self.after_return { chunk.strip_prefix(b"\n") } else { None };
+            let chunk = feed.unwrap_or(chunk);
+            let line = chunk.strip_suffix(b"\r");
             self.after_return = line.is_some();
-            self.bytes.extend_from_slice(line.unwrap_or(piece));
+            self.bytes.extend_from_slice(line.unwrap_or(chunk));
             if line.is_some() {
                 self.bytes.extend_from_slice(b"\n");
             }
@@ -123,12 +123,12 @@ fn too_long() -> String {
 mod tests {
     use super::*;
 
-    /// All lines of a text that comes in pieces of this size.
+    /// All lines of a text that arrives in chunks of this size.
     fn lines(text: &[u8], size: usize) -> Vec<(u64, Option<Bytes>)> {
         let mut lines = Lines::default();
         let mut all = Vec::new();
-        for piece in text.chunks(size) {
-            lines.add(piece);
+        for chunk in text.chunks(size) {
+            lines.add(chunk);
             all.extend(&mut lines);
         }
         all.extend(lines.end());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_too_long_costs_itself_alone() {
+    fn only_the_overlong_line_is_dropped() {
         let long = [b"a\n".to_vec(), vec![b'x'; 3 * LINE_BYTES_MAX], b"\nb\n".to_vec()].concat();
         for size in [100, 8192, long.len()] {
             let found = lines(&long, size);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_of_whole_lines_is_stopped_before_one_takes_the_memory() {
+    fn a_line_reader_fails_at_the_length_limit() {
         let text = [b"a\nb\n".to_vec(), vec![0; 2 * LINE_BYTES_MAX]].concat();
         let mut read = Vec::new();
         let error = LimitLines::new(&text[..]).read_to_end(&mut read).unwrap_err();

@@ -47,7 +47,7 @@ pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channe
         _ if name.is_empty() => "_".to_owned(),
         _ => short(&name, NAME_BYTES_MAX),
     };
-    Channel::new(&name).expect("its length and its characters are those of a channel")
+    Channel::new(&name).expect("the name was sanitized and shortened")
 }
 
 /// A channel for `owner`, who cannot have `taken`. It does not depend on the order in which owners come.

@@ -99,7 +99,7 @@ pub(crate) fn parse(text: &str) -> Result<Value, String> {
     // A line of a log may begin with `[INFO]`.
     let is_text = !(text.starts_with('{') || text.starts_with('[') && (text.ends_with(']') || text.starts_with("[{")));
     match serde_json::from_str(text) {
-        Ok(whole) => Ok(whole),
+        Ok(parsed) => Ok(parsed),
         Err(_) if is_text => Ok(Value::String(text.to_owned())),
         Err(error) => serde_json::from_str(&quote_bare_words(text)).map_err(|_| format!("broken JSON: {error}")),
     }

@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_may_be_written_with_a_sign_or_without() {
+    fn the_missing_value_marker_may_be_signed_or_unsigned() {
         let is = |word, none| is_none(&[word], Type::I16, Order::Abcd, none);
         assert!(is(0x8000, 32768.0) && is(0x8000, -32768.0) && !is(0x7FFF, 32768.0));
         assert!(is_none(&[0xFFFF; 4], Type::U64, Order::Abcd, u64::MAX as f64));

@@ -211,7 +211,7 @@ pub(crate) fn maker_and_serial(words: &[u16]) -> (String, String) {
 mod tests {
     use super::*;
 
-    fn shown(model: u16, words: &[u16]) -> Vec<String> {
+    fn render(model: u16, words: &[u16]) -> Vec<String> {
         points(model, words).iter().map(|point| format!("{} {}{}", point.name, point.value, point.unit)).collect()
     }
 
@@ -220,8 +220,8 @@ mod tests {
         let mut words = [0x8000; 50];
         (words[12], words[13], words[36]) = (23456, -2_i16 as u16, 4);
         (words[31], words[35]) = (-55_i16 as u16, -1_i16 as u16);
-        assert_eq!(shown(103, &words), ["W 234.56W", "TmpCab -5.5°C", "St 4"]);
-        assert_eq!(shown(103, &words[..13]), [""; 0], "a model that ends before the factor");
+        assert_eq!(render(103, &words), ["W 234.56W", "TmpCab -5.5°C", "St 4"]);
+        assert_eq!(render(103, &words[..13]), [""; 0], "a model that ends before the factor");
     }
 
     #[test]
@@ -231,17 +231,17 @@ mod tests {
         words[111..121].fill(0x8000);
         words[113] = -2_i16 as u16;
         words[118] = 0;
-        assert_eq!(shown(701, &words), ["Hz 50.01Hz", "TotWhInj 65536Wh"]);
+        assert_eq!(render(701, &words), ["Hz 50.01Hz", "TotWhInj 65536Wh"]);
         let mut words = [0xFFFF; 55];
         words[9] = 875;
         words[12..14].fill(0);
-        assert_eq!(shown(802, &words), ["SoC 87.5%", "NCyc 0"]);
+        assert_eq!(render(802, &words), ["SoC 87.5%", "NCyc 0"]);
     }
 
     #[test]
     fn inputs_of_an_inverter_are_named_by_their_ids() {
         let mut words = [0x8000; 48];
         (words[1], words[8], words[18], words[28], words[38]) = (0, 7, 400, 3, 0xFFFF);
-        assert_eq!(shown(160, &words), ["7/DCV 400V"]);
+        assert_eq!(render(160, &words), ["7/DCV 400V"]);
     }
 }

@@ -223,7 +223,7 @@ pub fn zone(text: &str) -> (&str, Option<Offset>) {
 }
 
 /// Suffixes of 12-hour times, and whether each means the afternoon.
-const HALVES: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("p", true)];
+const AM_PM: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("p", true)];
 
 /// Puts a time of day that stands before its date behind it.
 fn date_first(text: String) -> String {
@@ -235,7 +235,7 @@ fn date_first(text: String) -> String {
     };
     let time = time.trim_end_matches(',');
     let rest = rest.trim_start();
-    match rest.split_once([' ', ',']).filter(|(half, _)| HALVES.iter().any(|(word, _)| word == half)) {
+    match rest.split_once([' ', ',']).filter(|(half, _)| AM_PM.iter().any(|(word, _)| word == half)) {
         Some((half, date)) => format!("{date} {time} {half}"),
         None => format!("{rest} {time}"),
     }
@@ -244,7 +244,7 @@ fn date_first(text: String) -> String {
 /// Date and time of day, both as people write them.
 fn civil(text: &str, order: Option<Order>) -> Option<DateTime> {
     let lower = date_first(text.to_lowercase().replace("a.m.", "am").replace("p.m.", "pm"));
-    let half = HALVES.iter().find_map(|(word, is_pm)| Some((lower.strip_suffix(word)?.trim_end(), Some(*is_pm))));
+    let half = AM_PM.iter().find_map(|(word, is_pm)| Some((lower.strip_suffix(word)?.trim_end(), Some(*is_pm))));
     let (text, noon) = half.unwrap_or((&lower, None));
     let Some(colon) = text.find(':') else { return Some(date(text, order)?.at(0, 0, 0, 0)) };
     let (day, time) = text.split_at(text[..colon].trim_end_matches(|c: char| c.is_ascii_digit()).len());
@@ -488,7 +488,7 @@ pub fn zone_named(text: &str) -> Result<TimeZone, String> {
 mod tests {
     use super::*;
 
-    fn said(text: &str, order: Option<Order>) -> Option<String> {
+    fn parsed(text: &str, order: Option<Order>) -> Option<String> {
         read(text, order).map(|moment| match moment {
             Moment::Sure(ms) => Timestamp::from_millisecond(ms).unwrap().to_string(),
             Moment::Local(time) => time.to_string(),
@@ -525,7 +525,7 @@ mod tests {
             ("Mar 4, 2024 12:05 AM", "2024-03-04T00:05:00"),
             ("Mon, 04-Mar-24 1:00 p.m.", "2024-03-04T13:00:00"),
         ] {
-            assert_eq!(said(text, None).as_deref(), Some(time), "{text}");
+            assert_eq!(parsed(text, None).as_deref(), Some(time), "{text}");
         }
         for text in [
             "",
@@ -541,7 +541,7 @@ mod tests {
             "é:é",
             "1:é",
         ] {
-            assert_eq!(said(text, None), None, "{text}");
+            assert_eq!(parsed(text, None), None, "{text}");
         }
     }
 
@@ -562,26 +562,29 @@ mod tests {
         assert!(order(&["03/04/2024"]).unwrap_err().contains("--date-order dmy"));
         assert!(order(&["25/06/12"]).unwrap_err().contains("--date-order"), "25 June 2012, or 12 June 2025");
         assert!(order(&["13/04/2024", "04/13/2024"]).unwrap_err().contains("13/04/2024"));
-        assert_eq!(said("03/04/2024 1:00 pm", Some(Order::Mdy)).unwrap(), "2024-03-04T13:00:00");
+        assert_eq!(parsed("03/04/2024 1:00 pm", Some(Order::Mdy)).unwrap(), "2024-03-04T13:00:00");
     }
 
     #[test]
-    fn a_year_of_two_digits_is_asked_about_unless_one_order_lies_in_the_future() {
+    fn a_two_digit_year_is_ambiguous_unless_one_order_is_in_the_future() {
         let mut dates = Dates::default();
         dates.learn("21.04.08 12:00");
-        let asked = dates.order().unwrap_err();
-        assert!(asked.ends_with("--date-order ymd for 8 April 2021, or --date-order dmy for 21 April 2008"), "{asked}");
+        let message = dates.order().unwrap_err();
+        assert!(
+            message.ends_with("--date-order ymd for 8 April 2021, or --date-order dmy for 21 April 2008"),
+            "{message}"
+        );
         dates.learn("21.04.00 12:00");
         assert_eq!(dates.order(), Ok(Some(Order::Dmy)), "no day is 0");
 
         let mut dates = Dates::default();
         dates.learn("21.05.31 12:00");
-        let has_come = !read("2031-05-21 12:00", None).unwrap().is_future();
-        assert_eq!(dates.order().ok(), (!has_come).then_some(Some(Order::Ymd)));
+        let is_past = !read("2031-05-21 12:00", None).unwrap().is_future();
+        assert_eq!(dates.order().ok(), (!is_past).then_some(Some(Order::Ymd)));
     }
 
     #[test]
-    fn an_hour_that_comes_twice_is_two_hours() {
+    fn the_repeated_hour_at_the_end_of_dst_is_disambiguated() {
         let zone = zone_named("Europe/Berlin").unwrap();
         let read = |times: &[&str], newest_first: bool| {
             let mut passes = Passes::default();

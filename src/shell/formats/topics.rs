@@ -46,10 +46,11 @@ pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
 /// # Errors
 /// What is wrong with the message, if nothing of it can be read.
 pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
-    let whole = parse(topic, payload);
-    match Profiles::default().classify(&Envelope::new(Transport::Mqtt, topic), whole.as_ref().unwrap_or(&Value::Null)) {
+    let parsed = parse(topic, payload);
+    match Profiles::default().classify(&Envelope::new(Transport::Mqtt, topic), parsed.as_ref().unwrap_or(&Value::Null))
+    {
         (Some(Availability { name, is_bridge: false, is_online: false }), _) => Ok(Message::Gone(name)),
-        (_, Content::Data(origin)) => message(payload::all(&origin, &whole?, now)),
+        (_, Content::Data(origin)) => message(payload::all(&origin, &parsed?, now)),
         (_, Content::Ignored(..) | Content::Nothing) => Ok(Message::Other),
     }
 }

@@ -52,7 +52,7 @@ pub(crate) enum NumberError {
     NotANumber,
     #[error("it is more than a number and its unit")]
     TrailingText,
-    #[error("it has more than one comma or point: write 1234.5, with nothing between thousands")]
+    #[error("it has more than one comma or point: write 1234.5, without a thousands separator")]
     SeveralSeparators,
     #[error("{text} may mean {whole}.{decimals} or {whole}{decimals}: write it without a comma")]
     AmbiguousComma { text: String, whole: String, decimals: String },
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_mean_something_else_is_refused() {
+    fn ambiguous_numbers_are_refused() {
         for text in [
             "1 234.5 W",
             "1\u{202F}234,5",
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn no_value_is_said_in_many_words() {
+    fn words_for_a_missing_value_are_recognized() {
         for text in ["", "NaN", "N/A", "unavailable", "null", "---"] {
             assert_eq!(read(text), Ok(ParsedValue::Nothing(text.to_owned())));
         }

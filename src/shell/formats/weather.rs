@@ -11,7 +11,7 @@ use sensorctl_core::time::Wall;
 
 /// The fields of a form.
 pub(crate) fn fields(form: &str) -> Vec<(String, String)> {
-    let mut url = Url::parse("http://form/").expect("it is an address");
+    let mut url = Url::parse("http://form/").expect("the URL is valid");
     url.set_query(Some(form));
     url.query_pairs().into_owned().collect()
 }

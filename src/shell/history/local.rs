@@ -77,9 +77,9 @@ struct Part {
 impl Reader<'_> {
     /// About `count` samples from a time on, or the rows that are left of them; and the time at which they end.
     fn finest(&self, from: Wall, until: Wall, count: usize) -> (Part, Wall) {
-        let thinned = self.store.first_thinned(from, until);
-        let Some((_, end)) = thinned.filter(|(begin, _)| *begin <= from) else {
-            let to = thinned.map_or(until, |(begin, _)| begin);
+        let pruned = self.store.first_thinned(from, until);
+        let Some((_, end)) = pruned.filter(|(begin, _)| *begin <= from) else {
+            let to = pruned.map_or(until, |(begin, _)| begin);
             let (samples, to) = self.store.read_some(from, to, self.wanted, self.unsealed, count);
             return (Part { samples, rows: Vec::new() }, to);
         };
@@ -125,9 +125,9 @@ impl Reader<'_> {
         let floor = |time: Wall| Wall::from_millis(time.as_millis() / row * row);
         let to = later(from, rows.max(1).saturating_mul(row).min(8 * slot)).min(until);
         let (recent, to) = self.store.read_unsealed(from, to, self.wanted, self.unsealed, PART_RECORDS);
-        let thinned = || self.store.first_thinned(from, to).is_some();
+        let pruned = || self.store.first_thinned(from, to).is_some();
         // Where minute rollups are pruned too, hour rollups remain.
-        if floor(from) != from || floor(to) == from || (kind == Kind::Minute && thinned()) {
+        if floor(from) != from || floor(to) == from || (kind == Kind::Minute && pruned()) {
             let end = if floor(from) == from && floor(to) > from { floor(to) } else { later(floor(from), row) };
             return self.finest(from, end.min(until), PART_RECORDS);
         }

@@ -10,7 +10,7 @@ use sensorctl_core::time::Wall;
 /// Directions whose mean vector is shorter than this cancel each other out, and have no mean.
 const RESULTANT_MIN: f64 = 0.001;
 /// A series is no counter if more than one value falls, and one of this many.
-const FALLS_ONE_IN: u64 = 8;
+const COUNTER_DECREASE_ONE_IN: u64 = 8;
 
 fn blank((node, channel): &Source, region: &str, time: Wall) -> HistoryRow {
     let node = node.to_string();
@@ -124,7 +124,9 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
             }
             ("sum", clean(tally.sum.unwrap_or(values.mean * values.count as f64)))
         }
-        Quantity::Counter if tally.implausible > 1 && tally.falls >= (values.count / FALLS_ONE_IN).max(2) => {
+        Quantity::Counter
+            if tally.implausible > 1 && tally.falls >= (values.count / COUNTER_DECREASE_ONE_IN).max(2) =>
+        {
             notes.warn(&format!("no counter, since it falls {} times; {SET_KIND}", tally.falls));
             ("mean", Some(values.mean))
         }

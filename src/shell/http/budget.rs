@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_takes_its_part_until_its_last_copy_is_dropped_and_a_short_one_takes_none() {
+    fn a_long_body_holds_its_budget_until_dropped_and_a_short_one_needs_none() {
         let budget = Budget(Arc::new(Semaphore::new(4 * SHORT_BYTES_MAX)));
         let filled = |parts: usize| {
             let mut buffer = budget.buffer();

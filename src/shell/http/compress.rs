@@ -33,7 +33,7 @@ pub(super) async fn json(request: Request, next: Next) -> Response {
     if !is_wanted {
         return Response::from_parts(head, body);
     }
-    let bytes = to_bytes(body, length as usize).await.expect("a body that is there as a whole");
+    let bytes = to_bytes(body, length as usize).await.expect("the body is already in memory");
     let packed = match bytes.len() {
         0..=QUICK_BYTES_MAX => gzip(&bytes, Compression::fast()),
         _ => {
@@ -60,7 +60,7 @@ pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
 /// These bytes as a gzip file.
 pub(super) fn gzip(bytes: &[u8], level: Compression) -> Vec<u8> {
     let mut packed = GzEncoder::new(Vec::new(), level);
-    packed.write_all(bytes).and_then(|()| packed.finish()).expect("a vector takes everything")
+    packed.write_all(bytes).and_then(|()| packed.finish()).expect("writing to a Vec cannot fail")
 }
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     }
 
     /// The encoding of an answer, and its bytes.
-    async fn ask(path: &str, accept: &str) -> (Option<String>, Vec<u8>) {
+    async fn fetch(path: &str, accept: &str) -> (Option<String>, Vec<u8>) {
         let routes = Router::new().route("/long", get(long)).route("/short", get(short)).route("/stream", get(stream));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
@@ -110,14 +110,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_is_compressed_for_whoever_takes_it() {
-        let (coding, bytes) = ask("/long", "br, gzip;q=0.8").await;
+    async fn a_long_response_is_compressed_if_the_client_accepts_gzip() {
+        let (coding, bytes) = fetch("/long", "br, gzip;q=0.8").await;
         assert_eq!(coding.as_deref(), Some("gzip"));
         let mut text = String::new();
         flate2::read::GzDecoder::new(&*bytes).read_to_string(&mut text).unwrap();
         assert_eq!(text, format!("\"{}\"", "ü".repeat(2000)));
         for (path, accept) in [("/long", "identity"), ("/long", "gzip;q=0"), ("/short", "gzip"), ("/stream", "gzip")] {
-            assert_eq!(ask(path, accept).await.0, None, "{path} {accept}");
+            assert_eq!(fetch(path, accept).await.0, None, "{path} {accept}");
         }
     }
 }

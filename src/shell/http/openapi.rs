@@ -32,7 +32,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
     let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
     let error = response_schemas.subschema_for::<ApiErrorBody>();
-    let does = summaries(MANUAL);
+    let descriptions = summaries(MANUAL);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for route in routes {
         let mut operation = Operation {
@@ -61,7 +61,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             },
             "security": route.role.map_or_else(|| json!([{}]), |_| json!([{}, { "token": [] }])),
         });
-        if let Some(summary) = does.get(&(route.method.to_string(), path.clone())) {
+        if let Some(summary) = descriptions.get(&(route.method.to_string(), path.clone())) {
             operation["summary"] = json!(summary);
         }
         if route.method != Method::GET
@@ -108,7 +108,7 @@ fn name(method: &Method, path: &str) -> String {
 fn summaries(text: &str) -> BTreeMap<(String, String), String> {
     let mut found = BTreeMap::new();
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once(" | "));
-    for (first, does) in rows {
+    for (first, descriptions) in rows {
         let mut method = "";
         let mut path = "";
         for call in first.split('`').filter(|call| !call.trim_matches([',', ' ']).is_empty()) {
@@ -118,7 +118,7 @@ fn summaries(text: &str) -> BTreeMap<(String, String), String> {
                 None => (call, path),
             };
             path = path.split('?').next().unwrap_or_default();
-            found.insert((method.to_owned(), path.to_owned()), does.to_owned());
+            found.insert((method.to_owned(), path.to_owned()), descriptions.to_owned());
         }
     }
     found
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_route_says_what_it_does_and_every_schema_is_there() {
+    fn every_route_has_a_summary_and_every_schema_is_defined() {
         let described = describe(&crate::http::routes::all().into_listed());
         let operations = described["paths"].as_object().unwrap().iter().flat_map(|(path, of_path)| {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
@@ -144,8 +144,8 @@ mod tests {
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();
         assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len(), "{ids:?}");
         let text = described.to_string();
-        for named in text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()) {
-            assert!(described.pointer(named).is_some(), "{named}");
+        for reference in text.split("\"$ref\":\"#").skip(1).filter_map(|rest| rest.split('"').next()) {
+            assert!(described.pointer(reference).is_some(), "{reference}");
         }
         let readings = operations["get /v1/readings"];
         assert_eq!(
@@ -165,10 +165,11 @@ mod tests {
     }
 
     #[test]
-    fn a_row_tells_of_several_methods_and_paths() {
+    fn a_row_may_describe_several_methods_and_paths() {
         let found =
             summaries("| `POST /a/{b}?c=`, `DELETE` | adds |\n| `GET /x`, `/y` | reads | more |\n| path | does |");
-        let found: Vec<_> = found.iter().map(|((method, path), does)| format!("{method} {path}: {does}")).collect();
+        let found: Vec<_> =
+            found.iter().map(|((method, path), descriptions)| format!("{method} {path}: {descriptions}")).collect();
         assert_eq!(found, ["DELETE /a/{b}: adds", "GET /x: reads | more", "GET /y: reads | more", "POST /a/{b}: adds"]);
     }
 }

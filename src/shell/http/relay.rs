@@ -92,7 +92,7 @@ pub(super) async fn to_leader(api: &Api, request: remote::Request, mut response:
 mod tests {
     use super::*;
 
-    fn taken(path: &str) -> Option<(String, Option<(String, String)>)> {
+    fn routed(path: &str) -> Option<(String, Option<(String, String)>)> {
         let mut request = Request::get(path).body(()).unwrap();
         take_prefixes(&NodeId::new("me").unwrap(), &mut request).ok()?;
         let via = request.extensions().get::<Via>().map(|via| (via.node.to_string(), via.path.clone()));
@@ -102,12 +102,12 @@ mod tests {
     #[test]
     fn the_first_other_gateway_gets_the_rest_of_the_path() {
         let to = |node: &str, path: &str| Some(("/v1/node?a=b".to_owned(), Some((node.to_owned(), path.to_owned()))));
-        assert_eq!(taken("/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
-        assert_eq!(taken("/via/me/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
-        assert_eq!(taken("/via/gw-2/via/gw-3/v1/node?a=b"), to("gw-2", "/via/gw-3/v1/node?a=b"));
-        assert_eq!(taken("/via/me/livez"), Some(("/livez".to_owned(), None)));
+        assert_eq!(routed("/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
+        assert_eq!(routed("/via/me/via/gw-2/v1/node?a=b"), to("gw-2", "/v1/node?a=b"));
+        assert_eq!(routed("/via/gw-2/via/gw-3/v1/node?a=b"), to("gw-2", "/via/gw-3/v1/node?a=b"));
+        assert_eq!(routed("/via/me/livez"), Some(("/livez".to_owned(), None)));
         for wrong in ["/via/gw-2", "/via//v1/node", "/via/a/via/b/via/c/v1/node"] {
-            assert_eq!(taken(wrong), None, "{wrong}");
+            assert_eq!(routed(wrong), None, "{wrong}");
         }
     }
 }

@@ -27,7 +27,7 @@ const OPEN_MAX: usize = 256;
 /// How long a stream may have nothing to send before an empty part shows that it is still open.
 const POLL: Duration = Duration::from_secs(8);
 /// How long the requester may take to request the next part.
-const ASKER_TIMEOUT: Duration = Duration::from_secs(20);
+const REQUESTER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The headers of a response that are passed on.
 const HEADERS: [HeaderName; 4] = [CONTENT_TYPE, CACHE_CONTROL, RETRY_AFTER, LEADER];
 
@@ -54,7 +54,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
                 continue;
             }
             (Ask::Start { .. }, None) => format!("it answers {OPEN_MAX} requests of other gateways already"),
-            (Ask::Part(_), None) => "it has given up this answer".to_owned(),
+            (Ask::Part(_), None) => "the gateway has discarded this response".to_owned(),
         };
         node.answer_query(&query, Outcome::Failed(why)).await;
     }
@@ -63,7 +63,8 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
 async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut requests: mpsc::Receiver<Query>) {
     let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
     let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
-    let request = query.route.first().into_iter().fold(request, |request, asker| request.extension(asker.clone()));
+    let request =
+        query.route.first().into_iter().fold(request, |request, requester| request.extension(requester.clone()));
     let request = match request.body(Body::from(body)) {
         Ok(request) => request,
         Err(error) => return node.answer_query(&query, Outcome::Failed(error.to_string())).await,
@@ -88,7 +89,7 @@ async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, m
             return;
         }
         // The next query may arrive by another route.
-        match timeout(ASKER_TIMEOUT, requests.recv()).await {
+        match timeout(REQUESTER_TIMEOUT, requests.recv()).await {
             Ok(Some(next)) if next.ask == Ask::Part(number + 1) => query = next,
             _ => return,
         }

@@ -143,7 +143,7 @@ async fn guard(
         Ok(admitted) => admitted,
         Err(refusal) => return *refusal,
     };
-    caller.asker = head.extensions.remove();
+    caller.requester = head.extensions.remove();
     let admitted = if streaming != Streaming::Neither {
         role.map(|role| Admitted {
             caller: caller.clone(),

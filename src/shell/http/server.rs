@@ -110,12 +110,12 @@ async fn serve_connection(
         Err(_) => return,
     };
     // Cancelled by the first request.
-    let stop_requested = CancellationToken::new();
-    let is_asked = stop_requested.clone();
+    let first_request = CancellationToken::new();
+    let on_request = first_request.clone();
     let connection = Connection { peer: Some(peer.ip()), own, secured, forwarded: None };
     let first = Once::new();
     let service = service_fn(move |request: Request<Incoming>| {
-        first.call_once(|| is_asked.cancel());
+        first.call_once(|| on_request.cancel());
         let answer = api_service.clone().answer(connection, request.map(Body::new));
         let slots = slots.clone();
         async move {
@@ -128,11 +128,11 @@ async fn serve_connection(
     });
     // A client that connects just before the shutdown is still answered.
     let closes = async {
-        let has_asked = tokio::time::timeout(HEAD_TIMEOUT, stop_requested.cancelled()).await.is_ok();
-        if has_asked {
+        let has_request = tokio::time::timeout(HEAD_TIMEOUT, first_request.cancelled()).await.is_ok();
+        if has_request {
             shutdown.closed().await;
         }
-        has_asked
+        has_request
     };
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -144,7 +144,7 @@ async fn serve_connection(
     tokio::select! {
         biased;
         _ = &mut connection => return,
-        has_asked = PollOnWake::new(closes) => if !has_asked { return },
+        has_request = PollOnWake::new(closes) => if !has_request { return },
     }
     // The request at hand is answered, and no other follows it.
     connection.connection.as_mut().graceful_shutdown();
@@ -162,7 +162,7 @@ struct Eager<F> {
 }
 
 /// Consecutive polls of a connection before it yields.
-const TURNS_MAX: usize = 8;
+const POLLS_MAX: usize = 8;
 
 impl<F> Eager<F> {
     fn new(connection: F) -> Self {
@@ -178,7 +178,7 @@ impl<F: Future> Future for Eager<F> {
         let this = &mut *self;
         this.flag.task.register(cx.waker());
         this.flag.running.store(true, Ordering::SeqCst);
-        for _ in 0..TURNS_MAX {
+        for _ in 0..POLLS_MAX {
             this.flag.woken.store(false, Ordering::SeqCst);
             if let Poll::Ready(output) = this.connection.as_mut().poll(&mut Context::from_waker(&this.waker)) {
                 return Poll::Ready(output);
@@ -253,20 +253,20 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_wakes_itself_goes_on_without_the_runtime_but_not_for_ever() {
+    fn a_self_waking_connection_is_polled_inline_up_to_a_limit() {
         assert_eq!(poll_once(3), (true, 4, 0));
-        assert_eq!(poll_once(1000), (false, TURNS_MAX, 1));
+        assert_eq!(poll_once(1000), (false, POLLS_MAX, 1));
     }
 
     #[test]
     fn a_connection_that_others_wake_is_run_again() {
         let wakes = Arc::new(Wakes::default());
-        let (give, taken) = tokio::sync::oneshot::channel::<()>();
-        let mut eager = Eager::new(taken);
+        let (sender, receiver) = tokio::sync::oneshot::channel::<()>();
+        let mut eager = Eager::new(receiver);
         let waker = wakes.clone().into();
         assert!(Pin::new(&mut eager).poll(&mut Context::from_waker(&waker)).is_pending());
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0);
-        give.send(()).unwrap();
+        sender.send(()).unwrap();
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
         assert!(Pin::new(&mut eager).poll(&mut Context::from_waker(&waker)).is_ready());
     }

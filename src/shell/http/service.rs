@@ -51,7 +51,7 @@ impl ApiService {
     pub fn new(api: Api) -> Self {
         let post =
             routes::all().into_listed().into_iter().find(|route| route.method == Method::POST && route.path == PATH);
-        let post_role = post.expect("the list of routes has this one").role;
+        let post_role = post.expect("the route is registered").role;
         Self { router: TowerToHyperService::new(router(api.clone())), api, post_role }
     }
 

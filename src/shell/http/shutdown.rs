@@ -32,7 +32,7 @@ impl Shutdown {
     }
 
     /// Closes the API and requests a restart.
-    pub(super) fn ask_restart(&self) {
+    pub(super) fn request_restart(&self) {
         self.close();
         self.restart.cancel();
     }

@@ -84,10 +84,10 @@ impl Api {
         health: Health,
         fuser: Fuser,
         intake: Intake,
-        entrance: AuthConfig,
+        auth_config: AuthConfig,
         events: Events,
     ) -> Self {
-        let AuthConfig { gate, keyring, access, door } = entrance;
+        let AuthConfig { gate, keyring, access, door } = auth_config;
         let known = keyring.clone();
         let http = by_key::client(move |key| known.roster().gateway(key).is_some(), Some(&keyring));
         let http = http.connect_timeout(Duration::from_secs(2)).read_timeout(Duration::from_secs(30)).build();

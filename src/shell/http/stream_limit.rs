@@ -16,7 +16,7 @@ use crate::http::body::discard;
 use crate::http::error::Failure;
 
 /// Watches and streams of readings at a time: three quarters of all connections (`server.rs`).
-const LASTING_MAX: usize = 384;
+const STREAMS_MAX: usize = 384;
 
 /// Counts the open watches and streams.
 #[derive(Clone)]
@@ -28,24 +28,24 @@ pub(super) struct StreamLimit {
 
 impl Default for StreamLimit {
     fn default() -> Self {
-        Self { free: Arc::new(Semaphore::new(LASTING_MAX)), full: Arc::default() }
+        Self { free: Arc::new(Semaphore::new(STREAMS_MAX)), full: Arc::default() }
     }
 }
 
 /// Reserves a slot for a request until its response ends, or refuses it if none is free.
 pub(super) async fn hold(
-    places: &StreamLimit,
+    slots: &StreamLimit,
     request: Request,
     answer: impl FnOnce(Request) -> BoxFuture<'static, Response>,
 ) -> Response {
-    let slot = places.free.clone().try_acquire_owned();
-    if places.full.swap(slot.is_err(), Ordering::Relaxed) != slot.is_err() && slot.is_err() {
-        warn!(places = LASTING_MAX, "no more watches and streams of readings are accepted");
+    let slot = slots.free.clone().try_acquire_owned();
+    if slots.full.swap(slot.is_err(), Ordering::Relaxed) != slot.is_err() && slot.is_err() {
+        warn!(places = STREAMS_MAX, "no more watches and streams of readings are accepted");
     }
     let Ok(slot) = slot else {
         let waits = request.headers().contains_key(header::EXPECT);
         discard(waits, request.into_body());
-        let why = format!("{LASTING_MAX} watches and streams of readings are open, which is the most; close some");
+        let why = format!("{STREAMS_MAX} watches and streams of readings are open, which is the limit; close some");
         let mut refusal = Failure::busy(why).into_response();
         // Keeping the connection alive would occupy a connection slot.
         refusal.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -17,12 +17,12 @@ use std::sync::Arc;
 
 impl Closed {
     /// A client that authenticates the gateway by key, and presents this key.
-    fn client(&self, shows: Option<&Keyring>) -> reqwest::Client {
+    fn client(&self, identity: Option<&Keyring>) -> reqwest::Client {
         let key = self.keyring.key();
-        by_key::client(move |shown| *shown == key, shows).build().unwrap()
+        by_key::client(move |shown| *shown == key, identity).build().unwrap()
     }
 
-    async fn ask(&self, method: &Method, path: &str, token: Option<&Token>) -> (StatusCode, String) {
+    async fn call(&self, method: &Method, path: &str, token: Option<&Token>) -> (StatusCode, String) {
         let request = self.client(None).request(method.clone(), format!("https://{}{path}", self.addr));
         let request = token.into_iter().fold(request, |request, token| request.bearer_auth(token));
         let answer = request.send().await.unwrap();
@@ -31,35 +31,35 @@ impl Closed {
 }
 
 #[tokio::test]
-async fn every_route_asks_for_its_role() {
+async fn every_route_requires_its_role() {
     let closed = closed("local = []").await;
     for Route { method, path, role, .. } in routes::all().into_listed() {
         let path = path.replace("{*what}", "gw-9").replace("{node}", "gw-9").replace("{region}", "nowhere");
         let path = path.replace("{store}", "0").replace("{number}", "0").replace("{index}", "0").replace("{hash}", "0");
-        let (status, text) = closed.ask(&method, &path, None).await;
+        let (status, text) = closed.call(&method, &path, None).await;
         let Some(needs) = role else {
             assert_ne!(status, StatusCode::UNAUTHORIZED, "{method} {path}");
             continue;
         };
         assert_eq!(status, StatusCode::UNAUTHORIZED, "{method} {path}");
-        let way_out =
+        let remedy =
             format!("gw-1 wants a token. On any gateway: sensorctl token {}", format!("{needs:?}").to_lowercase());
-        assert!(text.contains(&way_out), "{text}");
+        assert!(text.contains(&remedy), "{text}");
         for (_, token) in closed.tokens.range(..needs) {
-            let (status, text) = closed.ask(&method, &path, Some(token)).await;
+            let (status, text) = closed.call(&method, &path, Some(token)).await;
             assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}: {text}");
             assert!(text.contains("this token may read"), "{text}");
         }
         // Watches never end, and the last commands would end the gateway or take long.
         if needs < Role::Admin && !path.ends_with("/watch") {
-            let (status, text) = closed.ask(&method, &path, Some(&closed.tokens[&needs])).await;
+            let (status, text) = closed.call(&method, &path, Some(&closed.tokens[&needs])).await;
             assert!(![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status), "{method} {path}: {text}");
         }
     }
 }
 
 #[tokio::test]
-async fn programs_on_this_machine_go_on_without_a_token() {
+async fn local_programs_need_no_token() {
     let closed = closed("").await;
     let url = |path: &str| format!("http://{}{path}", closed.addr);
     let http = closed.client(None);
@@ -96,16 +96,16 @@ async fn after_ten_wrong_tokens_a_right_one_is_still_good() {
     let closed = closed("local = []").await;
     let wrong = Token::new(Kind::Client, &Hash::of(b"another"), []);
     for _ in 0..10 {
-        let (status, text) = closed.ask(&Method::GET, "/v1/node", Some(&wrong)).await;
+        let (status, text) = closed.call(&Method::GET, "/v1/node", Some(&wrong)).await;
         assert_eq!(status, StatusCode::UNAUTHORIZED);
         assert!(!text.contains("sctl_"), "{text}");
     }
-    assert_eq!(closed.ask(&Method::GET, "/v1/node", Some(&wrong)).await.0, StatusCode::TOO_MANY_REQUESTS);
-    assert_eq!(closed.ask(&Method::GET, "/v1/node", Some(&closed.tokens[&Role::Read])).await.0, StatusCode::OK);
+    assert_eq!(closed.call(&Method::GET, "/v1/node", Some(&wrong)).await.0, StatusCode::TOO_MANY_REQUESTS);
+    assert_eq!(closed.call(&Method::GET, "/v1/node", Some(&closed.tokens[&Role::Read])).await.0, StatusCode::OK);
 }
 
 #[tokio::test]
-async fn a_client_tells_nothing_to_a_server_with_another_key() {
+async fn a_client_sends_nothing_to_a_server_with_another_key() {
     let closed = closed("").await;
     let http = by_key::client(|_| false, None).build().unwrap();
     let error = http.get(format!("https://{}/livez", closed.addr)).send().await.unwrap_err();
@@ -115,7 +115,7 @@ async fn a_client_tells_nothing_to_a_server_with_another_key() {
 #[tokio::test]
 async fn the_roster_names_gateways_and_nothing_about_tokens() {
     let closed = closed("").await;
-    let (status, text) = closed.ask(&Method::GET, "/v1/roster", Some(closed.token(Role::Read))).await;
+    let (status, text) = closed.call(&Method::GET, "/v1/roster", Some(closed.token(Role::Read))).await;
     assert_eq!(status, StatusCode::OK, "{text}");
     assert!(text.contains(&closed.keyring.key().to_string()) && text.contains("gw-1"), "{text}");
     for token in closed.tokens.values() {
@@ -124,7 +124,7 @@ async fn the_roster_names_gateways_and_nothing_about_tokens() {
 }
 
 #[tokio::test]
-async fn the_page_is_for_everybody_and_what_it_shows_is_not() {
+async fn the_page_is_public_and_its_data_is_not() {
     let closed = closed("local = []").await;
     let get = |path: &str, accept: &str| {
         let url = format!("https://{}{path}", closed.addr);
@@ -143,12 +143,12 @@ async fn the_page_is_for_everybody_and_what_it_shows_is_not() {
 #[tokio::test]
 async fn the_overview_shows_a_room_now_and_as_it_was() {
     let closed = closed("local = []").await;
-    let ask = async |path: &str| closed.ask(&Method::GET, path, Some(closed.token(Role::Read))).await;
+    let call = async |path: &str| closed.call(&Method::GET, path, Some(closed.token(Role::Read))).await;
     let now = closed.gateway.node.clock().now().wall;
     let warm = Reading { unit: Some("°C".into()), sigma: Some(0.1), ..Reading::new(21.5, now) };
     closed.gateway.node.sense(vec![(Channel::new("hall/temp").unwrap(), warm)]).await.unwrap();
     let shown = async |path: &str| loop {
-        let (status, text) = ask(path).await;
+        let (status, text) = call(path).await;
         assert_eq!(status, StatusCode::OK, "{text}");
         let answer: Overview = serde_json::from_str(&text).unwrap();
         if let Some(room) = answer.rooms.first() {
@@ -164,6 +164,6 @@ async fn the_overview_shows_a_room_now_and_as_it_was() {
     let then = shown("/v1/overview?at=0s").await;
     assert!(then.time >= answer.time);
     for wrong in ["span=x", "span=1s", "at=2999-01-01T00:00:00Z", "at=yes", "wrong=1"] {
-        assert_eq!(ask(&format!("/v1/overview?{wrong}")).await.0, StatusCode::BAD_REQUEST, "{wrong}");
+        assert_eq!(call(&format!("/v1/overview?{wrong}")).await.0, StatusCode::BAD_REQUEST, "{wrong}");
     }
 }

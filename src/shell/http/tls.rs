@@ -42,7 +42,7 @@ pub(super) struct Tls {
     names: Vec<String>,
     certificate: Option<Arc<CertificateFile>>,
     /// The addresses that clients have called, with a certificate for all of them.
-    shown: Mutex<(BTreeSet<IpAddr>, Arc<ServerConfig>)>,
+    current: Mutex<(BTreeSet<IpAddr>, Arc<ServerConfig>)>,
 }
 
 impl Tls {
@@ -53,7 +53,7 @@ impl Tls {
         let certificate = certificate.map(Arc::new);
         let addrs = BTreeSet::from([Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
         let config = config(&keyring, node, &names, &addrs, certificate.clone());
-        Self { keyring, node: node.to_owned(), names, certificate, shown: Mutex::new((addrs, config)) }
+        Self { keyring, node: node.to_owned(), names, certificate, current: Mutex::new((addrs, config)) }
     }
 
     /// Opens a connection as its client wants it.
@@ -68,14 +68,14 @@ impl Tls {
         }
         let config = self.config_at(stream.local_addr()?.ip().to_canonical());
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let key = shown.and_then(|certificate| key_of(certificate).ok());
+        let presented = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+        let key = presented.and_then(|certificate| key_of(certificate).ok());
         Ok((Either::Right(stream), Some(Secured { key })))
     }
 
     /// The TLS configuration for a client that connected to this local address.
     fn config_at(&self, addr: IpAddr) -> Arc<ServerConfig> {
-        let mut certificate = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut certificate = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if certificate.0.len() < ADDRS_MAX && certificate.0.insert(addr) {
             certificate.1 = config(&self.keyring, &self.node, &self.names, &certificate.0, self.certificate.clone());
         }

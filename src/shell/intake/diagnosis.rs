@@ -62,7 +62,7 @@ struct Sensors {
     /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
     awaited: BTreeMap<Channel, Mono>,
     /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.
-    has_news: bool,
+    has_changes: bool,
     /// Whether a task compares them with their peers.
     are_compared: bool,
     /// The rules by which the sensors were set up.
@@ -156,7 +156,7 @@ impl Diagnoser {
         let shared = if may_share { sensors.shared_jumps(now.mono) } else { Vec::new() };
         for (at, verdict) in jumped {
             let (channel, reading) = &mut readings[at];
-            let sensor = sensors.by_channel.get_mut(channel).expect("it was just judged");
+            let sensor = sensors.by_channel.get_mut(channel).expect("the sensor was just diagnosed");
             // A sensor may have several readings here, and only its last one is known to be shared.
             let is_shared =
                 sensor.diagnosis.is_suspect(reading.value) && sensor.jump().is_some_and(|l| shared.contains(&l));
@@ -178,11 +178,11 @@ impl Diagnoser {
             self.0.levels().reset(&self.0.node.params().node, channel);
             let learned = sensors.by_channel.remove(channel).and_then(|sensor| sensor.diagnosis.learned());
             let was_saved = sensors.stored.remove(channel).or(learned).is_some();
-            sensors.has_news |= was_saved;
+            sensors.has_changes |= was_saved;
             was_saved
         };
         if was_saved {
-            self.0.save(|_, has_news| has_news).await;
+            self.0.save(|_, has_changes| has_changes).await;
         }
     }
 
@@ -201,11 +201,11 @@ impl Diagnoser {
     pub fn standing(&self) -> Vec<StandingFault> {
         let now = self.0.node.clock().now().wall;
         let mut sensors = self.0.sensors();
-        let stands = sensors.by_channel.iter_mut().filter_map(|(channel, sensor)| {
+        let active = sensors.by_channel.iter_mut().filter_map(|(channel, sensor)| {
             sensor.diagnosis.look(now, &sensor.limits);
             Some(StandingFault { channel: channel.clone(), verdict: sensor.diagnosis.standing()? })
         });
-        stands.collect()
+        active.collect()
     }
 }
 
@@ -227,7 +227,7 @@ async fn keep_comparing(shared: Weak<Shared>, drift_after: Duration) {
             return;
         }
         let now = shared.node.clock().now().mono;
-        shared.save(|store, has_news| store.is_due(now, has_news, drift_after)).await;
+        shared.save(|store, has_changes| store.is_due(now, has_changes, drift_after)).await;
     }
 }
 
@@ -235,7 +235,9 @@ impl Sensors {
     /// The groups and directions in which most sensors have just jumped.
     fn shared_jumps(&self, now: Mono) -> Vec<Jump> {
         let mut counts: BTreeMap<Jump, usize> = BTreeMap::new();
-        for jump in self.by_channel.values().filter(|sensor| sensor.is_heard(now)).filter_map(|sensor| sensor.jump()) {
+        for jump in
+            self.by_channel.values().filter(|sensor| sensor.is_reporting(now)).filter_map(|sensor| sensor.jump())
+        {
             *counts.entry(jump).or_default() += 1;
         }
         counts.into_iter().filter(|(jump, count)| 2 * count > jump.size).map(|(jump, _)| jump).collect()
@@ -286,7 +288,7 @@ impl Sensor {
         verdict
     }
 
-    fn is_heard(&self, now: Mono) -> bool {
+    fn is_reporting(&self, now: Mono) -> bool {
         now.since(self.read_at).as_millis() <= u128::from(self.limits.silent_after_ms)
     }
 
@@ -308,11 +310,11 @@ impl Sensor {
 
 impl Shared {
     fn sensors(&self) -> MutexGuard<'_, Sensors> {
-        self.sensors.lock().expect("no holder panics")
+        self.sensors.lock().expect("the lock is not poisoned")
     }
 
     fn levels(&self) -> MutexGuard<'_, Levels> {
-        self.levels.lock().expect("no holder panics")
+        self.levels.lock().expect("the lock is not poisoned")
     }
 
     /// Drops the sensors whose channels the node has dropped, since they were forgotten or not written for long.
@@ -331,7 +333,7 @@ impl Shared {
         sensors.awaited.retain(|channel, until| gone.contains(channel) && now < *until);
         for channel in gone.iter().filter(|channel| !sensors.awaited.contains_key(*channel)) {
             let had_learned = sensors.by_channel.remove(channel).is_some_and(|sensor| sensor.compared.is_some());
-            sensors.has_news |= sensors.stored.remove(channel).is_some() || had_learned;
+            sensors.has_changes |= sensors.stored.remove(channel).is_some() || had_learned;
             self.levels().remove(&self.node.params().node, channel);
         }
         Ok(())
@@ -342,9 +344,9 @@ impl Shared {
         let now = self.node.clock().now().mono;
         let sensors = &mut *self.sensors();
         let mut active = Vec::with_capacity(sensors.by_channel.len());
-        for (channel, sensor) in sensors.by_channel.iter_mut().filter(|(_, sensor)| sensor.is_heard(now)) {
+        for (channel, sensor) in sensors.by_channel.iter_mut().filter(|(_, sensor)| sensor.is_reporting(now)) {
             // A sensor without peers can have a lasting fault too.
-            sensors.has_news |= sensor.compare(None);
+            sensors.has_changes |= sensor.compare(None);
             active.push(channel.clone());
         }
         sensors.are_compared = !active.is_empty();
@@ -368,7 +370,7 @@ impl Shared {
         let compared = compared.await?;
         let sensors = &mut *self.sensors();
         for ((own, _), comparison) in compared {
-            sensors.has_news |=
+            sensors.has_changes |=
                 sensors.by_channel.get_mut(&own.channel).is_some_and(|sensor| sensor.compare(comparison));
         }
         Ok(())
@@ -380,10 +382,10 @@ impl Shared {
         let mut store = store.lock().await;
         let sensors = {
             let mut sensors = self.sensors();
-            if !is_due(&store, sensors.has_news) {
+            if !is_due(&store, sensors.has_changes) {
                 return;
             }
-            sensors.has_news = false;
+            sensors.has_changes = false;
             let learned = sensors
                 .by_channel
                 .iter()
@@ -535,7 +537,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sensors_of_one_group_are_told_of_their_peers_each_in_its_own_unit() {
+    async fn peer_values_are_converted_to_the_unit_of_each_sensor() {
         let rooms = GroupRule { name: "rooms".into(), channels: vec!["*/temp".into()], ..GroupRule::default() };
         let node = node(&[rooms]).await;
         let fuser = Fuser::new(node.clone(), 0.0);
@@ -552,7 +554,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reading_is_judged_without_an_answer_of_the_node() {
+    async fn a_reading_is_diagnosed_without_waiting_for_the_node() {
         let node = node(&[]).await;
         let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
         node.stop().await;
@@ -566,7 +568,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leap_that_most_of_a_group_share_is_not_marked() {
+    async fn a_jump_that_most_of_a_group_share_is_not_marked() {
         let bath = GroupRule { name: "bath".into(), channels: vec!["*/humidity".into()], ..GroupRule::default() };
         let node = node(&[bath]).await;
         let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
@@ -586,26 +588,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_low_battery_concerns_the_sensors_of_its_own_place() {
+    async fn a_low_battery_affects_the_sensors_with_its_prefix() {
         let node = node(&[]).await;
         let (now, config) = (node.clock().now().wall, FusionConfig { battery_min: 2.4, ..FusionConfig::default() });
-        for place in ["", "a/", "a/b/"] {
+        for prefix in ["", "a/", "a/b/"] {
             let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), config.clone());
             diagnoser.mark(&mut ["temp", "a/temp", "a/b/temp", "ab/temp"].map(|name| reading(name, 20.0, "°C", now)));
-            let (voltage, low) = reading(&format!("{place}{}", config.battery_quantity), 2.0, "V", now);
+            let (voltage, low) = reading(&format!("{prefix}{}", config.battery_quantity), 2.0, "V", now);
             diagnoser.mark(&mut vec![(voltage, low); 50]);
             let faults = diagnoser.standing().into_iter().filter(|fault| fault.verdict.fault.as_str() == "battery");
-            assert_eq!(faults.map(|fault| fault.channel.to_string()).collect::<Vec<_>>(), [format!("{place}temp")]);
+            assert_eq!(faults.map(|fault| fault.channel.to_string()).collect::<Vec<_>>(), [format!("{prefix}temp")]);
         }
         node.stop().await;
     }
 
     #[tokio::test]
-    async fn a_sensor_that_states_no_uncertainty_says_in_which_steps_it_measures() {
+    async fn a_sensor_without_sigma_reports_its_resolution() {
         let node = node(&[]).await;
         let diagnoser = Diagnoser::new(node.clone(), Fuser::new(node.clone(), 0.0), FusionConfig::default());
         let now = node.clock().now().wall;
-        let said = |sigma: Option<f64>| {
+        let reported = |sigma: Option<f64>| {
             let name = if sigma.is_some() { "a/temp" } else { "b/temp" };
             let values = [21.0, 21.0625, 21.125, 21.0625, 21.0625];
             let mut readings: Vec<_> =
@@ -614,7 +616,7 @@ mod tests {
             diagnoser.mark(&mut readings);
             readings.last().unwrap().1.step
         };
-        assert_eq!((said(None), said(Some(0.5))), (Some(0.0625), None));
+        assert_eq!((reported(None), reported(Some(0.5))), (Some(0.0625), None));
         node.stop().await;
     }
 }

@@ -13,8 +13,8 @@ pub(super) async fn follow(node: &NodeHandle) {
     let mut pause = Duration::from_secs(1);
     loop {
         let intervals = node.inspect(|node, _| {
-            let stating = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("interval_s"));
-            stating.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.interval_s?))).collect()
+            let with_interval = node.replica().iter().filter(|(_, entry)| entry.value.as_str().contains("interval_s"));
+            with_interval.filter_map(|(key, entry)| Some((key.to_key(), entry.value.reading()?.interval_s?))).collect()
         });
         let Ok(intervals) = intervals.await else { return };
         node.rules().set_intervals(intervals);

@@ -113,7 +113,7 @@ impl Intake {
     pub(crate) async fn assign_times(&self, readings: &mut Readings, arrived: Wall) {
         loop {
             let (now, until, is_assigned) = {
-                let mut arrivals = self.arrivals.lock().expect("no holder panics");
+                let mut arrivals = self.arrivals.lock().expect("the lock is not poisoned");
                 let now = self.node.clock().now().wall.max(arrived);
                 arrivals.advance(now);
                 // Requests that time out must not reserve ever later timestamps.
@@ -153,14 +153,14 @@ impl Intake {
                 continue;
             }
             let now = self.node.clock().now().mono;
-            *self.last_sensed.lock().expect("no holder panics") = Some((now, now.since(at)));
+            *self.last_sensed.lock().expect("the lock is not poisoned") = Some((now, now.since(at)));
         }
     }
 
     /// How long readings of the sources take to the node; zero if there are none.
     pub fn delay(&self) -> Duration {
         let now = self.node.clock().now().mono;
-        let last = *self.last_sensed.lock().expect("no holder panics");
+        let last = *self.last_sensed.lock().expect("the lock is not poisoned");
         last.filter(|(at, _)| now.since(*at) < DELAY_REPORTED_FOR).map_or(Duration::ZERO, |(_, delay)| delay)
     }
 
@@ -198,7 +198,7 @@ async fn reply(node: NodeHandle, question: SourceQuery) {
             }
         }
         SourceQuery::Kept(answer) => {
-            let _ = answer.send(is_kept(&node).await.unwrap_or(false));
+            let _ = answer.send(is_persisted(&node).await.unwrap_or(false));
         }
     }
 }
@@ -208,7 +208,7 @@ async fn is_congested(node: &NodeHandle) -> Result<bool, AskError> {
 }
 
 /// Whether everything that the node has taken is on disk.
-async fn is_kept(node: &NodeHandle) -> Result<bool, AskError> {
+async fn is_persisted(node: &NodeHandle) -> Result<bool, AskError> {
     // The node persists nothing before its first stamp.
     if !node.inspect(|node, _| node.start().is_some()).await? {
         return Ok(false);

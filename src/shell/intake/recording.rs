@@ -87,8 +87,8 @@ pub fn is_recording(path: &Path) -> bool {
 }
 
 /// Looks a name up in a setting, ignoring differences in Unicode normalization.
-fn said_of<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
-    let in_other_spelling = || setting.iter().find(|(key, _)| composed(key) == name).map(|(_, said)| said);
+fn lookup<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a String> {
+    let in_other_spelling = || setting.iter().find(|(key, _)| composed(key) == name).map(|(_, text)| text);
     setting.get(name).or_else(|| if name.is_ascii() { None } else { in_other_spelling() })
 }
 
@@ -106,17 +106,17 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
     let prefix = if config.nodes.is_empty() {
         part(&node)
     } else {
-        match said_of(&config.nodes, &node) {
+        match lookup(&config.nodes, &node) {
             Some(prefix) => prefix.clone(),
             None => return Ok(None),
         }
     };
     let recorded_ms =
         millis(&time).ok_or_else(|| format!("timestamp {time:?} is no date and time: write 2026-01-09 06:05:00"))?;
-    let said = row.number(3)?;
-    let unit = said_of(&config.units, &sensor).cloned();
+    let text = row.number(3)?;
+    let unit = lookup(&config.units, &sensor).cloned();
     let at = Wall::from_millis(0);
-    let reading = match value::read(&said).map_err(|why| format!("value {said:?}: {why}"))? {
+    let reading = match value::read(&text).map_err(|why| format!("value {text:?}: {why}"))? {
         ParsedValue::Value(value, printed) => Reading { unit: unit.or(printed), ..Reading::new(value, at) },
         ParsedValue::Nothing(word) => Reading {
             value: None,

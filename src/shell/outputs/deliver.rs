@@ -229,8 +229,8 @@ impl Deliverer {
             Refusal::Conflict if part[0].what == PointKind::Estimate => attempt.tally.repeated += 1,
             Refusal::TooOld => attempt.tally.skip(1, &why),
             Refusal::OutOfOrder | Refusal::Conflict => drop(attempt.settled.insert(indexes[0], Some(why))),
-            Refusal::Invalid | Refusal::TooLarge => self.blame(part, 1, &why, &mut attempt.tally).await?,
-            Refusal::ServerError => self.blame(part, REPEATS, &why, &mut attempt.tally).await?,
+            Refusal::Invalid | Refusal::TooLarge => self.confirm_invalid(part, 1, &why, &mut attempt.tally).await?,
+            Refusal::ServerError => self.confirm_invalid(part, REPEATS, &why, &mut attempt.tally).await?,
         }
         Ok(Next::Continue)
     }
@@ -296,7 +296,13 @@ impl Deliverer {
     }
 
     /// Sends a refused point again, each time between two that the target accepts.
-    async fn blame(&mut self, point: &[Point], repeats: u32, why: &str, tally: &mut Tally) -> Result<(), Down> {
+    async fn confirm_invalid(
+        &mut self,
+        point: &[Point],
+        repeats: u32,
+        why: &str,
+        tally: &mut Tally,
+    ) -> Result<(), Down> {
         self.check(&[], why).await?;
         for _ in 0..repeats {
             match self.output.send(point).await {

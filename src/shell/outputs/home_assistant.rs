@@ -26,7 +26,7 @@ pub struct Entity {
     /// What kind of quantity it is.
     pub kind: Kind,
     /// True for the binary sensor that shows whether a sensor is rejected.
-    pub is_doubt: bool,
+    pub is_rejection_flag: bool,
     /// True for the binary sensor that shows whether an alarm is firing.
     pub is_alarm: bool,
     /// True while its sensors are dead, or nobody knows its state.
@@ -57,7 +57,7 @@ impl Device<'_> {
     /// The discovery topic and payload of an entity. It is available while one of `gateways` is online.
     pub fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
         let id = entity.id();
-        let component = if entity.is_doubt || entity.is_alarm { "binary_sensor" } else { "sensor" };
+        let component = if entity.is_rejection_flag || entity.is_alarm { "binary_sensor" } else { "sensor" };
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());
         let status = |gateway| json!({"topic": format!("{}/status/{gateway}", self.prefix)});
         let mut config = json!({
@@ -74,9 +74,9 @@ impl Device<'_> {
             },
             "origin": {"name": "sensorctl", "sw_version": env!("CARGO_PKG_VERSION")},
         });
-        let fields = config.as_object_mut().expect("it was made as one");
-        if entity.is_doubt {
-            fields.extend(doubt())
+        let fields = config.as_object_mut().expect("the value was built as an object");
+        if entity.is_rejection_flag {
+            fields.extend(rejection_flag())
         } else if entity.is_alarm {
             fields.extend(alarm(entity))
         } else {
@@ -94,11 +94,11 @@ impl Device<'_> {
 impl Entity {
     /// Stays the same for as long as the topic does.
     fn id(&self) -> String {
-        format!("{}{}", short(&self.topic), if self.is_doubt { "-doubt" } else { "" })
+        format!("{}{}", short(&self.topic), if self.is_rejection_flag { "-doubt" } else { "" })
     }
 }
 
-fn doubt() -> Map<String, Value> {
+fn rejection_flag() -> Map<String, Value> {
     let fields = json!({
         "device_class": "problem",
         "entity_category": "diagnostic",
@@ -162,13 +162,20 @@ fn short(name: &str) -> String {
 mod tests {
     use super::*;
 
-    fn entity(name: &str, unit: &str, is_doubt: bool) -> Entity {
+    fn entity(name: &str, unit: &str, is_rejection_flag: bool) -> Entity {
         let topic = format!("sensorctl/lab/fused/{name}/main");
-        Entity { topic, name: name.into(), unit: Some(unit.into()), kind: Kind::Amount, is_doubt, ..Entity::default() }
+        Entity {
+            topic,
+            name: name.into(),
+            unit: Some(unit.into()),
+            kind: Kind::Amount,
+            is_rejection_flag,
+            ..Entity::default()
+        }
     }
 
     #[test]
-    fn an_entity_says_all_that_home_assistant_asks_for() {
+    fn an_entity_has_all_fields_that_home_assistant_requires() {
         let device = Device { prefix: "sensorctl/lab", cluster: "lab", discovery: "homeassistant" };
         let (topic, config) = device.announce(&entity("temp", "°C", false), ["gw-1", "gw-2"].into_iter());
         let config: Value = serde_json::from_str(&config).unwrap();
@@ -176,9 +183,9 @@ mod tests {
         assert_eq!(config["expire_after"], 180);
         assert_eq!(config["device_class"], "temperature");
         assert_eq!(config["availability"][1]["topic"], "sensorctl/lab/status/gw-2");
-        let (other, doubt) = device.announce(&entity("temp", "°C", true), [].into_iter());
-        let doubt: Value = serde_json::from_str(&doubt).unwrap();
-        assert_ne!(doubt["unique_id"], config["unique_id"]);
+        let (other, rejection_flag) = device.announce(&entity("temp", "°C", true), [].into_iter());
+        let rejection_flag: Value = serde_json::from_str(&rejection_flag).unwrap();
+        assert_ne!(rejection_flag["unique_id"], config["unique_id"]);
         assert!(other.contains("/binary_sensor/"), "{other}");
     }
 
@@ -197,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn only_units_of_a_class_get_it() {
+    fn a_device_class_is_set_only_for_its_units() {
         assert_eq!(class_of("%", "humidity", Kind::Amount), Some("humidity"));
         assert_eq!(class_of("%", "cpu/load", Kind::Amount), None);
         assert_eq!(class_of("furlong", "odd", Kind::Amount), None);

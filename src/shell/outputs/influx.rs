@@ -143,7 +143,7 @@ fn lacks_database(reply: &Reply) -> bool {
 
 fn gzip(text: &str) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("memory takes all")
+    encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish()).expect("writing to memory cannot fail")
 }
 
 /// Encodes each point as a line. All numbers are floats, since the first write fixes a field's type permanently.

@@ -226,7 +226,7 @@ mod tests {
         );
         let config = NodeConfig::parse(&text, "node.toml", &Overrides::default()).unwrap();
         let _gateway = Gateway::start(config, None).await.unwrap();
-        // The first connection may have begun before the gateway was whole.
+        // The first connection may have begun before the gateway had fully started.
         for _ in 0..3 {
             let (link, _) = tokio::time::timeout(Duration::from_secs(60), broker.accept()).await.unwrap().unwrap();
             drop(link);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_database_of_the_machine_itself_is_another_one_on_each_machine() {
+    fn a_loopback_database_is_a_separate_target_on_each_gateway() {
         let of = |url, addr| target(url, addr);
         assert_ne!(of("http://127.0.0.1:8086", "10.0.0.1:7401"), of("http://127.0.0.1:8086", "10.0.0.2:7401"));
         assert_ne!(of("http://[::1]:8086", "10.0.0.1:7401"), of("http://[::1]:8086", "10.0.0.2:7401"));

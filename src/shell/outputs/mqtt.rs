@@ -41,7 +41,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasts this long counts as stable.
-const STOOD: Duration = Duration::from_secs(30);
+const STABLE_AFTER: Duration = Duration::from_secs(30);
 /// A Home Assistant entity is removed after this long without anything to send for it.
 const ABSENT_MAX: Duration = Duration::from_secs(60);
 /// Messages of the broker that may wait: one for each gateway and each entity when a connection begins.
@@ -59,7 +59,7 @@ pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Mo
             }
             Err(why) => why,
         };
-        if node.clock().now().mono.since(began) > STOOD {
+        if node.clock().now().mono.since(began) > STABLE_AFTER {
             backoff.reset();
         }
         monitor.update(|status| status.sends_estimates = false);
@@ -104,7 +104,7 @@ impl<'a> Session<'a> {
         // The broker ends the last connection of the same name, and publishes its will before it takes this one.
         let id = format!("{prefix}/{me}");
         let link = Link::open(&config.broker, &id, Some((&status, "offline")), INBOX).await?;
-        let begin = async {
+        let subscribe = async {
             for topic in [format!("{prefix}/status/+"), format!("{prefix}/sender")] {
                 link.listen(&topic).await?;
             }
@@ -114,8 +114,8 @@ impl<'a> Session<'a> {
             }
             link.keep(&status, "online").await
         };
-        let begun = begin.await;
-        if begun.is_err() {
+        let subscribed = subscribe.await;
+        if subscribed.is_err() {
             return Err(link.why().await);
         }
         let table = Table::new(me, node.clock().now().mono);
@@ -166,7 +166,7 @@ impl<'a> Session<'a> {
                 let was_mine = self.table.is_mine();
                 self.table.on_claim(serde_json::from_str::<Claim>(&text).ok(), now);
                 if self.table.is_mine() && !was_mine {
-                    info!("this gateway tells the MQTT broker what the cluster knows");
+                    info!("this gateway publishes the cluster's values to the MQTT broker");
                     self.last_published = LastPublished::default();
                     return self.publish_changes().await;
                 }
@@ -244,8 +244,8 @@ impl<'a> Session<'a> {
 
     async fn claim(&mut self) -> Result<(), SessionError> {
         let view = self.node.view().await?;
-        let hears = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
-        if let Some(claim) = self.table.claims(hears, self.node.clock().now().mono) {
+        let alive_count = view.members.iter().filter(|member| member.liveness == Liveness::Alive).count();
+        if let Some(claim) = self.table.claims(alive_count, self.node.clock().now().mono) {
             let claim = serde_json::to_string(&claim).expect("a claim is JSON");
             let topic = format!("{}/sender", self.config.prefix);
             self.rights.on_published(&topic, self.node.clock().now().mono);
@@ -256,8 +256,8 @@ impl<'a> Session<'a> {
 
     /// Sends all that is new.
     async fn publish_changes(&mut self) -> Result<(), SessionError> {
-        let shown = self.fuser.estimates(&EstimateFilter::default(), true).await?;
-        let mut all = fused(shown, &self.config.prefix, &self.node.rules().get());
+        let views = self.fuser.estimates(&EstimateFilter::default(), true).await?;
+        let mut all = fused(views, &self.config.prefix, &self.node.rules().get());
         all.extend(self.single().await?);
         all.extend(self.alarms().await?);
         let now = self.node.clock().now().mono;
@@ -268,8 +268,7 @@ impl<'a> Session<'a> {
             let configs: BTreeMap<String, String> = entities.map(config).collect();
             self.announce(configs, now).await?;
         }
-        for publication in self.last_published.news(all.into_iter().map(|(_, publication)| publication).collect(), now)
-        {
+        for publication in self.last_published.due(all.into_iter().map(|(_, publication)| publication).collect(), now) {
             let kind = publication.topic[self.config.prefix.len()..].split('/').nth(1).unwrap_or_default();
             self.publish(kind, &publication.topic, publication.payload).await?;
             self.monitor.update(|status| status.sent += 1);
@@ -347,13 +346,13 @@ impl<'a> Session<'a> {
             return Ok(Vec::new());
         }
         let reports = Reports::of(&view);
-        let (ringing, is_complete) = reports.ringing();
+        let (firing, is_complete) = reports.ringing();
         let topic = |name: &str| {
-            let ringing = ringing.get(name).copied().or(is_complete.then_some(0));
+            let firing = firing.get(name).copied().or(is_complete.then_some(0));
             // Other characters are encoded, so that no two names share a topic.
             let topic = format!("{}/alarm/{}", self.config.prefix, encode(name).replace('/', "%2F"));
-            let is_unavailable = ringing.is_none();
-            let payload = json!({ "name": name, "ringing": ringing }).to_string();
+            let is_unavailable = firing.is_none();
+            let payload = json!({ "name": name, "ringing": firing }).to_string();
             let entity = Entity {
                 topic: topic.clone(),
                 name: name.to_owned(),
@@ -424,24 +423,24 @@ fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
             format!("{} {quantity}", one.label(rules).unwrap_or_else(|| location.join(" ")))
         };
         let size = estimate.n + estimate.stale;
-        let entity = |name: String, is_doubt| Entity {
+        let entity = |name: String, is_rejection_flag| Entity {
             topic: topic.clone(),
             name,
             unit: subject.unit.clone(),
             kind: estimate.kind,
-            is_doubt,
+            is_rejection_flag,
             is_alarm: false,
-            is_unavailable: !is_doubt && estimate.status == Status::Insufficient && estimate.used == 0,
+            is_unavailable: !is_rejection_flag && estimate.status == Status::Insufficient && estimate.used == 0,
         };
         let suspect_entity = (size > 1).then(|| entity(format!("{name} doubted"), true));
         let entities = [entity(name, false)].into_iter().chain(suspect_entity).collect();
-        let told = (size, (entities, publication(one, topic.clone())));
+        let entry = (size, (entities, publication(one, topic.clone())));
         // Sensors without a unit, or with one of their own, are a group beside the others: the larger one is shown.
         if all.get(&topic).is_none_or(|(other, _)| *other < size) {
-            all.insert(topic, told);
+            all.insert(topic, entry);
         }
     }
-    all.into_values().map(|(_, told)| told).collect()
+    all.into_values().map(|(_, entry)| entry).collect()
 }
 
 fn publication(fused: &EstimateView, topic: String) -> Publication {
@@ -452,8 +451,8 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
     let suspect_row = |sensor: &sensorctl_core::fusion::partial::Rejected| {
         format!("{}:{} ({})", sensor.node, sensor.channel.written(), sensor.reason)
     };
-    let not_believed: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
-    let state = format!("{} {}", estimate.status.as_str(), not_believed.join(" "));
+    let rejected: Vec<String> = estimate.rejected.iter().map(suspect_row).collect();
+    let state = format!("{} {}", estimate.status.as_str(), rejected.join(" "));
     let payload = json!({
         "value": valid.and_then(|estimate| estimate.value).map(round),
         "sigma": valid.and_then(|estimate| estimate.sigma).map(round),
@@ -462,7 +461,7 @@ fn publication(fused: &EstimateView, topic: String) -> Publication {
         "status": estimate.status.as_str(),
         "sensors": estimate.n,
         "used": estimate.used,
-        "not_believed": not_believed,
+        "not_believed": rejected,
     });
     Publication { topic, payload: payload.to_string(), state }
 }

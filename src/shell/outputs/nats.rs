@@ -40,7 +40,7 @@ impl Nats {
     pub fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
         let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
         let name = format!("sensorctl {gateway}");
-        let servers = servers.ok_or("the address is none")?;
+        let servers = servers.ok_or("the url is invalid")?;
         Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 
@@ -161,16 +161,16 @@ mod tests {
     }
 
     #[test]
-    fn an_estimate_is_a_message_that_streams_know_again() {
+    fn an_estimate_has_a_message_id_for_deduplication() {
         let labels = [("cluster", "lab"), ("group", "main"), ("quantity", "temp"), ("region", "main"), ("unit", "°C")];
         let first = message(&point(&labels)).unwrap();
         assert_eq!(first.subject, "sensorctl.lab.estimate.main.main.temp");
-        let said: Value = serde_json::from_str(&first.payload).unwrap();
-        let meant = json!({
+        let payload: Value = serde_json::from_str(&first.payload).unwrap();
+        let expected = json!({
             "cluster": "lab", "region": "main", "group": "main", "quantity": "temp", "time": "2023-11-14T22:13:20.123Z",
             "value": 21.5, "sigma": null, "unit": "°C", "quality": "good",
         });
-        assert_eq!(said, meant);
+        assert_eq!(payload, expected);
         assert_eq!(message(&point(&labels)), Some(first.clone()));
         let later = Point { at: Wall::from_millis(1_700_000_000_124), ..point(&labels) };
         let other = Point { labels: [("unit", "K".to_owned())].into(), ..point(&labels) };
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn names_keep_their_places_in_subjects() {
+    fn names_keep_their_positions_in_subjects() {
         let names = [("cluster", "my lab"), ("group", "a.b/c*"), ("quantity", "attic/t.1/>"), ("region", "")];
         assert_eq!(subject(&point(&names)), "sensorctl.my%20lab.estimate._.a%2Eb/c%2A.attic.t%2E1.%3E");
         let names = [("channel", "attic/temp"), ("cluster", "lab"), ("node", "gw.1"), ("region", "main")];

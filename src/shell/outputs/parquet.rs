@@ -185,10 +185,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_folder_that_is_not_there_is_not_made() {
+    async fn a_missing_folder_is_not_created() {
         let dir = tempfile::tempdir().unwrap();
-        let away = dir.path().join("away");
-        let output = output(&away);
+        let missing = dir.path().join("away");
+        let output = output(&missing);
         let (block, samples) = block("gw-1", 1);
         assert!(
             output
@@ -199,9 +199,9 @@ mod tests {
                 .contains("is not there")
         );
         assert!(output.test().await.is_err());
-        std::fs::create_dir(&away).unwrap();
+        std::fs::create_dir(&missing).unwrap();
         assert_eq!(output.test().await, Ok(()));
         assert_eq!(output.put_readings(origin(), block, samples).await, Ok(()));
-        assert!(away.join("date=2025-12-24/gw-1-3f2a9c01-000001.parquet").is_file());
+        assert!(missing.join("date=2025-12-24/gw-1-3f2a9c01-000001.parquet").is_file());
     }
 }

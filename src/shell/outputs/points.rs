@@ -177,14 +177,14 @@ pub fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimat
 
 fn numbers(estimates: &[Estimate]) -> BTreeMap<&Subject, Numbers> {
     // Counters are per sensor, and have no estimate.
-    let worthy = estimates.iter().filter(|estimate| estimate.kind != Kind::Counter);
-    worthy.map(|estimate| (&estimate.subject, numbers_of(estimate))).collect()
+    let exported = estimates.iter().filter(|estimate| estimate.kind != Kind::Counter);
+    exported.map(|estimate| (&estimate.subject, numbers_of(estimate))).collect()
 }
 
 fn numbers_of(estimate: &Estimate) -> Numbers {
-    let is_sure = estimate.status == Status::Ok;
-    let sure = |number: Option<f64>| number.filter(|number| is_sure && number.is_finite());
-    [sure(estimate.value), sure(estimate.sigma), Some(f64::from(is_sure))]
+    let is_ok = estimate.status == Status::Ok;
+    let if_ok = |number: Option<f64>| number.filter(|number| is_ok && number.is_finite());
+    [if_ok(estimate.value), if_ok(estimate.sigma), Some(f64::from(is_ok))]
 }
 
 /// The samples of a sensor.

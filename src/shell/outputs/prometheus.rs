@@ -185,12 +185,12 @@ fn series(points: &[Point]) -> Vec<Series> {
             all.entry((name, &point.labels)).or_default().push((value, timestamp(point)));
         }
     }
-    let named = |((name, labels), samples): (Name<'_>, _)| {
+    let to_series = |((name, labels), samples): (Name<'_>, _)| {
         let name = ("__name__".to_owned(), name.to_owned());
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
         Series { labels: [name].into_iter().chain(labels).collect(), samples }
     };
-    all.into_iter().map(named).collect()
+    all.into_iter().map(to_series).collect()
 }
 
 #[cfg(test)]

@@ -27,15 +27,15 @@ pub struct LastPublished(BTreeMap<String, (Publication, Mono)>);
 
 impl LastPublished {
     /// The publications that are due now.
-    pub fn news(&mut self, sayings: Vec<Publication>, now: Mono) -> Vec<Publication> {
-        let is_news = |saying: &Publication| match self.0.get(&saying.topic) {
+    pub fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
+        let is_due = |publication: &Publication| match self.0.get(&publication.topic) {
             None => true,
-            Some((last, at)) if last.payload == saying.payload => now.since(*at) >= REFRESH_INTERVAL,
-            Some((last, at)) => last.state != saying.state || now.since(*at) >= INTERVAL_MIN,
+            Some((last, at)) if last.payload == publication.payload => now.since(*at) >= REFRESH_INTERVAL,
+            Some((last, at)) => last.state != publication.state || now.since(*at) >= INTERVAL_MIN,
         };
-        let news: Vec<Publication> = sayings.into_iter().filter(is_news).collect();
-        self.0.extend(news.iter().map(|saying| (saying.topic.clone(), (saying.clone(), now))));
-        news
+        let due: Vec<Publication> = publications.into_iter().filter(is_due).collect();
+        self.0.extend(due.iter().map(|publication| (publication.topic.clone(), (publication.clone(), now))));
+        due
     }
 
     /// Removes and returns the topics that have had no message for so long that their group, sensor or rule must be gone.
@@ -49,19 +49,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_wait_and_states_do_not() {
-        let say = |payload: &str, state: &str| {
+    fn values_are_throttled_and_state_changes_are_not() {
+        let publish = |payload: &str, state: &str| {
             vec![Publication { topic: "t".into(), payload: payload.into(), state: state.into() }]
         };
         let at = |s| Mono::ZERO + Duration::from_secs(s);
-        let mut told = LastPublished::default();
-        assert_eq!(told.news(say("1", "ok"), at(0)).len(), 1);
-        assert_eq!(told.news(say("1", "ok"), at(20)).len(), 0, "nothing has changed");
-        assert_eq!(told.news(say("2", "ok"), at(21)).len(), 1);
-        assert_eq!(told.news(say("3", "ok"), at(22)).len(), 0, "too soon");
-        assert_eq!(told.news(say("3", "bad"), at(23)).len(), 1);
-        assert_eq!(told.news(say("4", "bad"), at(33)).len(), 1);
-        assert_eq!(told.news(say("4", "bad"), at(93)).len(), 1, "it would expire");
-        assert_eq!([212, 213, 214].map(|second| told.take_abandoned(at(second)).len()), [0, 1, 0]);
+        let mut published = LastPublished::default();
+        assert_eq!(published.due(publish("1", "ok"), at(0)).len(), 1);
+        assert_eq!(published.due(publish("1", "ok"), at(20)).len(), 0, "nothing has changed");
+        assert_eq!(published.due(publish("2", "ok"), at(21)).len(), 1);
+        assert_eq!(published.due(publish("3", "ok"), at(22)).len(), 0, "too soon");
+        assert_eq!(published.due(publish("3", "bad"), at(23)).len(), 1);
+        assert_eq!(published.due(publish("4", "bad"), at(33)).len(), 1);
+        assert_eq!(published.due(publish("4", "bad"), at(93)).len(), 1, "it would expire");
+        assert_eq!([212, 213, 214].map(|second| published.take_abandoned(at(second)).len()), [0, 1, 0]);
     }
 }

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_speaks_before_the_broker_has_told_who_does() {
+    fn no_gateway_publishes_before_the_broker_delivers_the_current_claim() {
         let mut table = Table::new("gw-1", at(0));
         assert_eq!(table.claims(3, at(100)), None);
         assert_eq!(table.claims(3, at(1000)), Some(claim("gw-1", 3)));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_hears_more_of_the_cluster_takes_over() {
+    fn the_gateway_that_sees_more_members_takes_over() {
         let mut table = Table::new("gw-1", at(0));
         table.on_status("gw-2", true);
         table.on_claim(Some(claim("gw-2", 1)), at(0));

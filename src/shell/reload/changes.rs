@@ -8,7 +8,7 @@ use crate::config::RawNode;
 
 /// Their names: `section.key`, or that of a list such as `sources`.
 pub(super) fn between(old: &RawNode, new: &RawNode) -> Vec<String> {
-    let [old, new] = [old, new].map(|raw| Table::try_from(raw).expect("our own types are TOML"));
+    let [old, new] = [old, new].map(|raw| Table::try_from(raw).expect("the value serializes to TOML"));
     let mut names = Vec::new();
     for section in differing(&old, &new) {
         match (old.get(section), new.get(section)) {

@@ -206,7 +206,7 @@ impl Tasks {
     }
 
     fn running(&self) -> MutexGuard<'_, Running> {
-        self.running.lock().expect("no holder panics")
+        self.running.lock().expect("the lock is not poisoned")
     }
 }
 

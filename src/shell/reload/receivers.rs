@@ -18,11 +18,11 @@ impl Receivers {
     }
 
     pub fn current(&self) -> Notifier {
-        self.0.lock().expect("no holder panics").clone()
+        self.0.lock().expect("the lock is not poisoned").clone()
     }
 
     pub(super) fn replace(&self, notifier: Notifier) {
-        *self.0.lock().expect("no holder panics") = notifier;
+        *self.0.lock().expect("the lock is not poisoned") = notifier;
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs the examples of the manual's page on devices, with stand-ins in place of their addresses.
+//! Runs the examples of the manual's page on devices, with mocks in place of their addresses.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -18,12 +18,12 @@ use tokio_serial::{SerialPort as _, SerialStream};
 use crate::config::{NodeConfig, Overrides};
 use crate::formats::names::digest;
 use crate::gateway::Gateway;
-use crate::sensors::stand_ins::{ModbusAnswer, ModbusServer, MqttPeer, Running, TIMEOUT, connect, free_address, port};
+use crate::sensors::mocks::{ModbusAnswer, ModbusServer, MqttPeer, Running, TIMEOUT, connect, free_address, port};
 use sensorctl_runtime::task;
 
 const MANUAL: &str = include_str!("../../docs/devices.md");
 
-/// The example that has this text, with another in its place.
+/// The example that contains a text, with that text replaced.
 fn example(text: &str, instead: &str) -> String {
     let mut examples = MANUAL.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
     examples.find(|example| example.contains(text)).expect("the manual has it").replace(text, instead)
@@ -57,8 +57,8 @@ async fn a_rule_gives_its_unit_to_readings_of_the_api_and_of_sources() {
     let (mut device, _) = MqttPeer::connect(&addr, Connect::new("shelly")).await;
     device.publish("shelly/hall", r#"{"tC":21,"tF":69.8}"#, QoS::AtLeastOnce).await;
     device.next().await.expect("it is acknowledged");
-    let held = request(&api, "GET /v1/readings?pattern=** HTTP/1.1", "").await;
-    assert_eq!((held.matches("°C").count(), held.contains("69.8")), (2, true), "{held}");
+    let stored = request(&api, "GET /v1/readings?pattern=** HTTP/1.1", "").await;
+    assert_eq!((stored.matches("°C").count(), stored.contains("69.8")), (2, true), "{stored}");
 }
 
 #[tokio::test]
@@ -145,7 +145,7 @@ async fn sunspec_models_are_found() {
 }
 
 #[tokio::test]
-async fn json_is_polled_with_a_login_and_what_leaves_the_page_is_bad() {
+async fn json_is_polled_with_a_login_and_vanished_fields_become_bad() {
     let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
     let (change, page) = tokio::sync::watch::channel(r#"{"switch:0":{"apower":8.9,"temperature":{"tC":41.5}}}"#);
     let device = async move |headers: HeaderMap| match headers.get(AUTHORIZATION) {
@@ -177,9 +177,9 @@ async fn an_exporter_is_scraped() {
 async fn one_wire_probes_keep_their_channels_when_one_drops_out() {
     let dir = tempdir().unwrap();
     let probe = |serial: &str| dir.path().join("bus/w1/devices").join(serial);
-    for (place, (serial, value)) in [("28-0301a2791321", 23_125), ("28-0301a279e7d9", 4000)].into_iter().enumerate() {
+    for (index, (serial, value)) in [("28-0301a2791321", 23_125), ("28-0301a279e7d9", 4000)].into_iter().enumerate() {
         write(&probe(serial).join("w1_slave"), &format!("72 01 4b 46 7f ff 0e 10 57 : crc=57 YES\n72 01 t={value}\n"));
-        let chip = dir.path().join(format!("class/hwmon/hwmon{place}"));
+        let chip = dir.path().join(format!("class/hwmon/hwmon{index}"));
         write(&chip.join("name"), "w1_slave_temp");
         write(&chip.join("temp1_input"), &value.to_string());
         symlink(probe(serial), chip.join("device")).unwrap();

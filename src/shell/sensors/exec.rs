@@ -32,7 +32,7 @@ pub async fn run(config: ExecSource, feed: &Feed) {
         ticks.tick().await;
         let output = output(&config.command, config.timeout.0).await.map_err(|error| error.to_string());
         match output.and_then(|output| read(&output, &config, feed.now())) {
-            Ok((readings, refused)) => feed.send_beside(readings, refused).await,
+            Ok((readings, refused)) => feed.send_partial(readings, refused).await,
             Err(why) => feed.fail(&config.channel, why).await,
         }
     }
@@ -67,12 +67,12 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
         .spawn();
     let mut group = Group(child.map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?);
     let mut text = Vec::new();
-    let mut words = Vec::new();
+    let mut stderr_text = Vec::new();
     let child = &mut group.0;
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
     let run = async {
-        let mut reading = Box::pin(async { tokio::join!(keep(stdout, &mut text), keep(stderr, &mut words)) });
+        let mut reading = Box::pin(async { tokio::join!(keep(stdout, &mut text), keep(stderr, &mut stderr_text)) });
         tokio::select! {
             _ = &mut reading => child.wait().await,
             status = child.wait() => {
@@ -87,9 +87,14 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
         status.map_err(|_| CommandError::Timeout { program: program.to_owned(), limit_ms: limit.as_millis() })?;
     let status = status?;
     if !status.success() {
-        let words = String::from_utf8_lossy(&words);
-        let words = words.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", excerpt(line)));
-        return Err(CommandError::Failed { program: program.to_owned(), status, detail: words.unwrap_or_default() });
+        let stderr_text = String::from_utf8_lossy(&stderr_text);
+        let stderr_text =
+            stderr_text.lines().rfind(|line| !line.trim().is_empty()).map(|line| format!(": {}", excerpt(line)));
+        return Err(CommandError::Failed {
+            program: program.to_owned(),
+            status,
+            detail: stderr_text.unwrap_or_default(),
+        });
     }
     if text.len() > OUTPUT_BYTES_MAX {
         Err(CommandError::TooMuchOutput { program: program.to_owned() })
@@ -101,10 +106,10 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
 /// Reads a pipe to its end, and keeps a little more than the longest output.
 async fn keep(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
     let Some(mut pipe) = pipe else { return };
-    let mut piece = [0; 4096];
-    while let Ok(read @ 1..) = pipe.read(&mut piece).await {
+    let mut chunk = [0; 4096];
+    while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
         if retained.len() <= OUTPUT_BYTES_MAX {
-            retained.extend_from_slice(&piece[..read]);
+            retained.extend_from_slice(&chunk[..read]);
         }
     }
 }

@@ -87,11 +87,11 @@ impl Feed {
     }
 
     pub(super) fn tracker(&self) -> MutexGuard<'_, Tracker> {
-        self.tracker.lock().expect("no holder panics")
+        self.tracker.lock().expect("the lock is not poisoned")
     }
 
     pub(super) fn announced(&self) -> MutexGuard<'_, Announced> {
-        self.announced.lock().expect("no holder panics")
+        self.announced.lock().expect("the lock is not poisoned")
     }
 
     /// The wall clock, for readings that bring no time of their own.
@@ -101,30 +101,30 @@ impl Feed {
 
     /// Sends readings, and takes note that the source works. Waits while the node is behind.
     pub async fn send(&self, readings: Readings) {
-        self.send_beside(readings, Vec::new()).await;
+        self.send_partial(readings, Vec::new()).await;
     }
 
     /// Sends the readings of lines. Invalid lines are rejected individually.
     pub async fn send_lines(&self, lines: impl IntoIterator<Item = Line>) {
         let (readings, refused) = self.read_lines(lines);
-        self.send_beside(readings, refused).await;
+        self.send_partial(readings, refused).await;
     }
 
     /// Sends readings, and takes note of what was refused of the same input. The source works if nothing was.
-    pub async fn send_beside(&self, readings: Readings, refused: Vec<String>) {
-        self.send_asking(readings, refused, None).await;
+    pub async fn send_partial(&self, readings: Readings, refused: Vec<String>) {
+        self.send_with_query(readings, refused, None).await;
     }
 
     /// Does the same with readings of the past, and waits until the node has taken them.
     pub async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
-        self.send_asking(readings, refused, Some(SourceQuery::Past(answer))).await;
+        self.send_with_query(readings, refused, Some(SourceQuery::Past(answer))).await;
         // No query is sent if there are no readings.
         let _ = taken.await;
     }
 
     /// Asks whether all that was sent before is on disk.
-    pub async fn ask_disk(&self) -> oneshot::Receiver<bool> {
+    pub async fn request_sync(&self) -> oneshot::Receiver<bool> {
         let (answer, stored) = oneshot::channel();
         let question = Some(SourceQuery::Kept(answer));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;
@@ -139,8 +139,8 @@ impl Feed {
         taken.await.is_ok()
     }
 
-    async fn send_asking(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
-        let is_whole = refused.is_empty();
+    async fn send_with_query(&self, mut readings: Readings, refused: Vec<String>, question: Option<SourceQuery>) {
+        let is_complete = refused.is_empty();
         refused.into_iter().for_each(|why| self.complain(why));
         if readings.is_empty() {
             return;
@@ -149,8 +149,8 @@ impl Feed {
         self.record(&readings);
         let at = self.clock.now().mono;
         {
-            let mut state = self.state.lock().expect("no holder panics");
-            state.is_refusing &= !is_whole;
+            let mut state = self.state.lock().expect("the lock is not poisoned");
+            state.is_refusing &= !is_complete;
             if state.error.take().is_some() {
                 info!("works again");
             }
@@ -185,7 +185,7 @@ impl Feed {
         if ahead >= AHEAD_MAX_MS {
             tokio::time::sleep(Duration::from_millis(ahead.unsigned_abs())).await;
         }
-        self.send_beside(readings, message.refused).await;
+        self.send_partial(readings, message.refused).await;
     }
 
     /// Sends the readings of a source that gives all its channels each time. Those that are missing since the last time are
@@ -198,7 +198,7 @@ impl Feed {
             why,
             self.now(),
         ));
-        self.send_beside(readings, refused).await;
+        self.send_partial(readings, refused).await;
     }
 
     /// The readings of lines, and what is wrong with the others.
@@ -218,7 +218,7 @@ impl Feed {
     pub async fn fail(&self, channel: &str, why: impl Into<String>) {
         let why = why.into();
         {
-            let mut state = self.state.lock().expect("no holder panics");
+            let mut state = self.state.lock().expect("the lock is not poisoned");
             state.failures += 1;
             if state.error.as_ref() != Some(&why) {
                 warn!(err = %why, "fails");
@@ -234,7 +234,7 @@ impl Feed {
 
     /// Records that the source's upstream is unreachable. Earlier readings stay valid meanwhile.
     pub fn lose(&self, why: &str) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("the lock is not poisoned");
         state.failures += 1;
         if state.error.is_none() {
             warn!(err = %why, "cannot be reached, and is tried again and again");
@@ -244,7 +244,7 @@ impl Feed {
 
     /// Records that the upstream is reachable again.
     pub fn find(&self) {
-        if self.state.lock().expect("no holder panics").error.take().is_some() {
+        if self.state.lock().expect("the lock is not poisoned").error.take().is_some() {
             info!("works again");
         }
     }
@@ -272,7 +272,7 @@ impl Feed {
 
     /// Takes note of input that is no measurement. Status shows it, and the source counts as working.
     pub(super) fn skip(&self, what: &str, why: &str) {
-        let skipped = &mut self.state.lock().expect("no holder panics").skipped;
+        let skipped = &mut self.state.lock().expect("the lock is not poisoned").skipped;
         let what = clip(what);
         let has_room = skipped.len() < SKIPPED_MAX || skipped.contains_key(&what);
         let (reason, count) = skipped.entry(if has_room { what } else { OTHERS.to_owned() }).or_default();
@@ -282,7 +282,7 @@ impl Feed {
 
     /// Sets or clears a fault that blocks part of the input. Readings from the rest do not clear it.
     pub(super) fn set_fault(&self, fault: Option<String>) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("the lock is not poisoned");
         if state.fault != fault
             && let Some(why) = fault.as_ref()
         {
@@ -294,7 +294,7 @@ impl Feed {
 
     /// Takes note of something wrong in one item of the input; the source goes on, and status keeps showing it.
     pub fn complain(&self, why: String) {
-        let mut state = self.state.lock().expect("no holder panics");
+        let mut state = self.state.lock().expect("the lock is not poisoned");
         state.failures += 1;
         state.refusals += 1;
         state.is_refusing = true;
@@ -305,7 +305,7 @@ impl Feed {
     }
 
     pub fn status(&self) -> SourceStatus {
-        let state = self.state.lock().expect("no holder panics");
+        let state = self.state.lock().expect("the lock is not poisoned");
         let tracker = self.tracker();
         let quantities = tracker
             .fed()

@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 const JSON_BYTES_MAX: usize = 1 << 20;
 
 pub async fn run(config: HttpSource, feed: &Feed) {
-    let identity = Identity::of_url(&config.url).unless_named(&config.device);
+    let identity = Identity::of_url(&config.url).or_configured(&config.device);
     let mut page = Page::new(config.web(), "the device", "application/json", config.timeout.0);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -61,8 +61,8 @@ fn devices(root: &Path) -> Vec<PathBuf> {
         .into_iter()
         .flat_map(|(folder, prefix)| {
             let entries = fs::read_dir(root.join(folder)).into_iter().flatten().flatten();
-            let is_one = move |name: &str| name.strip_prefix(prefix).is_some_and(is_number);
-            entries.filter(move |entry| entry.file_name().to_str().is_some_and(is_one)).map(|entry| entry.path())
+            let is_match = move |name: &str| name.strip_prefix(prefix).is_some_and(is_number);
+            entries.filter(move |entry| entry.file_name().to_str().is_some_and(is_match)).map(|entry| entry.path())
         })
         .collect()
 }

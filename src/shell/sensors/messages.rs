@@ -94,7 +94,7 @@ impl Messages {
         if self.bases.len() < BASES_MAX {
             self.bases.extend(base.map(str::to_owned));
         }
-        if self.reads_units() && self.hear_announcement(message, feed).await {
+        if self.reads_units() && self.record_announcement(message, feed).await {
             return;
         }
         if topic.starts_with("sensorctl/") {
@@ -106,7 +106,7 @@ impl Messages {
             topics::parse(topic, &message.payload)
         };
         let json = parsed.as_ref().unwrap_or(&Value::Null);
-        let is_availability = feed.announced().hear_availability(topic, json);
+        let is_availability = feed.announced().record_availability(topic, json);
         let is_state = feed.announced().is_state_topic(topic);
         if is_availability {
             feed.offline(|channel, _| feed.announced().is_offline(channel), "it is offline").await;
@@ -153,10 +153,10 @@ impl Messages {
             return feed.skip(topic, why);
         }
         if delivery.is_late && !decoded.has_time {
-            doubt(&mut decoded, "it has waited at the broker, and has the time of its arrival");
+            mark_uncertain(&mut decoded, "it has waited at the broker, and has the time of its arrival");
         }
         if self.has_returning_ids(&origin) {
-            doubt(
+            mark_uncertain(
                 &mut decoded,
                 "shared topic: several devices seem to differ in `id`; name that in `devices_by` of a profile",
             );
@@ -184,7 +184,7 @@ impl Messages {
     }
 
     /// Records a message if it is an announcement, and returns whether it was.
-    async fn hear_announcement(&self, message: &IncomingMessage, feed: &Feed) -> bool {
+    async fn record_announcement(&self, message: &IncomingMessage, feed: &Feed) -> bool {
         let abandoned = {
             let mut announced = feed.announced();
             announced.profiles.clone_from(&self.profiles);
@@ -239,10 +239,10 @@ impl Messages {
         }
         if !is_online {
             // A name of zigbee2mqtt may begin with that of another device.
-            let is_its =
+            let is_own =
                 |known: &Known| known.device == name || known.bridge.is_none() && is_within(&known.device, &name);
             let gets_value = |known: &Known| known.device == message.topic && !message.is_retained;
-            feed.offline(|_, known| is_its(known) && !known.sleeps && !gets_value(known), "it is offline").await;
+            feed.offline(|_, known| is_own(known) && !known.sleeps && !gets_value(known), "it is offline").await;
         }
     }
 
@@ -276,7 +276,7 @@ impl Messages {
             _ if decoded.has_time || !is_first_since_start => {}
             Some(true) => {}
             Some(false) => return Err("the bridge has started, and repeats it from its cache"),
-            None => doubt(decoded, "its bridge has just started, and may have it from its cache"),
+            None => mark_uncertain(decoded, "its bridge has just started, and may have it from its cache"),
         }
         Ok(())
     }
@@ -287,7 +287,7 @@ impl Messages {
     }
 }
 
-fn doubt(decoded: &mut Decoded, why: &str) {
+fn mark_uncertain(decoded: &mut Decoded, why: &str) {
     for value in decoded.values.iter_mut().filter(|value| value.reading.quality.is_good()) {
         value.reading.quality = Quality::Uncertain;
         value.reading.note = Some(why.to_owned());

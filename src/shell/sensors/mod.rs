@@ -149,6 +149,6 @@ impl Drop for Sources {
 #[cfg(test)]
 mod example_tests;
 #[cfg(test)]
-mod stand_ins;
+mod mocks;
 #[cfg(test)]
 mod tests;

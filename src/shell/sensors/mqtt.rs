@@ -26,7 +26,7 @@ const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that has lasted so long has worked.
 const STABLE: Duration = Duration::from_secs(10);
 /// After a longer disconnection, queued messages are not treated as current.
-const AWAY_MAX_MS: i64 = 60_000;
+const DISCONNECTED_MAX_MS: i64 = 60_000;
 /// After a longer time without a connection, the last values of rare reporters can no longer be relied on.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(300);
 /// The queue counts as drained after this long without a message, or at the latest after the second duration.
@@ -47,16 +47,16 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
     let file = StateFile::of(positions, &config.name, "session");
     let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
     // A session whose name is forgotten would stay at the broker for ever.
-    let is_kept = file.write(&session).await;
+    let is_persistent = file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
-    let identity = Identity::of_server(&broker.host, broker.port).unless_named(&config.broker_name);
+    let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);
     let messages = Messages::new(&config.topics, config.pick.clone(), config.profiles.loaded.clone(), identity);
     let mut source = Source { topics: &config.topics, feed, messages, asks_for_units: config.pick.is_empty() };
     let mut connected_until = positions.last_read(&[]);
     let mut lost_at = Instant::now();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
-        let why = match Subscriber::open(&broker, &id, is_kept).await.map_err(|error| error.to_string()) {
+        let why = match Subscriber::open(&broker, &id, is_persistent).await.map_err(|error| error.to_string()) {
             Ok(mut link) => {
                 feed.find();
                 if session.topics != config.topics {
@@ -69,7 +69,7 @@ pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Pos
                     file.write(&session).await;
                 }
                 let opened = Instant::now();
-                let is_late = link.is_resumed && feed.now().millis_after(connected_until) > AWAY_MAX_MS;
+                let is_late = link.is_resumed && feed.now().millis_after(connected_until) > DISCONNECTED_MAX_MS;
                 source.listen(&mut link, is_late).await;
                 connected_until = feed.now();
                 lost_at = Instant::now();
@@ -163,7 +163,7 @@ impl Source<'_> {
             }
         }
         // Some brokers hang up where others refuse. So every other connection goes without, until one lasts.
-        unanswered.iter().for_each(|filter| self.feed.skip(filter, "the broker has hung up at the subscription"));
+        unanswered.iter().for_each(|filter| self.feed.skip(filter, "the broker closed the connection on subscribing"));
         self.asks_for_units = unanswered.is_empty() && self.messages.reads_units();
     }
 }

@@ -230,7 +230,7 @@ impl Client {
             Packet::Unsubscribe(subscribe) => Packet::UnsubAck(UnsubAck::new(subscribe.pkid)),
             Packet::PingReq => Packet::PingResp,
             Packet::Disconnect => return Err(End::Left),
-            _ => return Err(End::Refused("it sends a packet that is out of place".to_owned())),
+            _ => return Err(End::Refused("it sends an unexpected packet".to_owned())),
         };
         self.send(answer).await
     }

@@ -32,7 +32,7 @@ impl Claims {
 
     /// Takes a channel, unless another source feeds it from another sensor.
     pub fn claim(&self, channel: &Channel, sensor: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
-        let mut owners = self.owners.0.lock().expect("no holder panics");
+        let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
         match owners.get(channel) {
             Some(owner) if self.is_other(owner) => owner.sensor.as_ref() == sensor,
             _ => {
@@ -47,12 +47,12 @@ impl Claims {
 
     /// The sensor that had a channel in a source that has stopped, and may be this one under its former name.
     pub fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
-        let owners = self.owners.0.lock().expect("no holder panics");
+        let owners = self.owners.0.lock().expect("the lock is not poisoned");
         owners.get(channel).filter(|owner| owner.source.strong_count() == 0)?.key.clone()
     }
 
     pub fn release(&self, channel: &Channel) {
-        let mut owners = self.owners.0.lock().expect("no holder panics");
+        let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
         if !owners.get(channel).is_some_and(|owner| self.is_other(owner)) {
             owners.remove(channel);
         }

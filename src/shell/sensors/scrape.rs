@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const FORMAT: &str = "text/plain;version=0.0.4";
 
 pub async fn run(config: ScrapeSource, feed: &Feed) {
-    let mut taken = Selection::new(&config);
+    let mut selection = Selection::new(&config);
     let mut page = Page::new(config.web(), "the exporter", FORMAT, TIMEOUT);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -33,7 +33,7 @@ pub async fn run(config: ScrapeSource, feed: &Feed) {
         match page.fetch().await.map_err(|error| error.to_string()) {
             Ok(page) => {
                 let (readings, refused) =
-                    taken.read(&value::text_of(&page), feed.now(), |what, why| feed.skip(what, why));
+                    selection.read(&value::text_of(&page), feed.now(), |what, why| feed.skip(what, why));
                 feed.find();
                 feed.send_all(readings, refused).await;
             }
@@ -169,35 +169,35 @@ mod tests {
         node_hwmon_temp_celsius{sensor=\"temp2\",chip=\"\"} NaN\n\
         node_load1 0.5\n";
 
-    fn taken(metrics: &[&str]) -> Selection {
+    fn selection(metrics: &[&str]) -> Selection {
         let metrics = metrics.iter().map(|text| (*text).to_owned()).collect();
         Selection::new(&ScrapeSource { metrics, prefix: "hall".into(), ..ScrapeSource::default() })
     }
 
     #[test]
     fn labels_are_part_of_the_channel() {
-        let (readings, refused) = taken(&["node_hwmon_*"]).read(TEXT, Wall::from_millis(1), |_, _| ());
+        let (readings, refused) = selection(&["node_hwmon_*"]).read(TEXT, Wall::from_millis(1), |_, _| ());
         assert_eq!(refused, Vec::<String>::new());
-        let shown = |(channel, reading): &(Channel, Reading)| {
+        let rendered = |(channel, reading): &(Channel, Reading)| {
             format!("{channel} {:?} {}", reading.value, reading.note.clone().or(reading.unit.clone()).unwrap())
         };
-        let shown: Vec<String> = readings.iter().map(shown).collect();
+        let rendered: Vec<String> = readings.iter().map(rendered).collect();
         let [hot, none] = ["hall/node_hwmon_temp_celsius/cpu_0/temp1", "hall/node_hwmon_temp_celsius/temp2"];
-        assert_eq!(shown, [format!("{none} None the exporter says NaN"), format!("{hot} Some(45.0) °C")]);
+        assert_eq!(rendered, [format!("{none} None the exporter says NaN"), format!("{hot} Some(45.0) °C")]);
     }
 
     #[test]
-    fn what_is_no_exporter_says_so_once() {
-        let refused = |metric, text| taken(&[metric]).read(text, Wall::from_millis(1), |_, _| ()).1;
+    fn a_page_in_another_format_is_reported_once() {
+        let refused = |metric, text| selection(&[metric]).read(text, Wall::from_millis(1), |_, _| ()).1;
         assert_eq!(refused("other", TEXT), ["the exporter has none of these metrics"]);
         let page = refused("*", "<html>\n<body>\n");
         assert!(page.len() == 1 && page[0].contains("cannot be read"), "{page:?}");
-        let many: String = (0..=CHANNELS_MAX).map(|place| format!("x{{a=\"{place}\"}} 1\n")).collect();
+        let many: String = (0..=CHANNELS_MAX).map(|index| format!("x{{a=\"{index}\"}} 1\n")).collect();
         assert!(refused("x", &many)[0].contains("takes no more"));
     }
 
     #[test]
-    fn series_keep_their_channels_whatever_their_order_and_a_bad_line_costs_only_itself() {
+    fn series_keep_their_channels_in_any_order_and_bad_lines_are_skipped() {
         let mut lines = [
             r#"x{unit="systemd-networkd-wait-online.service"} 1"#,
             r#"x{unit="pump"} 2"#,
@@ -207,7 +207,7 @@ mod tests {
             r#"x{a="p_q"} 5"#,
         ];
         let read = |lines: &[&str]| {
-            taken(&["x"]).read(&lines.join("\n"), Wall::from_millis(1), |what, _| assert_eq!(what, "started"))
+            selection(&["x"]).read(&lines.join("\n"), Wall::from_millis(1), |what, _| assert_eq!(what, "started"))
         };
         let (readings, refused) = read(&lines);
         assert_eq!((readings.iter().map(|(channel, _)| channel).collect::<BTreeSet<_>>().len(), refused.len()), (5, 0));
@@ -234,9 +234,9 @@ mod tests {
         );
         let secret = ScrapeSource { url: "http://me:secret@127.0.0.1/".into(), ..good.clone() };
         assert!(!secret.findings()[1].as_ref().unwrap().1.contains("secret"));
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         let mut plain = ScrapeSource { ca_file: "ca.pem".into(), ..good };
-        plain.meet(None, Path::new(""), &mut |key, why| told.push(format!("{key} {why}")));
-        assert_eq!(told, ["ca_file belongs to a url that begins with https://"]);
+        plain.meet(None, Path::new(""), &mut |key, why| reported.push(format!("{key} {why}")));
+        assert_eq!(reported, ["ca_file belongs to a url that begins with https://"]);
     }
 }

@@ -33,7 +33,7 @@ impl StateFile {
 
     /// Writes the state, and returns whether it is on disk.
     pub async fn write(&self, state: &(impl Serialize + Sync)) -> bool {
-        let bytes = serde_json::to_vec(state).expect("our own types are JSON");
+        let bytes = serde_json::to_vec(state).expect("the value serializes to JSON");
         let file = self.clone();
         task::spawn_blocking(move || file.replace(&bytes)).await.unwrap_or(false)
     }
@@ -94,7 +94,7 @@ impl Drop for Writer {
 }
 
 fn write_changes(files: &Mutex<Files>, feed: &Feed) {
-    let files = files.lock().expect("no holder panics");
+    let files = files.lock().expect("the lock is not poisoned");
     let channels = feed.tracker().take_changed();
     let announced = feed.announced().take_changed();
     for (file, changed) in [(&files.channels, channels), (&files.announced, announced)] {

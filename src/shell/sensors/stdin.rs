@@ -7,7 +7,7 @@ use crate::formats::lines::Lines;
 use crate::sensors::feed::Feed;
 
 /// Bytes that are read at a time.
-const PIECE_BYTES: usize = 16 * 1024;
+const CHUNK_BYTES: usize = 16 * 1024;
 
 pub async fn run(_: StdinSource, feed: &Feed) {
     read_lines(tokio::io::stdin(), feed).await;
@@ -17,11 +17,11 @@ pub async fn run(_: StdinSource, feed: &Feed) {
 /// Sends every line's reading until the input ends.
 pub async fn read_lines(mut input: impl AsyncRead + Unpin, feed: &Feed) {
     let mut lines = Lines::default();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        match input.read(&mut piece).await {
+        match input.read(&mut chunk).await {
             Ok(0) => return feed.send_lines(lines.end()).await,
-            Ok(read) => lines.add(&piece[..read]),
+            Ok(read) => lines.add(&chunk[..read]),
             Err(error) => return feed.fail("stdin", error.to_string()).await,
         }
         feed.send_lines(&mut lines).await;

@@ -30,8 +30,8 @@ impl<T: Send + 'static> Reader<T> {
         let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
         let deadline = Instant::now() + within;
         let read = self.read;
-        let ask = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
-        let polled: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(ask).collect();
+        let spawn_read = |device: PathBuf| (device.clone(), task::spawn_blocking(move || read(&device)));
+        let polled: Vec<_> = devices.into_iter().filter(|device| !known.contains(device)).map(spawn_read).collect();
         let mut all = Vec::new();
         for (device, mut answer) in std::mem::take(&mut self.late).into_iter().chain(polled) {
             if known.contains(&device) && !answer.is_finished() {

@@ -24,7 +24,7 @@ fn gateway() -> NodeId {
     NodeId::new("gw-1").unwrap()
 }
 
-/// Readings of a source until `enough` says so.
+/// Collects readings of a source until `enough` returns true.
 async fn collect(
     config: SourceConfig,
     enough: impl Fn(&[(Channel, Reading)]) -> bool,
@@ -158,7 +158,7 @@ async fn a_driver_that_does_not_answer_silences_no_other_and_its_sensor_is_bad()
     assert!(note.contains("hwmon0 does not answer") && other == Some(91.0), "{note} {other:?}");
     assert!(!sources.status()[0].ok);
     drop(sources);
-    // Lets the thread go that still waits.
+    // Unblocks the waiting thread.
     fs::write(chip.join("temp1_input"), "30000").unwrap();
 }
 
@@ -220,7 +220,7 @@ async fn a_command_that_hangs_or_fails_is_a_bad_reading() {
 }
 
 #[tokio::test]
-async fn json_of_a_command_names_its_own_channels_and_one_reading_costs_itself_alone() {
+async fn json_of_a_command_names_its_channels_and_invalid_readings_are_skipped() {
     let (a, b, c) =
         (r#"{"channel":"a","value":1}"#, r#"{"channel":"b b"}"#, r#"{"channel":"c","value":2,"sigma":0.5}"#);
     for output in [format!("{a}\n{b}\n{c}"), format!("[{a},{b},{c}]"), format!("{a}{b}\n{}", c.replace(',', ",\n  "))] {
@@ -233,7 +233,7 @@ async fn json_of_a_command_names_its_own_channels_and_one_reading_costs_itself_a
 }
 
 #[tokio::test]
-async fn a_command_ends_with_all_that_it_started_and_waits_for_none_of_it() {
+async fn child_processes_of_a_command_are_killed_without_waiting() {
     let background = ExecSource { timeout: Span::secs(20), ..exec(&["sh", "-c", "sleep 1000 & echo $!"]) };
     let (readings, _) = collect(SourceConfig::Exec(background), |all| !all.is_empty()).await;
     let left = readings[0].1.value.expect("it does not wait for the process in the background") as i32;
@@ -259,7 +259,7 @@ fn is_zombie(pid: i32) -> bool {
 }
 
 #[tokio::test]
-async fn lines_that_are_none_are_refused_by_themselves() {
+async fn invalid_lines_are_refused_individually() {
     let (out, mut sensed) = mpsc::channel(16);
     let feed = Feed::new("stdin", "stdin", Clock::default(), out);
     let input = b"{\"channel\":\"a\",\"value\":1}\nnonsense\n\n{\"channel\":\"b\",\"value\":2}\n";
@@ -326,7 +326,7 @@ async fn a_file_that_holds_the_latest_reading_is_read_each_time_it_is_written() 
 }
 
 #[tokio::test]
-async fn a_named_pipe_is_read_by_whoever_writes_into_it() {
+async fn a_named_pipe_is_read_across_writers() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pipe");
     assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
@@ -449,9 +449,9 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     // A row's line number counts blank lines and lines inside quotes, with any line ending.
     for end in ["\n", "\r\n"] {
         let lines = ["timestamp,node,sensor,value,note", "", "1,a,temp,1,\"x", "y\"", "1,,temp,1", "", "1,,temp,1"];
-        let places = ["line 5: its node is empty", "line 7: its node is empty"];
-        assert_eq!(read(lines.join(end).as_bytes()).1, places);
-        assert_eq!(read((lines.join(end) + end).as_bytes()).1, places);
+        let expected_errors = ["line 5: its node is empty", "line 7: its node is empty"];
+        assert_eq!(read(lines.join(end).as_bytes()).1, expected_errors);
+        assert_eq!(read((lines.join(end) + end).as_bytes()).1, expected_errors);
     }
     let names = "timestamp,node,sensor,value\n1709510400,Büro,温度,1\n1709510400,Büro,湿度,2\n".as_bytes();
     assert_eq!(read(names).0, [row("Büro/温度", 1.0), row("Büro/湿度", 2.0)]);

@@ -154,7 +154,8 @@ impl Tracker {
 
     /// What is to be stored, if it has changed since the last call.
     pub fn take_changed(&mut self) -> Option<Vec<u8>> {
-        std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(&self.known).expect("our own types are JSON"))
+        std::mem::take(&mut self.is_changed)
+            .then(|| serde_json::to_vec(&self.known).expect("the value serializes to JSON"))
     }
 
     /// The channels that have had a reading since the source started.
@@ -194,7 +195,7 @@ impl Tracker {
             values.into_iter().filter_map(|value| self.admit(value, message, unlisted, now)).collect();
         if readings.len() < count {
             let why = format!("feeds {CHANNELS_MAX} channels, and has no room for those of {}", message.device);
-            message.refused.push(format!("{why}; name less, or use several sources"));
+            message.refused.push(format!("{why}; select fewer, or use several sources"));
         }
         let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         for (channel, known) in &mut self.known {
@@ -272,17 +273,17 @@ impl Tracker {
         if self.known.get(&channel).is_some_and(|known| known.profile.is_some()) {
             return channel;
         }
-        let apart = beside(&channel, &format!("{}:{}", self.claims.source, value.key));
-        if !self.known.contains_key(&apart)
+        let disambiguated = beside(&channel, &format!("{}:{}", self.claims.source, value.key));
+        if !self.known.contains_key(&disambiguated)
             && self.claims.claim(&channel, value.reading.device.as_ref(), Some(&value.key))
         {
             return channel;
         }
         self.known.remove(&channel);
-        if self.known.get(&apart).is_some_and(|known| has_moved(known, value)) {
-            beside(&apart, &format!("{:?}", value.shape))
+        if self.known.get(&disambiguated).is_some_and(|known| has_moved(known, value)) {
+            beside(&disambiguated, &format!("{:?}", value.shape))
         } else {
-            apart
+            disambiguated
         }
     }
 

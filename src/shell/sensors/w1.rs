@@ -30,7 +30,7 @@ pub async fn run(config: W1Source, feed: &Feed) {
         let devices =
             sysfs::entries(&config.folder()).into_iter().filter(|path| !file_name(path).starts_with("w1_bus"));
         let (thermometers, others): (Vec<_>, Vec<_>) = devices.partition(|path| is_thermometer(&file_name(path)));
-        others.iter().for_each(|path| feed.skip(&file_name(path), "it is no thermometer"));
+        others.iter().for_each(|path| feed.skip(&file_name(path), "it is not a thermometer"));
         let within = TIMEOUT_EACH * thermometers.len() as u32;
         let (values, silent) = reader.read(thermometers, within).await;
         let reading = |(serial, value): (String, Result<f64, ProbeError>)| {

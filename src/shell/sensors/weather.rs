@@ -63,7 +63,7 @@ async fn serve(stations: Arc<Stations>, connection: Connection) {
     // Stations close their side as soon as they have sent.
     http.keep_alive(false).half_close(true).max_buf_size(UPLOAD_BYTES_MAX);
     match timeout(TIMEOUT, http.serve_connection(TokioIo::new(stream), service)).await {
-        Ok(Err(error)) if error.is_parse() => stations.feed.skip(&client, &format!("its request is no HTTP: {error}")),
+        Ok(Err(error)) if error.is_parse() => stations.feed.skip(&client, &format!("its request is not HTTP: {error}")),
         Ok(_) => {}
         Err(_) => stations.feed.skip(&client, &format!("its upload has not ended in {} s", TIMEOUT.as_secs())),
     }

@@ -60,11 +60,11 @@ impl Health {
 
     /// Publishes this gateway's problems until its node stops.
     pub async fn publish(self) {
-        let mut turns = tokio::time::interval(REPORT_EVERY);
-        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(REPORT_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut was_degraded = false;
         loop {
-            turns.tick().await;
+            ticks.tick().await;
             let Ok((condition, now)) = self.node.inspect(|node, now| (node.condition(now), now)).await else { return };
             self.node.ailing(self.reasons(&condition, now)).await;
             let is_degraded = self.is_degraded(&condition, now);
@@ -155,7 +155,7 @@ impl Health {
                 .push(format!("readings of its sources come {delay} late: they are more than this gateway can take"));
         }
         if let Some((_, count, origin)) = condition.refused_entries.iter().find(|(why, ..)| *why == "future") {
-            let mut known = self.future_refusals.lock().expect("no holder panics");
+            let mut known = self.future_refusals.lock().expect("the lock is not poisoned");
             if known.0 != *count {
                 *known = (*count, now.mono);
             }

@@ -14,12 +14,12 @@ pub(crate) fn view(node: &Node, now: Now) -> View {
     let removed = node.roster().removed_names();
     view.members.retain(|member| member.node == params.node || !removed.contains(&member.node));
 
-    let mut unheard = node.roster().members();
-    unheard.remove(&params.node);
+    let mut unseen = node.roster().members();
+    unseen.remove(&params.node);
     for member in &view.members {
-        unheard.remove(&member.node);
+        unseen.remove(&member.node);
     }
-    let silent: Vec<_> = unheard.into_keys().filter_map(|name| silent_member(node, &view, name)).collect();
+    let silent: Vec<_> = unseen.into_keys().filter_map(|name| silent_member(node, &view, name)).collect();
     view.members.extend(silent);
     view.members.sort_by(|a, b| a.node.cmp(&b.node));
 
@@ -43,14 +43,14 @@ fn silent_member(node: &Node, view: &View, name: &NodeId) -> Option<MemberView> 
     let voter = view.regions.iter().flat_map(|region| &region.voters).find(|voter| voter.node == *name);
     // Observers of a region that keeps its entries to itself are known only there.
     let bound = node.roster().last_region_of(name);
-    let hides_it = |other: &MemberView| {
+    let supersedes = |other: &MemberView| {
         other.regional
             && other.region != *home
             && other.liveness == Liveness::Alive
             && bound.is_none_or(|it| *it == other.region)
     };
     let is_forgotten = node.replica().of_channel(system::forget_channel(name).as_str()).next().is_some();
-    if voter.is_none() && (is_forgotten || view.members.iter().any(hides_it)) {
+    if voter.is_none() && (is_forgotten || view.members.iter().any(supersedes)) {
         return None;
     }
     Some(MemberView {

@@ -57,8 +57,8 @@ impl Problems {
     /// The same for the problems whose names begin with `prefix`.
     pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
         let problems = self.lock();
-        let lasting = problems.iter().filter(|(name, (period, _))| name.starts_with(prefix) && period.contains(&now));
-        lasting.map(|(_, (_, sentence))| sentence.clone()).collect()
+        let active = problems.iter().filter(|(name, (period, _))| name.starts_with(prefix) && period.contains(&now));
+        active.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
     /// Whether a problem is shown whose name `counts`.
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_lasting_trouble_is_told() {
+    fn only_persistent_problems_are_reported() {
         let at = |s| Mono::ZERO + Duration::from_secs(s);
         let problems = Problems::default();
         problems.begin("the MQTT broker", "refused", at(0));

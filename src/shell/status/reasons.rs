@@ -350,14 +350,14 @@ mod tests {
     #[test]
     fn an_open_cluster_is_noted_only_where_others_reach_it() {
         let note = |links, api, peers: &str, at: Option<&str>| {
-            let said = openness(Closed { links, api }, &peers.into(), at.map(Addr::from).as_ref());
-            said.map(|said| said.rsplit(' ').next().unwrap())
+            let warning = openness(Closed { links, api }, &peers.into(), at.map(Addr::from).as_ref());
+            warning.map(|warning| warning.rsplit(' ').next().unwrap())
         };
-        let (here, there) = ("127.0.0.1:7401", "10.0.0.7:7401");
-        assert_eq!(note(false, false, here, Some(here)), None);
-        assert_eq!(note(false, false, there, Some(here)), Some("links"));
-        assert_eq!(note(true, false, there, Some(there)), Some("api"));
-        assert_eq!(note(true, false, there, Some(here)), None);
-        assert_eq!(note(true, true, there, Some(there)), None);
+        let (local, remote) = ("127.0.0.1:7401", "10.0.0.7:7401");
+        assert_eq!(note(false, false, local, Some(local)), None);
+        assert_eq!(note(false, false, remote, Some(local)), Some("links"));
+        assert_eq!(note(true, false, remote, Some(remote)), Some("api"));
+        assert_eq!(note(true, false, remote, Some(local)), None);
+        assert_eq!(note(true, true, remote, Some(remote)), None);
     }
 }

@@ -22,15 +22,15 @@ pub async fn all(fuser: &Fuser) -> Result<Vec<EstimateView>, AskError> {
 
 /// All subjects except single sensors that would not be shown anyway, which are the majority in large clusters.
 pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
-    let mut ruled = BTreeSet::new();
+    let mut covered_by_rule = BTreeSet::new();
     for (key, region) in groups.subjects_without(|_, _, _| true) {
         if key.rule.is_some_and(|name| !groups.rules().is_derived(&name)) {
-            ruled.extend(region);
+            covered_by_rule.extend(region);
         }
     }
     groups.subjects_without(|key, region, sensor| {
         let is_plain = matches!(key.kind, Some(Kind::Amount | Kind::Direction));
-        ruled.contains(region) || (is_plain && sensor.sigma.is_none())
+        covered_by_rule.contains(region) || (is_plain && sensor.sigma.is_none())
     })
 }
 
@@ -42,17 +42,20 @@ pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
     let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
     let covered: BTreeSet<&Sensor> = by_rule.iter().flat_map(|fused| &fused.contributions).map(|c| &c.sensor).collect();
-    let ruled: BTreeSet<Option<&RegionId>> = by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
-    let is_told = |fused: &EstimateView| {
+    let covered_by_rule: BTreeSet<Option<&RegionId>> =
+        by_rule.iter().map(|s| s.estimate.subject.region.as_ref()).collect();
+    let is_covered = |fused: &EstimateView| {
         let parts = &fused.contributions;
         !parts.is_empty() && parts.iter().all(|part| covered.contains(&part.sensor))
     };
-    let is_worth = |fused: &EstimateView| match size(fused) {
-        0 | 1 if !single => !ruled.contains(&fused.estimate.subject.region.as_ref()) && says_something(fused),
-        _ => !is_told(fused),
+    let is_informative = |fused: &EstimateView| match size(fused) {
+        0 | 1 if !single => {
+            !covered_by_rule.contains(&fused.estimate.subject.region.as_ref()) && adds_information(fused)
+        }
+        _ => !is_covered(fused),
     };
-    let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_worth).collect();
-    by_place(by_rule).into_iter().chain(derived).chain(automatic).collect()
+    let automatic: Vec<EstimateView> = automatic.into_iter().filter(is_informative).collect();
+    by_location(by_rule).into_iter().chain(derived).chain(automatic).collect()
 }
 
 fn is_automatic(fused: &EstimateView) -> bool {
@@ -66,14 +69,14 @@ fn size(fused: &EstimateView) -> u64 {
 }
 
 /// Whether a single sensor's estimate adds information to its reading.
-fn says_something(fused: &EstimateView) -> bool {
-    let is_sure = fused.contributions.iter().any(|part| part.sigma.is_some());
-    is_sure || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
+fn adds_information(fused: &EstimateView) -> bool {
+    let has_sigma = fused.contributions.iter().any(|part| part.sigma.is_some());
+    has_sigma || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
 }
 
 /// A rule may join several regions. Then each region is a room of its own where it has several such sensors, and else all of
 /// them are one.
-fn by_place(fused: Vec<EstimateView>) -> Vec<EstimateView> {
+fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     type Name = (String, String, Option<String>);
     let name = |fused: &EstimateView| -> Name {
         let subject = &fused.estimate.subject;

@@ -60,11 +60,11 @@ impl Reports {
 
     /// The number of firing alarms per rule, and whether all regions have reported.
     pub fn ringing(&self) -> (BTreeMap<&str, u64>, bool) {
-        let mut ringing = BTreeMap::new();
+        let mut firing = BTreeMap::new();
         for (rule, count) in self.leaders.iter().filter_map(|(_, report)| report.as_ref()).flat_map(|it| &it.ringing) {
-            *ringing.entry(rule.as_str()).or_default() += count;
+            *firing.entry(rule.as_str()).or_default() += count;
         }
-        (ringing, self.leaders.iter().all(|(_, report)| report.is_some()))
+        (firing, self.leaders.iter().all(|(_, report)| report.is_some()))
     }
 
     pub fn findings(&self) -> Findings {

@@ -49,18 +49,18 @@ pub fn read(path: &Path) -> Result<CertifiedKey, String> {
 pub(crate) struct CertificateFile {
     path: PathBuf,
     /// The last certificate read, and the file's modification time then.
-    held: Mutex<(Option<SystemTime>, Option<Arc<CertifiedKey>>)>,
+    cached: Mutex<(Option<SystemTime>, Option<Arc<CertifiedKey>>)>,
 }
 
 impl CertificateFile {
     pub fn new(path: PathBuf) -> Self {
-        Self { path, held: Mutex::default() }
+        Self { path, cached: Mutex::default() }
     }
 
     /// The current certificate, or the previous one while the file is invalid.
     pub fn get(&self) -> Option<Arc<CertifiedKey>> {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
-        let mut current = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0 != written || current.1.is_none() {
             match read(&self.path) {
                 Ok(read) => current.1 = Some(Arc::new(read)),
@@ -80,10 +80,10 @@ impl CertificateFile {
 pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[IpAddr]) -> Arc<CertifiedKey> {
     let pair = KeyPair::from_pkcs8_der_and_sign_algo(identity.pkcs8(), &PKCS_ECDSA_P256_SHA256);
     let pair = pair.expect("an identity holds a P-256 key");
-    let mut root = named(&format!("sensorctl {}", identity.key().short()));
+    let mut root = params_for(&format!("sensorctl {}", identity.key().short()));
     root.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     root.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    let mut leaf = named(node);
+    let mut leaf = params_for(node);
     leaf.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     leaf.use_authority_key_identifier_extension = true;
@@ -104,7 +104,7 @@ pub(crate) fn own(identity: &Identity, node: &str, names: &[String], addrs: &[Ip
 
 /// Uses a validity period that covers any gateway's or client's clock, and a unique serial number, since browsers
 /// reject duplicates.
-fn named(name: &str) -> CertificateParams {
+fn params_for(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = date_time_ymd(1970, 1, 1);

@@ -185,7 +185,7 @@ impl Backlog {
 impl State {
     fn write(&self, queues: &Queues) -> Result<(), WriteError> {
         let Some(path) = &self.path else { return Ok(()) };
-        let bytes = serde_json::to_vec(queues).expect("our own types are JSON");
+        let bytes = serde_json::to_vec(queues).expect("the value serializes to JSON");
         // The links in a mail acknowledge alarms without a login.
         let options = file::Options { mode: 0o600, ..file::Options::default() };
         file::replace_with(path, &bytes, &options).map_err(|source| WriteError { path: path.clone(), source })

@@ -81,7 +81,7 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
 /// Why a mail or its transport cannot be built from the settings.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SetupError {
-    #[error("{text:?} is no e-mail address: {error}")]
+    #[error("{text:?} is not an e-mail address: {error}")]
     InvalidMailbox { text: String, error: lettre::address::AddressError },
     #[error("the server is no address")]
     InvalidServer,

@@ -98,8 +98,8 @@ pub fn names(tables: &[Table]) -> Vec<String> {
 /// The tables of a file together with the `retained` ones. A saved rule that was copied into the file becomes the file's.
 pub fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<Table> {
     let of_file = file.tables.iter().map(|table| {
-        let shown = base.iter().find(|old| replaces(old, table) && saved_at(old) <= file.complete_at);
-        let saved = shown.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
+        let exported = base.iter().find(|old| replaces(old, table) && saved_at(old) <= file.complete_at);
+        let saved = exported.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
         Table { saved, ..table.clone() }
     });
     // The first rule that names a sensor counts.
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_removes_only_what_a_file_has_had() {
+    fn applying_a_file_removes_only_rules_that_came_from_a_file() {
         let base = save(&apply(&[], LAB), HALL);
         assert_eq!(apply(&base, LAB), base);
         assert_eq!(names(&apply(&base, "")), ["hall"]);
@@ -142,9 +142,9 @@ mod tests {
     #[test]
     fn the_output_of_show_removes_what_was_taken_out_and_keeps_what_was_saved_later() {
         let base = save(&apply(&[], LAB), HALL);
-        let shown = render_file(&base, newest(&base));
-        assert_eq!(apply(&base, &shown), base);
-        assert_eq!(names(&apply(&save(&base, SIGMA), &shown.replace(HALL, ""))), ["lab", "a"]);
+        let exported = render_file(&base, newest(&base));
+        assert_eq!(apply(&base, &exported), base);
+        assert_eq!(names(&apply(&save(&base, SIGMA), &exported.replace(HALL, ""))), ["lab", "a"]);
     }
 
     #[test]

@@ -70,7 +70,7 @@ impl Source for HttpSource {
         ]
     }
 
-    fn meet(&mut self, _usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         find_files(&self.url, [&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
     }
 
@@ -107,7 +107,7 @@ impl WebSettings<'_> {
         let (key, why) = match [self.user, self.password_file, self.token_file].map(|text| !text.is_empty()) {
             [true, _, true] | [_, true, true] => ("token_file", "stands beside a user or a password; write one login"),
             [true, false, _] => ("password_file", "is missing; name the file that holds the user's password"),
-            [false, true, _] => ("user", "is missing; a password belongs to one"),
+            [false, true, _] => ("user", "is missing; password_file requires it"),
             _ => return None,
         };
         Some((key, why.to_owned()))

@@ -113,9 +113,9 @@ impl Source for FileSource {
             return Vec::new();
         }
         let why = match std::fs::metadata(&self.path) {
-            Ok(about) if about.is_dir() => Some(format!("names {:?}, which is a folder", self.path)),
+            Ok(metadata) if metadata.is_dir() => Some(format!("names {:?}, which is a folder", self.path)),
             // Inspecting a pipe would consume its data.
-            Ok(about) if !about.is_file() => None,
+            Ok(metadata) if !metadata.is_file() => None,
             Ok(_) => text::kind_of(&self.path).map(|what| format!("names {:?}: it is {what}", self.path)),
             Err(error) => Some(format!("names {:?}, which cannot be read yet: {error}", self.path)),
         };
@@ -230,7 +230,7 @@ fn command_warnings(command: &[String], folder: &Path) -> Option<String> {
 pub(super) fn program(name: &str) -> Option<PathBuf> {
     use std::os::unix::fs::PermissionsExt;
     let can_start = |path: &PathBuf| {
-        std::fs::metadata(path).is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
+        std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
     };
     if name.contains('/') {
         return Some(PathBuf::from(name)).filter(can_start);

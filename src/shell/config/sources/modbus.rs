@@ -165,7 +165,7 @@ impl Register {
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
             return Some(if self.channel.is_empty() {
-                "an entry without a channel; write what the number is called here".to_owned()
+                "an entry without a channel; name the channel for this value".to_owned()
             } else {
                 format!("a channel that {why}")
             });

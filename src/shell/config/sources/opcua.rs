@@ -61,7 +61,7 @@ impl Variable {
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
             return Some(if self.channel.is_empty() {
-                "an entry without a channel; write what the number is called here".to_owned()
+                "an entry without a channel; name the channel for this value".to_owned()
             } else {
                 format!("a channel that {why}")
             });
@@ -95,7 +95,7 @@ impl Source for OpcuaSource {
             twice.map(|variable| ("read", format!("has {} twice; each needs a channel of its own", variable.channel)));
         let login = match (self.user.is_empty(), self.password_file.is_empty()) {
             (false, true) => Some(("password_file", "is missing; name a file with the password of user".to_owned())),
-            (true, false) => Some(("user", "is missing; it belongs to the password".to_owned())),
+            (true, false) => Some(("user", "is missing; password_file requires it".to_owned())),
             _ => None,
         };
         vec![
@@ -108,7 +108,7 @@ impl Source for OpcuaSource {
         ]
     }
 
-    fn meet(&mut self, _usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         if self.password_file.is_empty() {
             return;
         }
@@ -156,14 +156,16 @@ pub fn server(text: &str) -> Result<(String, String, u16), AddressError> {
         return Err(AddressError::Missing);
     }
 
-    let whole = if text.contains("://") { text.to_owned() } else { format!("{SCHEME}{text}") };
-    let mut url: Url = whole.parse().map_err(|_| AddressError::Malformed)?;
+    let with_scheme = if text.contains("://") { text.to_owned() } else { format!("{SCHEME}{text}") };
+    let mut url: Url = with_scheme.parse().map_err(|_| AddressError::Malformed)?;
     if !url.username().is_empty() || url.password().is_some() {
         // Do not quote the text: it may contain a password.
         return Err(AddressError::HasCredentials);
     }
-    let host =
-        url.host_str().filter(|host| !host.is_empty() && whole.starts_with(SCHEME)).ok_or(AddressError::Malformed)?;
+    let host = url
+        .host_str()
+        .filter(|host| !host.is_empty() && with_scheme.starts_with(SCHEME))
+        .ok_or(AddressError::Malformed)?;
     let host = host.trim_matches(['[', ']']).to_owned();
     let port = url.port().unwrap_or(PORT);
     url.set_port(Some(port)).map_err(|()| AddressError::Malformed)?;
@@ -190,18 +192,18 @@ mod tests {
     }
 
     #[test]
-    fn a_program_without_it_says_how_to_get_it() {
+    fn a_build_without_opcua_names_the_feature() {
         let source = OpcuaSource { server: "plant".into(), read: vec![Variable::default()], ..OpcuaSource::default() };
-        let told = source.findings().into_iter().flatten().find(|(key, _)| *key == "kind");
+        let finding = source.findings().into_iter().flatten().find(|(key, _)| *key == "kind");
         if cfg!(feature = "opcua") {
-            assert_eq!(told, None)
+            assert_eq!(finding, None)
         } else {
-            assert!(told.unwrap().1.contains("--features opcua"))
+            assert!(finding.unwrap().1.contains("--features opcua"))
         }
     }
 
     #[test]
-    fn only_what_names_a_number_is_read() {
+    fn invalid_variables_are_refused() {
         let wrong = |node: &str| Variable { node: node.into(), channel: "a".into(), ..Variable::default() }.wrong();
         for node in ["ns=2;s=Boiler.Temp", "i=2258", "ns=3;i=7", "s=a=b;c"] {
             assert_eq!(wrong(node), None, "{node}");

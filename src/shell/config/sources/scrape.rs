@@ -54,7 +54,7 @@ impl Source for ScrapeSource {
         vec![interval(self.interval), web.url("http://HOST:PORT/metrics"), metrics, prefix(&self.prefix), web.login()]
     }
 
-    fn meet(&mut self, _usual: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
+    fn meet(&mut self, _default_broker: Option<&Broker>, folder: &Path, add: &mut dyn FnMut(&'static str, String)) {
         http::find_files(&self.url, [&mut self.ca_file, &mut self.password_file, &mut self.token_file], folder, add);
     }
 }

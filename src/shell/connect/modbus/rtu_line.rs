@@ -70,7 +70,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for RtuLine<S> {
         sent.clear();
         let count = pending.len().min(out.remaining());
         out.put_slice(&pending[..count]);
-        let mut received = received.lock().expect("no holder panics");
+        let mut received = received.lock().expect("the lock is not poisoned");
         received.extend(pending.drain(..count));
         received.truncate(RECEIVED_BYTES_MAX);
         Poll::Ready(Ok(()))

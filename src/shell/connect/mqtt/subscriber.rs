@@ -42,21 +42,21 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Connects as `id`. If the session `is_kept`, the broker queues messages of QoS 1 until `id` comes back.
+    /// Connects as `id`. If the session `is_persistent`, the broker queues messages of QoS 1 until `id` comes back.
     ///
     /// # Errors
     /// Why there is no connection.
-    pub async fn open(broker: &Broker, id: &str, is_kept: bool) -> Result<Self, ConnectError> {
+    pub async fn open(broker: &Broker, id: &str, is_persistent: bool) -> Result<Self, ConnectError> {
         let mut options = options(broker, id)?;
-        options.set_clean_session(!is_kept).set_ack_mode(AckMode::Manual);
+        options.set_clean_session(!is_persistent).set_ack_mode(AckMode::Manual);
         let (client, events, is_resumed) = connect(options).await?;
         let (requests, to_send) = mpsc::unbounded_channel();
         let (deliver, incoming) = mpsc::channel(INBOX);
         let task = task::spawn(async move {
-            let (ask, asked) = mpsc::unbounded_channel();
+            let (pending_tx, pending_rx) = mpsc::unbounded_channel();
             tokio::select! {
-                why = receive(events, &client, asked, deliver) => why,
-                () = send(&client, to_send, ask) => "it was ended".to_owned(),
+                why = receive(events, &client, pending_rx, deliver) => why,
+                () = send(&client, to_send, pending_tx) => "the connection was closed".to_owned(),
             }
         });
         Ok(Self { is_resumed, requests, incoming, task })
@@ -84,7 +84,7 @@ impl Subscriber {
 
     /// Why the connection has ended.
     pub async fn why(mut self) -> String {
-        (&mut self.task).await.unwrap_or_else(|_| "it was ended".to_owned())
+        (&mut self.task).await.unwrap_or_else(|_| "the connection was closed".to_owned())
     }
 
     fn request(&self, request: Request) {
@@ -99,17 +99,17 @@ impl Drop for Subscriber {
     }
 }
 
-/// Passes requests to the library. The filter of each subscription is sent to `ask`, in order.
+/// Passes requests to the library. The filter of each subscription is sent to `pending_tx`, in order.
 async fn send(
     client: &AsyncClient,
     mut requests: mpsc::UnboundedReceiver<Request>,
-    ask: mpsc::UnboundedSender<String>,
+    pending_tx: mpsc::UnboundedSender<String>,
 ) {
     while let Some(request) = requests.recv().await {
         // A request fails when the connection has, which `receive` reports.
         let _ = match request {
             Request::Subscribe(filter, qos) => {
-                let _ = ask.send(filter.clone());
+                let _ = pending_tx.send(filter.clone());
                 client.subscribe(filter, qos).await
             }
             Request::Unsubscribe(filter) => client.unsubscribe(filter).await,

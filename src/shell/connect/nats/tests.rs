@@ -33,10 +33,10 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
             }
             "PING" => stream.write_all(b"PONG\r\n").await?,
             "PUB" | "HPUB" => {
-                let mut said = vec![0; fields.last().unwrap().parse::<usize>().unwrap() + 2];
-                stream.read_exact(&mut said).await?;
-                let answer = answer(&fields[1], &String::from_utf8(said).unwrap());
-                let said = match answer {
+                let mut payload = vec![0; fields.last().unwrap().parse::<usize>().unwrap() + 2];
+                stream.read_exact(&mut payload).await?;
+                let answer = answer(&fields[1], &String::from_utf8(payload).unwrap());
+                let payload = match answer {
                     _ if fields[1].starts_with("denied") => {
                         format!("-ERR 'Permissions Violation for Publish to {:?}'\r\n", fields[1])
                     }
@@ -44,7 +44,7 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
                     Some(answer) => format!("MSG {} 1 {}\r\n{answer}\r\n", fields[2], answer.len()),
                     None => String::new(),
                 };
-                stream.write_all(said.as_bytes()).await?;
+                stream.write_all(payload.as_bytes()).await?;
             }
             _ => {}
         }
@@ -53,10 +53,10 @@ async fn serve(stream: tokio::net::TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn answer(subject: &str, said: &str) -> Option<&'static str> {
+fn answer(subject: &str, payload: &str) -> Option<&'static str> {
     match subject.split('.').next().unwrap() {
-        "$JS" if said.contains("leaf") => Some(""),
-        "$JS" if said.contains("lost") => Some(r#"{"streams":["a"]}"#),
+        "$JS" if payload.contains("leaf") => Some(""),
+        "$JS" if payload.contains("lost") => Some(r#"{"streams":["a"]}"#),
         "$JS" => Some(r#"{"streams":null}"#),
         "kept" => Some(r#"{"stream":"a","seq":1}"#),
         "full" => Some(r#"{"error":{"code":503,"err_code":10077,"description":"it is full"},"stream":"a"}"#),
@@ -72,7 +72,7 @@ fn messages(subjects: &[&str]) -> Vec<Message> {
 }
 
 #[tokio::test]
-async fn it_is_known_what_was_taken_with_a_stream_and_without() {
+async fn publishing_is_confirmed_with_and_without_a_stream() {
     let server = server().await;
     let login = Login::Token("open".into());
     let mut link = Link::open(&server, &login, "gw-1").await.unwrap();
@@ -83,8 +83,8 @@ async fn it_is_known_what_was_taken_with_a_stream_and_without() {
     let refused = link.publish(&messages(&["kept.a", "wrong.a", "kept.b"])).await;
     assert_eq!(refused, Err(PublishError::Refused("its stream says: it is wrong".into())));
     assert_eq!(link.publish_each(&messages(&["denied.a", "kept.a", "denied.a"])).await.unwrap().len(), 2);
-    let away = link.publish(&messages(&["leaf.a"])).await;
-    assert!(matches!(away, Err(PublishError::Later(why, _)) if why.contains("JetStream does not answer")));
+    let unreachable = link.publish(&messages(&["leaf.a"])).await;
+    assert!(matches!(unreachable, Err(PublishError::Later(why, _)) if why.contains("JetStream does not answer")));
     let long = Message { payload: "x".repeat(200), ..messages(&["kept.a"])[0].clone() };
     assert!(matches!(link.publish(&[long]).await, Err(PublishError::Refused(why)) if why.contains("max_payload")));
     assert_eq!(link.publish(&messages(&["kept.a"])).await, Ok(()), "the connection is still good");
@@ -97,7 +97,7 @@ async fn it_is_known_what_was_taken_with_a_stream_and_without() {
 }
 
 #[tokio::test]
-async fn who_is_not_let_in_hears_why() {
+async fn a_refused_login_reports_the_reason() {
     let mut server = server().await;
     let why = Link::open(&server, &Login::Nobody, "gw-1").await.err().unwrap();
     assert!(why.contains("authorization violation"), "{why}");

@@ -12,9 +12,9 @@ const KEYS_MAX: usize = 8;
 
 /// The sensors in a discovery message.
 pub(super) fn sensors(config: &Value) -> Vec<Announcement> {
-    let whole = Component { own: config, device: config };
-    let Some(components) = whole.get(["components", "cmps"]).and_then(Value::as_object) else {
-        return whole.sensor().into_iter().collect();
+    let root = Component { own: config, device: config };
+    let Some(components) = root.get(["components", "cmps"]).and_then(Value::as_object) else {
+        return root.sensor().into_iter().collect();
     };
     components.values().filter_map(|own| Component { own, device: config }.sensor()).collect()
 }

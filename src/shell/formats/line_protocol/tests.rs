@@ -36,7 +36,7 @@ fn every_number_of_a_line_is_a_reading() {
 }
 
 #[test]
-fn what_influxdb_keeps_apart_stays_apart() {
+fn distinct_influxdb_series_get_distinct_channels() {
     let long = "x".repeat(300);
     let body = [
         "m,a=1 v=1".to_owned(),
@@ -62,7 +62,7 @@ fn what_influxdb_keeps_apart_stays_apart() {
 }
 
 #[test]
-fn a_bad_line_is_named_and_costs_no_other() {
+fn a_bad_line_is_reported_and_others_are_accepted() {
     for (line, why) in [
         ("m", "missing fields"),
         ("m v=", "missing field value"),
@@ -86,7 +86,7 @@ fn a_bad_line_is_named_and_costs_no_other() {
 }
 
 #[test]
-fn times_are_counted_as_the_request_says() {
+fn timestamps_use_the_requested_precision() {
     for (precision, time) in [("", 5_000_000_000), ("u", 5_000_000), ("ms", 5000), ("s", 5)] {
         assert_eq!(Precision::read(precision).unwrap().millis(time), Some(5000), "{precision}");
     }

@@ -71,7 +71,7 @@ pub fn read(text: &str, marks: DecimalMarks) -> Content {
             (true, true) => comma,
             (false, false) => point,
             _ => {
-                let why = format!("{text} may mean {sign}{point} or {sign}{comma}: write nothing between thousands");
+                let why = format!("{text} may mean {sign}{point} or {sign}{comma}: use no thousands separator");
                 return Content::Ambiguous(format!("{why}, and the same mark before all decimals"));
             }
         },
@@ -113,11 +113,11 @@ pub fn short_decimal(cell: &[u8]) -> Option<f64> {
 pub fn compass_point(text: &str) -> Option<Content> {
     const POINTS: [&str; 16] =
         ["N", "NNE", "NE", "ENE", "E", "ESE", "SE", "SSE", "S", "SSW", "SW", "WSW", "W", "WNW", "NW", "NNW"];
-    let is_it = |name: &&str| name.eq_ignore_ascii_case(text);
+    let is_match = |name: &&str| name.eq_ignore_ascii_case(text);
     let point = POINTS
         .iter()
-        .position(is_it)
-        .or_else(|| Some(4 * ["north", "east", "south", "west"].iter().position(is_it)?))?;
+        .position(is_match)
+        .or_else(|| Some(4 * ["north", "east", "south", "west"].iter().position(is_match)?))?;
     Some(Content::Number { value: point as f64 * 22.5, unit: Some("°".to_owned()), rounded: None })
 }
 
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_numbers_of_a_column_tell_what_a_mark_means() {
+    fn the_decimal_mark_is_inferred_from_the_column() {
         for (others, text, expected) in [
             ("", "1.234", Some(1.234)),
             ("", "1,234", None),

@@ -42,7 +42,7 @@ impl Export {
     /// The reading of a row. `number` reads a cell.
     pub fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, String> {
         if self.count.is_some_and(|count| !cells.text(count).is_empty()) {
-            return Err("it sums up readings and is none itself: export the readings, without --every".to_owned());
+            return Err("the row is a summary, not a reading: export the readings, without --every".to_owned());
         }
         let number = |column| match number(column) {
             Content::Number { value, .. } => Ok(Some(value)),

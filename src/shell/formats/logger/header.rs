@@ -45,9 +45,9 @@ pub struct Header {
     pub above: Vec<Vec<String>>,
 }
 
-/// Finds the header. Recordings and exports are known only if `knows_own` is set.
-pub fn locate(rows: &[Vec<String>], options: &Options, knows_own: bool) -> Option<Located<Header>> {
-    let head = Head { rows, options, knows_own };
+/// Finds the header. Recordings and exports are known only if `detects_own_formats` is set.
+pub fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
+    let head = Head { rows, options, detects_own_formats };
     head.by_names().or_else(|| head.by_dates())
 }
 
@@ -65,7 +65,7 @@ pub fn numbered(column: usize) -> String {
 struct Head<'a> {
     rows: &'a [Vec<String>],
     options: &'a Options,
-    knows_own: bool,
+    detects_own_formats: bool,
 }
 
 impl Head<'_> {
@@ -189,7 +189,7 @@ impl Head<'_> {
     /// The columns of an export or a recording.
     fn own(&self, names: &[String], sensors: &[usize], sample: &[String]) -> Option<(Kind, Columns)> {
         let settings = &self.options.settings;
-        if !self.knows_own || !settings.times.is_empty() {
+        if !self.detects_own_formats || !settings.times.is_empty() {
             return None;
         }
         let column = |column: usize| Value { column, header: names[column].clone(), name: String::new(), unit: None };

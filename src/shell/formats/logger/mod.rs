@@ -212,7 +212,7 @@ impl Logger {
                     Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
                 })
             }
-            Field::Whole(row) => take(Ok(row)),
+            Field::ExportRow(row) => take(Ok(row)),
             Field::Broken(why) => take(Err(why)),
         })
     }
@@ -245,12 +245,12 @@ impl Logger {
         Ok(likely.into_iter().map(|i| names[i].clone()).collect())
     }
 
-    fn new(path: &Path, options: Options, knows_own: bool) -> Result<Self, LoggerError> {
+    fn new(path: &Path, options: Options, detects_own_formats: bool) -> Result<Self, LoggerError> {
         let missing = match &options.settings.times[..] {
             [] => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
             requested => format!("no row names the column {}", requested.join(" and ")),
         };
-        let locate = |rows: &[Vec<String>]| header::locate(rows, &options, knows_own);
+        let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);
         let (table, header) = Table::open(path, options.sheet.as_deref(), locate, &missing)?;
         if let Some(name) = options.sensor_columns.iter().find(|name| columns::position(&header.names, name).is_none())
         {
@@ -381,7 +381,7 @@ fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result
             Ok(of(value, if is_own { printed } else { unit.or(printed) }))
         }
         Content::Switch(is_on) if series.is_switch() => Ok(of(f64::from(is_on), unit)),
-        Content::Switch(_) => Err("on or off stands among other values: write a number".to_owned()),
+        Content::Switch(_) => Err("on or off is mixed with other values: write a number".to_owned()),
         Content::Nothing(word) => {
             let note = Some(format!("the recording says {word:?} in place of a value"));
             Ok(reading::Reading { value: None, quality: Quality::Bad, note, ..of(0.0, unit) })

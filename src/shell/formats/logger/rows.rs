@@ -29,7 +29,7 @@ pub(super) enum Field<'a> {
     /// A cell of a column of values.
     Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
     /// A row of an export.
-    Whole(Row),
+    ExportRow(Row),
     /// Nothing that can be read, and why.
     Broken(String),
 }
@@ -71,11 +71,11 @@ impl Logger {
     /// Visits all cells of all rows, until `each` returns false.
     pub(super) fn fields(&mut self, mut each: impl FnMut(Field<'_>) -> bool) -> Result<(), LoggerError> {
         self.devices.values_mut().for_each(|device| device.passes = Passes::default());
-        let mut begun = false;
+        let mut has_data = false;
         let mut fatal = None;
         self.table.clone().rows(|line, cells| {
-            let went = self.row(line, &cells, &mut begun, &mut each);
-            went.unwrap_or_else(|why| {
+            let outcome = self.row(line, &cells, &mut has_data, &mut each);
+            outcome.unwrap_or_else(|why| {
                 fatal = Some(LoggerError::Row { line, why });
                 false
             })
@@ -91,7 +91,7 @@ impl Logger {
         &mut self,
         line: u64,
         cells: &Cells<'_>,
-        begun: &mut bool,
+        has_data: &mut bool,
         each: &mut impl FnMut(Field<'_>) -> bool,
     ) -> Result<bool, RowError> {
         let broken = |why: String| Field::Broken(format!("line {line}: {why}"));
@@ -101,9 +101,9 @@ impl Logger {
         let text = time_text(&self.header.columns, cells);
         let moment = if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
         let Some(moment) = moment else {
-            return Ok(self.is_heading(cells, &text, *begun)? || each(broken(no_time(&text))));
+            return Ok(self.is_heading(cells, &text, *has_data)? || each(broken(no_time(&text))));
         };
-        *begun = true;
+        *has_data = true;
         let names: Vec<Cow<'_, str>> = self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
         let key = names.join("\n");
         if !self.devices.contains_key(&key) {
@@ -113,7 +113,7 @@ impl Logger {
             let device = self.device(&key, &names, cells)?;
             self.devices.insert(key.clone(), device);
         }
-        let device = self.devices.get_mut(&key).expect("it was there or has been added");
+        let device = self.devices.get_mut(&key).expect("the device was inserted above");
         for (column, first) in self.header.identifiers.iter().zip(&device.identifiers) {
             let name = &self.header.names[*column];
             let here = cells.text(*column);
@@ -154,7 +154,7 @@ impl Logger {
         };
         if let Kind::Export(export) = self.header.kind {
             let row = |reading| Row { line, time_ms, channel: device.series[0].channel.clone(), reading };
-            return Ok(each(export.reading(cells, content).map(row).map_or_else(broken, Field::Whole)));
+            return Ok(each(export.reading(cells, content).map(row).map_or_else(broken, Field::ExportRow)));
         }
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());
@@ -171,13 +171,14 @@ impl Logger {
     ///
     /// # Errors
     /// If it is the header of another table.
-    fn is_heading(&self, cells: &Cells<'_>, time: &str, begun: bool) -> Result<bool, RowError> {
+    fn is_heading(&self, cells: &Cells<'_>, time: &str, has_data: bool) -> Result<bool, RowError> {
         let row: Vec<String> = cells.texts().map(Cow::into_owned).collect();
         let columns = &self.header.columns;
-        if begun && self.header.above.iter().any(|above| above == header::filled(&row)) {
+        if has_data && self.header.above.iter().any(|above| above == header::filled(&row)) {
             return Ok(true);
         }
-        if begun && columns::find_times(&row, &self.settings.times, &[]).is_some() && header::filled(&row).len() > 1 {
+        if has_data && columns::find_times(&row, &self.settings.times, &[]).is_some() && header::filled(&row).len() > 1
+        {
             return Err(RowError::SecondHeader);
         }
         // Rows such as `S/N,,1234` describe the columns.
@@ -185,7 +186,7 @@ impl Logger {
             && columns.keys.iter().all(|key| key.column != 0);
         let has_value = columns.values.iter().any(|value| cell::is_value(&cells.text(value.column)));
         Ok(!has_digit(time)
-            && if begun { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label })
+            && if has_data { !has_value && !row.iter().any(|cell| has_digit(cell)) } else { !has_value || is_label })
     }
 
     /// Fails if a row with these names belongs to no channel.

@@ -17,7 +17,7 @@ fn berlin() -> Settings {
     Settings { zone: Some(times::zone_named("Europe/Berlin").unwrap()), ..Settings::default() }
 }
 
-fn told(table: &str, settings: Settings) -> Result<Parsed, String> {
+fn parse_table(table: &str, settings: Settings) -> Result<Parsed, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), table).unwrap();
     let mut logger = Logger::open(file.path(), settings)?;
@@ -36,11 +36,11 @@ fn told(table: &str, settings: Settings) -> Result<Parsed, String> {
     Ok(Parsed { readings, refused, left_out })
 }
 
-fn shown(told: &Parsed) -> Vec<String> {
+fn render(parsed: &Parsed) -> Vec<String> {
     let one = |(channel, time, value, unit): &(String, String, f64, Option<String>)| {
         format!("{channel} {time} {value}{}", unit.as_deref().unwrap_or_default())
     };
-    told.readings.iter().map(one).collect()
+    parsed.readings.iter().map(one).collect()
 }
 
 #[test]
@@ -48,9 +48,9 @@ fn each_column_of_a_wide_table_is_a_channel() {
     let table = "\u{FEFF}Lobby, exported\n\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
         2024-03-04 12:00;21,5;--;40;ok\n2024-03-04 12:10;1.234;70;null;\n;;;;\nTime;Inside (°C);Outside temp [°F];RH %;Remark\n\
         04.03.2024 12:20;21,25;70,5;;\nsoon;1;2;3;\n";
-    let told = told(table, Settings { prefix: "lobby/".into(), ..berlin() }).unwrap();
+    let parsed = parse_table(table, Settings { prefix: "lobby/".into(), ..berlin() }).unwrap();
     assert_eq!(
-        shown(&told),
+        render(&parsed),
         [
             "lobby/Inside 04 11:00 21.5°C",
             "lobby/RH 04 11:00 40%",
@@ -59,48 +59,48 @@ fn each_column_of_a_wide_table_is_a_channel() {
             "lobby/Outside_temp 04 11:20 70.5°F",
         ]
     );
-    assert_eq!(told.left_out, ["Remark"]);
-    assert!(told.refused[0].starts_with("line 5: Inside (°C): ") && told.refused[1].contains("line 9: \"soon\""));
-    assert_eq!(told.refused.len(), 2, "{:?}", told.refused);
+    assert_eq!(parsed.left_out, ["Remark"]);
+    assert!(parsed.refused[0].starts_with("line 5: Inside (°C): ") && parsed.refused[1].contains("line 9: \"soon\""));
+    assert_eq!(parsed.refused.len(), 2, "{:?}", parsed.refused);
 }
 
 #[test]
 fn a_long_table_names_the_sensor_of_each_row() {
     let table = "datetime\tdevice\tmetric\treading\tunit\n1709550000\tlobby\ttemp\t21,5\tC\n\
         1709550000\tlobby\tdoor\tajar\t\n1709550060000\tlobby\ttemp\t21,125\tC\n1709550060\t\t\t1\t\n";
-    let told = told(table, Settings::default()).unwrap();
-    assert_eq!(shown(&told), ["lobby/temp 04 11:00 21.5C", "lobby/temp 04 11:01 21.125C"]);
+    let parsed = parse_table(table, Settings::default()).unwrap();
+    assert_eq!(render(&parsed), ["lobby/temp 04 11:00 21.5C", "lobby/temp 04 11:01 21.125C"]);
     assert_eq!(
-        (told.left_out, told.refused),
+        (parsed.left_out, parsed.refused),
         (vec!["lobby door".to_owned()], vec!["line 5: it names no sensor".to_owned()])
     );
 }
 
 #[test]
-fn names_and_units_may_stand_in_many_places() {
-    let of = |table: &str| shown(&told(table, berlin()).unwrap());
+fn names_and_units_are_found_in_many_layouts() {
+    let of = |table: &str| render(&parse_table(table, berlin()).unwrap());
     let toa5 = "TIMESTAMP,RECORD,AirTC\nTS,RN,Deg C\n2024-03-04 12:00:00,1,21.5\n";
     assert_eq!(of(toa5), ["AirTC 04 11:00 21.5°C"]);
     assert_eq!(of("ts,device,temp\n2024-03-04,a,1.5\n2024-03-04,b,2\n"), ["a/temp 03 23:00 1.5", "b/temp 03 23:00 2"]);
     assert_eq!(of("time,sensor,light\n2024-03-04,20.5,7\n"), ["light 03 23:00 7", "sensor 03 23:00 20.5"]);
     assert_eq!(of("Datum;Uhrzeit;a;a\n4.3.2024;7:05;1;2\n"), ["a 04 06:05 1", "a.2 04 06:05 2"]);
     assert_eq!(of("Time (UTC),a\n2024-03-04 12:00,21.5 °C\n"), ["a 04 11:00 21.5°C"], "what the user says counts");
-    let asked = Settings { times: vec!["when".into()], ..Settings::default() };
-    assert_eq!(shown(&told("When,a\n2024-03-04T12:00Z,1\n", asked).unwrap()), ["a 04 12:00 1"]);
+    let explicit = Settings { times: vec!["when".into()], ..Settings::default() };
+    assert_eq!(render(&parse_table("When,a\n2024-03-04T12:00Z,1\n", explicit).unwrap()), ["a 04 12:00 1"]);
 }
 
 #[test]
-fn what_may_mean_something_else_is_refused_as_a_whole_and_names_the_way_out() {
-    let why = |table: &str| told(table, berlin()).err().unwrap();
+fn an_ambiguous_table_is_refused_with_a_hint() {
+    let why = |table: &str| parse_table(table, berlin()).err().unwrap();
     assert!(why("from,to,a\n2024-03-04,2024-03-05,1\n").contains("--time COLUMN"));
     assert!(why("time,a\n03/04/2024,1\n04/04/2024,1\n").contains("--date-order"));
     assert!(why("time,a\n2024-03-31 02:30,1\n").contains("line 2: 2024-03-31 02:30 was skipped"));
     assert!(why("time,a\n").contains("no rows"));
-    let broken = told("Date,Time,a\n2024-03-04,noon,1\n2024-03-04,12:00,2\n", berlin()).unwrap();
-    assert_eq!((shown(&broken), broken.refused.len()), (vec!["a 04 11:00 2".to_owned()], 1));
+    let broken = parse_table("Date,Time,a\n2024-03-04,noon,1\n2024-03-04,12:00,2\n", berlin()).unwrap();
+    assert_eq!((render(&broken), broken.refused.len()), (vec!["a 04 11:00 2".to_owned()], 1));
     let many: String = (0..=CHANNELS_MAX).map(|i| format!("2024-03-04,x{i},1\n")).collect();
     assert!(why(&format!("time,name,value\n{many}")).contains("name would make more than"));
-    assert_eq!(told("time,a\n03/04/2024,1\n13/04/2024,1\n", berlin()).unwrap().readings.len(), 2);
+    assert_eq!(parse_table("time,a\n03/04/2024,1\n13/04/2024,1\n", berlin()).unwrap().readings.len(), 2);
 }
 
 fn utc() -> Settings {
@@ -109,9 +109,9 @@ fn utc() -> Settings {
 
 /// The readings of a table of which nothing is refused.
 fn all_of(table: &str) -> Vec<String> {
-    let told = told(table, utc()).unwrap_or_else(|why| panic!("{why}: {table}"));
-    assert_eq!(told.refused, [""; 0], "{table}");
-    shown(&told)
+    let parsed = parse_table(table, utc()).unwrap_or_else(|why| panic!("{why}: {table}"));
+    assert_eq!(parsed.refused, [""; 0], "{table}");
+    render(&parsed)
 }
 
 #[test]
@@ -159,38 +159,38 @@ fn columns_without_a_header_are_numbered() {
         ["column4 01 10:00 21.5", "column1 01 10:15 1", "column3 01 10:15 4", "column4 01 10:15 21.625"]
     );
     assert_eq!(all_of("1709287200,a,1\n1709287260,b,2\n"), ["a/column3 01 10:00 1", "b/column3 01 10:01 2"]);
-    let faulty = told("1709287200,#DIV/0!,1\n1709287260,2,2\n", utc()).unwrap();
+    let faulty = parse_table("1709287200,#DIV/0!,1\n1709287260,2,2\n", utc()).unwrap();
     assert_eq!((faulty.readings.len(), faulty.refused.len()), (3, 1));
-    let torn = told("3-01 09:45,1\n2024-03-01 10:00,2\n", utc()).unwrap();
+    let torn = parse_table("3-01 09:45,1\n2024-03-01 10:00,2\n", utc()).unwrap();
     assert!(torn.readings.len() == 1 && torn.refused[0].starts_with("line 1: "), "{:?}", torn.refused);
 }
 
 #[test]
-fn on_and_off_are_one_and_zero_where_nothing_else_stands() {
+fn on_and_off_are_one_and_zero_in_a_column_without_other_values() {
     let table = "entity_id,state,last_changed\ndoor,on,2024-03-01T10:00:00Z\ndoor,unavailable,2024-03-01T10:01:00Z\n\
         door,off,2024-03-01T10:02:00Z\nmode,off,2024-03-01T10:00:00Z\nmode,heat,2024-03-01T10:01:00Z\n\
         target,21,2024-03-01T10:00:00Z\ntarget,off,2024-03-01T10:01:00Z\n";
-    let told = told(table, utc()).unwrap();
-    assert_eq!(shown(&told), ["door 01 10:00 1", "door 01 10:02 0", "target 01 10:00 21"]);
-    assert_eq!((told.left_out, told.refused.len()), (vec!["mode".to_owned()], 1));
+    let parsed = parse_table(table, utc()).unwrap();
+    assert_eq!(render(&parsed), ["door 01 10:00 1", "door 01 10:02 0", "target 01 10:00 21"]);
+    assert_eq!((parsed.left_out, parsed.refused.len()), (vec!["mode".to_owned()], 1));
 }
 
 #[test]
-fn no_row_or_column_is_dropped_without_a_word() {
-    let why = |table: &str| told(table, utc()).err().unwrap();
+fn no_row_or_column_is_dropped_silently() {
+    let why = |table: &str| parse_table(table, utc()).err().unwrap();
     assert!(
         why("time,a,b\n2024-03-01,1,2\ntime,b,a\n2024-03-02,2,1\n").contains("line 3: a header with other columns")
     );
     assert!(why("2024-03-01,1\n2024-03-02,1\ntime,a\n2024-03-03,2\n").contains("line 3: a header"));
     assert!(why("time,a,note\n2024-03-01,1,\"wet\n2024-03-02,2,dry\n").contains("a quote is not closed"));
-    let told = told("time,a\n,1\n2024-03-01,2,2.5\n", utc()).unwrap();
-    assert_eq!((told.left_out, told.refused.len()), (vec!["column3".to_owned()], 1));
+    let parsed = parse_table("time,a\n,1\n2024-03-01,2,2.5\n", utc()).unwrap();
+    assert_eq!((parsed.left_out, parsed.refused.len()), (vec!["column3".to_owned()], 1));
     let names: Vec<String> = (0..2000).map(|i| format!("temperature_{i}")).collect();
     assert_eq!(all_of(&format!("time,{}\n2024-03-01{}\n", names.join(","), ",1".repeat(2000))).len(), 2000);
     assert_eq!(all_of("time,a (°C)\n2024-03-01,70 °F\n"), ["a 01 00:00 70°F"]);
 }
 
-/// Whatever a logger writes around the night in which clocks are set back is read as what it was.
+/// Tables in any style round-trip across the end of daylight saving time.
 #[test]
 fn a_table_in_any_style_gives_the_readings_that_were_written() {
     let zone = times::zone_named("Europe/Berlin").unwrap();
@@ -249,13 +249,14 @@ fn times_may_be_day_numbers_or_have_a_column_for_each_part() {
     }
     assert_eq!(all_of("year,month,a\n,,°C\n2024.0,3.0,4.5\n"), ["a 01 00:00 4.5°C"]);
     assert_eq!(all_of("year,month,a\n2024,3,4.5\n"), ["a 01 00:00 4.5"]);
-    assert!(told("Time,a\n45352.5,1\n", utc()).unwrap().refused[0].contains("--time COLUMN"));
+    assert!(parse_table("Time,a\n45352.5,1\n", utc()).unwrap().refused[0].contains("--time COLUMN"));
 }
 
 #[test]
 fn a_zone_in_the_header_counts_unless_it_is_unclear() {
-    let of = |zone: &str| told(&format!("#,Date-Time ({zone}),a\n1,07/14/2024 03:00:00,4.5\n"), Settings::default());
-    assert_eq!(shown(&of("PDT").unwrap()), ["a 14 10:00 4.5"]);
+    let of =
+        |zone: &str| parse_table(&format!("#,Date-Time ({zone}),a\n1,07/14/2024 03:00:00,4.5\n"), Settings::default());
+    assert_eq!(render(&of("PDT").unwrap()), ["a 14 10:00 4.5"]);
     assert!(["CST", "PST/PDT"].iter().all(|zone| of(zone).is_err_and(|why| why.contains("--timezone"))));
 }
 

@@ -15,6 +15,6 @@ fn main() -> io::Result<()> {
         }
     }
     entries.sort();
-    let out = env::var_os("OUT_DIR").expect("cargo sets it");
+    let out = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");
     fs::write(Path::new(&out).join("profiles.rs"), format!("&{entries:?}"))
 }

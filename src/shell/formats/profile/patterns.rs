@@ -19,7 +19,7 @@ pub(crate) enum PatternError {
     Glob { text: String, reason: &'static str },
     #[error("{text:?} has more than three parts of any length")]
     TooManyWildcards { text: String },
-    #[error("{text:?}: a name in braces stands alone between slashes")]
+    #[error("{text:?}: a name in braces must be a whole topic level")]
     MisplacedCapture { text: String },
 }
 

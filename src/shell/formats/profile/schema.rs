@@ -231,7 +231,7 @@ impl Profile {
 pub(crate) enum MessageRuleError {
     #[error("`offline` needs the `device` or the `bridge` that it is about")]
     OfflineWithoutSubject,
-    #[error("{part} is no part of `topic`; a field of the payload is written {{.key}}")]
+    #[error("{part} is not a part of `topic`; a field of the payload is written {{.key}}")]
     UnknownCapture { part: String },
 }
 

@@ -3,7 +3,7 @@
 use std::io::{Cursor, Read, Result};
 
 /// Bytes that are decoded at a time.
-const PIECE_BYTES: u64 = 16 * 1024;
+const CHUNK_BYTES: u64 = 16 * 1024;
 
 /// Makes a code unit of two bytes.
 pub type ByteOrder = fn([u8; 2]) -> u16;
@@ -29,9 +29,9 @@ impl<R: Read> Utf16<R> {
         Self { input, order, decoded: Cursor::default() }
     }
 
-    fn decode_piece(&mut self) -> Result<Vec<u8>> {
+    fn decode_chunk(&mut self) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.input.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes)?;
+        self.input.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes)?;
         // A piece does not end between the halves of a surrogate pair.
         if bytes.last_chunk().is_some_and(|last| (0xD800..0xDC00).contains(&(self.order)(*last))) {
             self.input.by_ref().take(2).read_to_end(&mut bytes)?;
@@ -45,7 +45,7 @@ impl<R: Read> Utf16<R> {
 impl<R: Read> Read for Utf16<R> {
     fn read(&mut self, into: &mut [u8]) -> Result<usize> {
         if self.decoded.position() == self.decoded.get_ref().len() as u64 {
-            self.decoded = Cursor::new(self.decode_piece()?);
+            self.decoded = Cursor::new(self.decode_chunk()?);
         }
         self.decoded.read(into)
     }
@@ -56,8 +56,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_byte_orders_are_read_also_across_pieces() {
-        let text = format!("t;°{}", "🌡".repeat(PIECE_BYTES as usize));
+    fn both_byte_orders_are_read_across_chunks() {
+        let text = format!("t;°{}", "🌡".repeat(CHUNK_BYTES as usize));
         for encode in [u16::to_le_bytes, u16::to_be_bytes] {
             let bytes: Vec<u8> = text.encode_utf16().flat_map(encode).collect();
             let mut read = String::new();

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_large_or_no_workbook_is_refused() {
+    fn oversized_files_and_other_zip_files_are_refused() {
         let file = zip(&[("a".into(), "0".repeat(6000)), ("b".into(), "0".repeat(6000))]);
         assert!(unpacks_within(&file, 12_000) && !unpacks_within(&file, 11_999));
         assert!(read(&file, None).unwrap_err().contains("cannot be read as .xlsx"));

@@ -2,7 +2,7 @@ use super::*;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 
-fn shown(message: Result<Message, String>) -> Vec<String> {
+fn render(message: Result<Message, String>) -> Vec<String> {
     let one = |(channel, reading): &(Channel, Reading)| {
         let value = reading.value.map_or_else(|| reading.quality.as_str().to_owned(), |value| value.to_string());
         format!("{channel} {value}{}", reading.unit.as_deref().unwrap_or_default())
@@ -17,7 +17,7 @@ fn shown(message: Result<Message, String>) -> Vec<String> {
 
 #[test]
 fn devices_are_read_as_their_bridges_write_them() {
-    for (topic, payload, meant) in [
+    for (topic, payload, expected) in [
         (
             "zigbee2mqtt/Living room/north",
             r#"{"temperature":21.4,"battery":86,"voltage":3005,"update":{"installed_version":3},"contact":true}"#,
@@ -51,7 +51,7 @@ fn devices_are_read_as_their_bridges_write_them() {
         ("lobby/note", "all is well", &[]),
         ("lobby", r#"{"a":{"b":[1],"c":2.5}}"#, &["lobby/a/b/0 1", "lobby/a/c 2.5"]),
     ] {
-        assert_eq!(shown(read(topic, payload.as_bytes(), Wall::from_millis(1))), meant, "{topic} {payload}");
+        assert_eq!(render(read(topic, payload.as_bytes(), Wall::from_millis(1))), expected, "{topic} {payload}");
     }
 }
 
@@ -60,14 +60,14 @@ fn anything_in_json_can_be_picked() {
     let open = matched("plant/+/data", "plant/hall 1/data").unwrap();
     assert_eq!(open, ["hall 1"]);
     let one = |path: &str| Pick { path: path.into(), channel: "{1}/temp".into(), unit: "°C".into() };
-    let read = |path| shown(pick(&[one(path)], &open, "t", br#"{"room":{"t":["21.5",3]}}"#, Wall::from_millis(1)));
+    let read = |path| render(pick(&[one(path)], &open, "t", br#"{"room":{"t":["21.5",3]}}"#, Wall::from_millis(1)));
     assert_eq!(read("room.t.0"), ["hall_1/temp 21.5°C"]);
     assert_eq!(read("room.x"), ["t has no \"room.x\""]);
     assert_eq!(read("room"), ["t: \"room\" is no number"]);
 }
 
 #[test]
-fn filters_leave_parts_of_topics_open() {
+fn wildcards_capture_topic_levels() {
     for (filter, topic, open) in [
         ("a/#", "a/b/c", Some(vec!["b/c"])),
         ("a/#", "a", Some(vec![])),
@@ -92,7 +92,7 @@ const NOW: Wall = Wall::from_millis(1_800_000_000_000);
 
 #[test]
 fn no_number_is_lost_or_gets_a_unit_that_nobody_gave_it() {
-    for (topic, payload, meant) in [
+    for (topic, payload, expected) in [
         ("m", r#"{"current_A":5,"current_B":6,"current_C":7}"#, "m/current_A 5, m/current_B 6, m/current_C 7"),
         ("m", r#"{"current_C":7,"temp_C":3,"p_hPa":990}"#, "m/current_C 7, m/p 990hPa, m/temp 3°C"),
         ("m", r#"{"temp_C":10,"temp_F":50}"#, "m/temp_C 10°C, m/temp_F 50°F"),
@@ -113,12 +113,12 @@ fn no_number_is_lost_or_gets_a_unit_that_nobody_gave_it() {
         ("pump/status", "offline", "pump is gone"),
         ("m", r#"{"t":1"#, "m holds broken JSON: EOF while parsing an object at line 1 column 6"),
     ] {
-        assert_eq!(shown(read(topic, payload.as_bytes(), NOW)).join(", "), meant, "{topic} {payload}");
+        assert_eq!(render(read(topic, payload.as_bytes(), NOW)).join(", "), expected, "{topic} {payload}");
     }
 }
 
 #[test]
-fn what_is_left_out_is_named_with_the_reason() {
+fn skipped_fields_are_listed_with_the_reason() {
     let skipped = decoded("m", r#"{"mode":"eco","sum":"1,234","t":1}"#).skipped;
     assert_eq!(skipped[0], ("m/mode".to_owned(), "it is not a number".to_owned()));
     assert!(skipped[1].1.contains("may mean"), "{skipped:?}");
@@ -156,6 +156,6 @@ fn a_time_in_the_message_counts_if_it_is_unambiguous() {
 #[test]
 fn a_pick_takes_the_keys_that_a_message_has() {
     let picks = ["t", "air.PM2.5"].map(|path| Pick { path: path.into(), channel: path.into(), unit: String::new() });
-    assert_eq!(shown(pick(&picks, &[], "m", br#"{"air":{"PM2.5":7},"x":nan}"#, NOW)), ["air.PM2.5 7"]);
-    assert_eq!(shown(pick(&picks, &[], "m", br#"{"t":null}"#, NOW)), ["t bad"]);
+    assert_eq!(render(pick(&picks, &[], "m", br#"{"air":{"PM2.5":7},"x":nan}"#, NOW)), ["air.PM2.5 7"]);
+    assert_eq!(render(pick(&picks, &[], "m", br#"{"t":null}"#, NOW)), ["t bad"]);
 }

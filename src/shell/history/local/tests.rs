@@ -57,21 +57,21 @@ impl Past {
     }
 
     fn sum_up(&mut self) {
-        while let Some(sums) = self.store.sum_up(Wall::from_millis(START + 100 * DAY)) {
-            self.keep(sums);
+        while let Some(rollups) = self.store.sum_up(Wall::from_millis(START + 100 * DAY)) {
+            self.keep(rollups);
         }
     }
 
     /// All pages.
-    fn ask(&self, every: Option<&str>, limit: usize) -> Vec<HistoryRow> {
+    fn query(&self, every: Option<&str>, limit: usize) -> Vec<HistoryRow> {
         let (mut all, mut next) = (Vec::new(), Some(Wall::default()));
         while let Some(since) = next {
             let (pattern, every) =
                 (Pattern::parse("**").unwrap(), every.map(|every| Spans::parse(every, None).unwrap()));
-            let asked = HistoryRequest { pattern, since, until: Wall::from_millis(START + 99 * DAY), every, limit };
+            let request = HistoryRequest { pattern, since, until: Wall::from_millis(START + 99 * DAY), every, limit };
             let tails = vec![HistoryReturn { chain: self.chain.clone(), pieces: self.tail.clone() }];
             let mut rows;
-            (rows, next) = read(&asked, &|_| "main".to_owned(), &self.store, tails);
+            (rows, next) = read(&request, &|_| "main".to_owned(), &self.store, tails);
             rows.sort_by_key(|(time, row)| (*time, row.channel.clone()));
             all.extend(rows.into_iter().map(|(_, row)| row));
         }
@@ -79,7 +79,7 @@ impl Past {
     }
 
     fn values(&self, every: &str, limit: usize) -> Vec<f64> {
-        self.ask(Some(every), limit).iter().map(|row| (row.value.unwrap() * 100.0).round() / 100.0).collect()
+        self.query(Some(every), limit).iter().map(|row| (row.value.unwrap() * 100.0).round() / 100.0).collect()
     }
 }
 
@@ -114,24 +114,24 @@ fn summaries_are_the_same_in_pages_of_any_size_from_samples_and_from_stored_rows
 }
 
 #[test]
-fn readings_come_in_pages_and_what_is_struck_out_is_in_no_answer() {
+fn readings_are_paged_and_struck_ones_are_omitted() {
     let mut past = Past::new();
     let mut both = samples("a", "°C", (0..500).map(|at| (at * 1000, 4.0)));
     both.extend(samples("b", "°C", (0..500).map(|at| (at * 700, if at == 7 { -127.0 } else { 4.0 }))));
     past.seal(&both);
     past.sum_up();
-    assert_eq!((past.ask(None, 7), past.ask(None, 7).len()), (past.ask(None, 5000), 1000));
+    assert_eq!((past.query(None, 7), past.query(None, 7).len()), (past.query(None, 5000), 1000));
     let struck =
         Series::from([(both.keys().last().unwrap().clone(), vec![Sample::struck(Wall::from_millis(START + 4900))])]);
     past.tail.push(Segment { place: TailPosition::default(), samples: pack(&struck) }.into());
     for step in 0..3 {
-        assert_eq!((past.ask(None, 7).len(), past.values("1d", 9)), (999, vec![4.0, 4.0]), "step {step}");
+        assert_eq!((past.query(None, 7).len(), past.values("1d", 9)), (999, vec![4.0, 4.0]), "step {step}");
         if past.tail.pop().is_some() { past.seal(&struck) } else { past.sum_up() }
     }
 }
 
 #[test]
-fn rows_of_a_released_version_are_made_again_while_their_readings_are_held() {
+fn rollups_of_an_older_version_are_rebuilt_while_their_readings_exist() {
     let mut past = Past::new();
     let series = samples("plug", "W", [(0, 0.0), (50_000, 600.0), (60_000, 0.0)].into_iter());
     past.seal(&series);
@@ -151,9 +151,9 @@ fn rows_of_a_released_version_are_made_again_while_their_readings_are_held() {
 fn day(series: &Series) -> HistoryRow {
     let mut past = Past::new();
     past.seal(series);
-    let row = past.ask(Some("1d"), 9).remove(0);
+    let row = past.query(Some("1d"), 9).remove(0);
     past.sum_up();
-    let stored = past.ask(Some("1d"), 9).remove(0);
+    let stored = past.query(Some("1d"), 9).remove(0);
     assert!((stored.value.unwrap() - row.value.unwrap()).abs() < 0.01);
     assert_eq!(HistoryRow { value: row.value, ..stored }, row);
     row
@@ -164,7 +164,7 @@ fn quarters(channel: &str, unit: &str, value: impl Fn(u64) -> f64) -> Series {
 }
 
 #[test]
-fn a_marked_excursion_is_the_maximum_and_a_doubted_one_is_named() {
+fn a_marked_excursion_is_the_maximum_and_an_uncertain_one_is_noted() {
     let mut series = quarters("fridge", "°C", |_| 4.5);
     for (at, value, note) in [(40, 14.2, "spike: far off"), (50, 85.0, "range: too high")] {
         let sample = &mut series.values_mut().next().unwrap()[at];
@@ -176,15 +176,15 @@ fn a_marked_excursion_is_the_maximum_and_a_doubted_one_is_named() {
 }
 
 #[test]
-fn what_does_not_behave_as_a_counter_is_not_called_good() {
-    let told = |value: fn(u64) -> f64| {
+fn an_implausible_counter_is_not_of_good_quality() {
+    let summarize = |value: fn(u64) -> f64| {
         let row = day(&quarters("meter", "kWh", value));
         format!("{} {}", row.summary.unwrap(), row.quality)
     };
-    assert_eq!(told(|at| (at % 50) as f64), "increase good");
-    assert_eq!(told(|at| 3.0 + (at % 3) as f64), "mean uncertain");
-    assert_eq!(told(|at| if at == 40 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
-    assert_eq!(told(|at| if at == 43 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
+    assert_eq!(summarize(|at| (at % 50) as f64), "increase good");
+    assert_eq!(summarize(|at| 3.0 + (at % 3) as f64), "mean uncertain");
+    assert_eq!(summarize(|at| if at == 40 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
+    assert_eq!(summarize(|at| if at == 43 { 0.0 } else { 12_000.0 + at as f64 }), "increase uncertain");
 }
 
 #[test]
@@ -194,18 +194,18 @@ fn a_switch_holds_its_value_until_it_changes() {
 }
 
 #[test]
-fn a_channel_imported_into_a_thinned_day_has_its_readings_once() {
+fn a_channel_imported_into_a_pruned_day_has_its_readings_once() {
     let mut past = Past::new();
     past.seal(&quarters("old", "°C", |_| 1.5));
     past.sum_up();
-    let thinned = Block { payload: None, ..past.store.block(&past.chain, 1).unwrap() };
-    past.store.keep(&[Keep::Block(thinned.into())]).unwrap();
+    let pruned = Block { payload: None, ..past.store.block(&past.chain, 1).unwrap() };
+    past.store.keep(&[Keep::Block(pruned.into())]).unwrap();
     for _ in 0..2 {
         past.seal(&quarters("new", "°C", |_| 2.5));
         past.sum_up();
     }
-    assert_eq!(past.ask(Some("1d"), 9).iter().map(|row| row.count).collect::<Vec<_>>(), [Some(96); 2]);
-    let rows = past.ask(None, 7);
+    assert_eq!(past.query(Some("1d"), 9).iter().map(|row| row.count).collect::<Vec<_>>(), [Some(96); 2]);
+    let rows = past.query(None, 7);
     assert_eq!(rows.len(), 192);
     assert!(rows.iter().all(|row| row.count.is_none() == (row.channel == "new")));
 }

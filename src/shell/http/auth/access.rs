@@ -92,7 +92,7 @@ pub(crate) struct Caller {
     forwarded: Option<Role>,
     proof: Proof,
     /// The gateway whose client has sent a request that came over the links.
-    pub asker: Option<NodeId>,
+    pub requester: Option<NodeId>,
 }
 
 impl Access {
@@ -141,7 +141,7 @@ impl Caller {
         let access = access.clone();
         let peer = peer.map(|peer| peer.to_canonical());
         let is_proxied = is_proxied(headers);
-        Self { access, at, peer, own, is_proxied, secured, forwarded, proof: Proof::None, asker: None }
+        Self { access, at, peer, own, is_proxied, secured, forwarded, proof: Proof::None, requester: None }
     }
 
     /// Checks that the caller has this role.
@@ -184,7 +184,7 @@ impl Caller {
     /// Who it is, for the audit trail.
     pub fn actor(&self) -> String {
         let roster = self.access.keyring.roster();
-        match (self.proof, &self.asker, self.peer) {
+        match (self.proof, &self.requester, self.peer) {
             (Proof::Token(id), ..) => match roster.line(&id).map(|line| &line.grant) {
                 Some(Grant::Client { name, .. }) => format!("token {name}"),
                 _ => "a removed token".to_owned(),
@@ -204,7 +204,7 @@ impl Caller {
         if let Some(text) = token_of(headers) {
             // A local proxy forwards requests in plaintext, however it received them.
             if self.secured.is_none() && !self.is_from_here() {
-                return Err(Refusal::InTheClear);
+                return Err(Refusal::Unencrypted);
             }
             let token: Token = text.parse().map_err(Refusal::Unreadable)?;
             let id = token.id();
@@ -282,7 +282,7 @@ impl Caller {
     /// Counts a wrong token or link.
     pub fn may_try_again(&self) -> bool {
         let Some(peer) = self.peer else { return true };
-        self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).may_go_on(peer, self.at.mono)
+        self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).record_failure(peer, self.at.mono)
     }
 }
 

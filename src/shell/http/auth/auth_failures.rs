@@ -20,7 +20,7 @@ pub(crate) struct AuthFailures {
 
 impl AuthFailures {
     /// Counts a wrong token. False if there were too many.
-    pub fn may_go_on(&mut self, from: IpAddr, now: Mono) -> bool {
+    pub fn record_failure(&mut self, from: IpAddr, now: Mono) -> bool {
         let addr = network(from);
         if self.by_addr.len() >= ADDRS_MAX && !self.by_addr.contains_key(&addr) {
             self.by_addr.retain(|_, (began, _)| now.since(*began) < WINDOW);
@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ten_wrong_tokens_a_minute_are_told_apart_from_more_by_network() {
+    fn each_network_is_limited_to_ten_wrong_tokens_a_minute() {
         let mut tries = AuthFailures::default();
         let mut count = |from: &str, at: u64| {
             let (from, at) = (from.parse().unwrap(), Mono::from_micros(at * 1_000_000));
-            (0..12).filter(|_| tries.may_go_on(from, at)).count()
+            (0..12).filter(|_| tries.record_failure(from, at)).count()
         };
         assert_eq!(count("10.0.0.1", 0), 10);
         assert_eq!(count("::ffff:10.0.0.1", 59), 0, "the same address");
@@ -67,13 +67,13 @@ mod tests {
     }
 
     #[test]
-    fn strangers_do_not_fill_the_memory() {
+    fn the_number_of_tracked_addresses_is_bounded() {
         let mut tries = AuthFailures::default();
         for addr in 0..ADDRS_MAX as u32 + 100 {
-            tries.may_go_on(std::net::Ipv4Addr::from_bits(addr).into(), Mono::ZERO);
+            tries.record_failure(std::net::Ipv4Addr::from_bits(addr).into(), Mono::ZERO);
         }
         assert_eq!(tries.by_addr.len(), ADDRS_MAX);
-        tries.may_go_on("10.0.0.1".parse().unwrap(), Mono::ZERO + WINDOW);
+        tries.record_failure("10.0.0.1".parse().unwrap(), Mono::ZERO + WINDOW);
         assert_eq!(tries.by_addr.len(), 1, "who is silent is forgotten");
     }
 }

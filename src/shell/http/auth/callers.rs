@@ -7,7 +7,7 @@ use std::time::Duration;
 use sensorctl_core::time::Mono;
 
 /// How long a caller is remembered.
-const KEPT: Duration = Duration::from_secs(24 * 3600);
+const RETENTION: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of remembered addresses; more than an operator would read.
 const ADDRS_MAX: usize = 1000;
 
@@ -41,7 +41,7 @@ impl Callers {
     }
 
     fn drop_old(&mut self, now: Mono) {
-        self.by_addr.retain(|_, (last, _)| now.since(*last) < KEPT);
+        self.by_addr.retain(|_, (last, _)| now.since(*last) < RETENTION);
     }
 }
 
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_asked_is_remembered_for_a_day_and_a_flood_takes_no_more_room() {
+    fn callers_are_retained_for_a_day_in_bounded_memory() {
         let mut callers = Callers::default();
         let at = |hours: u64| Mono::from_micros(hours * 3_600_000_000);
         for (from, hours) in [("10.0.0.1", 0), ("10.0.0.2", 5), ("10.0.0.1", 6)] {

@@ -71,7 +71,7 @@ impl OriginCheck {
 
     /// The answer to a request that a page elsewhere may have sent.
     pub fn refusal(&self, head: &Parts, peer: IpAddr) -> Option<Response> {
-        self.judge(head, Some(peer)).err().map(|refused| Failure::from(refused).into_response())
+        self.validate(head, Some(peer)).err().map(|refused| Failure::from(refused).into_response())
     }
 
     /// Checks that no page of another site has sent this request.
@@ -79,14 +79,14 @@ impl OriginCheck {
     /// # Errors
     /// The answer for such a page.
     pub(crate) fn check(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Box<Response>> {
-        self.judge(head, peer).map_err(|refused| {
+        self.validate(head, peer).map_err(|refused| {
             debug!(header = %refused.header, value = refused.value, path = head.uri.path(), "refused a request");
             Failure::from(refused).into_response().into()
         })
     }
 
     /// Checks a request by its headers and source address.
-    fn judge(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Refused> {
+    fn validate(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Refused> {
         self.check_page(head)?;
         let from_here = peer.is_some_and(|peer| peer.to_canonical().is_loopback());
         // Programs on other machines, and proxies, may use names of this gateway that it cannot know itself.
@@ -149,12 +149,12 @@ impl Refused {
 impl From<Refused> for Failure {
     fn from(Refused { header, value }: Refused) -> Self {
         let page = "says that a web page of another site sent this request";
-        let (name, why, way_out) = match header {
-            HOST => ("Host", "is no known name of this gateway", "call it by its IP address, or list the name"),
+        let (name, why, remedy) = match header {
+            HOST => ("Host", "is not a known name of this gateway", "call it by its IP address, or list the name"),
             ORIGIN => ("Origin", page, "to take requests from pages of a site, list its name"),
             _ => ("Sec-Fetch-Site", page, "to take requests from pages of a site, list its name"),
         };
-        let hint = format!("{way_out} in node.api_hosts of this gateway's configuration");
+        let hint = format!("{remedy} in node.api_hosts of this gateway's configuration");
         Self::new(StatusCode::FORBIDDEN, "forbidden", format!("`{name}: {value}` {why}")).hint(hint)
     }
 }
@@ -212,44 +212,48 @@ mod tests {
     use super::*;
     use axum::extract::Request;
 
-    const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-    const ELSEWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
+    const LOCAL_IP: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+    const REMOTE_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7));
 
     /// The header for which such a request is refused, if it is. Lines are headers.
     fn refused(method: &str, from: IpAddr, headers: &str) -> Option<HeaderName> {
         let listed = ["sensors.example.org", "*.plant.example"].map(|name| Pattern::new(name).unwrap());
-        let gate = OriginCheck::new(vec!["gw-1.lab.example".into()], listed.into());
+        let origin_check = OriginCheck::new(vec!["gw-1.lab.example".into()], listed.into());
         let mut request = Request::builder().method(method).uri("/v1/status");
         for (name, value) in headers.lines().filter_map(|line| line.trim().split_once(": ")) {
             request = request.header(name, value);
         }
         let (head, ()) = request.body(()).unwrap().into_parts();
-        gate.judge(&head, Some(from)).err().map(|refused| refused.header)
+        origin_check.validate(&head, Some(from)).err().map(|refused| refused.header)
     }
 
     #[test]
-    fn pages_of_other_sites_are_refused_whatever_they_ask() {
+    fn all_cross_site_requests_are_refused() {
         let host = "Host: 127.0.0.1:7501\n";
         for method in ["GET", "POST", "DELETE", "OPTIONS"] {
-            for from in [HERE, ELSEWHERE] {
-                let judge = |headers: &str| refused(method, from, &format!("{host}{headers}"));
-                assert_eq!(judge("Sec-Fetch-Site: cross-site"), Some(SEC_FETCH_SITE));
-                assert_eq!(judge("Sec-Fetch-Site: same-site\nOrigin: http://127.0.0.1:3000"), Some(SEC_FETCH_SITE));
-                assert_eq!(judge("Origin: http://127.0.0.1:3000"), Some(ORIGIN), "another port is another page");
-                assert_eq!(judge("Origin: null"), Some(ORIGIN));
-                assert_eq!(judge("Origin: http://127.0.0.1:7501"), None);
-                assert_eq!(judge("Origin: https://sensors.example.org"), None, "it is listed");
-                assert_eq!(judge("Sec-Fetch-Site: cross-site\nOrigin: https://a.plant.example"), None, "it is listed");
+            for from in [LOCAL_IP, REMOTE_IP] {
+                let validate = |headers: &str| refused(method, from, &format!("{host}{headers}"));
+                assert_eq!(validate("Sec-Fetch-Site: cross-site"), Some(SEC_FETCH_SITE));
+                assert_eq!(validate("Sec-Fetch-Site: same-site\nOrigin: http://127.0.0.1:3000"), Some(SEC_FETCH_SITE));
+                assert_eq!(validate("Origin: http://127.0.0.1:3000"), Some(ORIGIN), "another port is another page");
+                assert_eq!(validate("Origin: null"), Some(ORIGIN));
+                assert_eq!(validate("Origin: http://127.0.0.1:7501"), None);
+                assert_eq!(validate("Origin: https://sensors.example.org"), None, "it is listed");
+                assert_eq!(
+                    validate("Sec-Fetch-Site: cross-site\nOrigin: https://a.plant.example"),
+                    None,
+                    "it is listed"
+                );
             }
         }
         let link = format!("{host}Sec-Fetch-Site: cross-site\nSec-Fetch-Mode: navigate");
-        assert_eq!(refused("GET", HERE, &link), None);
-        assert_eq!(refused("POST", HERE, &link), Some(SEC_FETCH_SITE), "a form");
+        assert_eq!(refused("GET", LOCAL_IP, &link), None);
+        assert_eq!(refused("POST", LOCAL_IP, &link), Some(SEC_FETCH_SITE), "a form");
     }
 
     #[test]
-    fn a_browser_needs_a_name_that_no_stranger_can_own() {
-        let browser = |host: &str| refused("GET", ELSEWHERE, &format!("Host: {host}\nAccept-Language: en"));
+    fn a_browser_needs_a_host_name_that_is_safe_from_dns_rebinding() {
+        let browser = |host: &str| refused("GET", REMOTE_IP, &format!("Host: {host}\nAccept-Language: en"));
         for host in [
             "192.0.2.1:7501",
             "[::1]:7501",
@@ -269,20 +273,20 @@ mod tests {
             assert_eq!(browser(host), Some(HOST), "{host}");
         }
         let page = "Host: evil.example\nAccept-Language: en\nOrigin: http://evil.example\nX-Forwarded-For: 192.0.2.7";
-        assert_eq!(refused("POST", HERE, page), Some(HOST), "a page can claim to be behind a proxy");
+        assert_eq!(refused("POST", LOCAL_IP, page), Some(HOST), "a page can claim to be behind a proxy");
         let two = "Host: gw-1\nHost: evil.example\nAccept-Language: en";
-        assert_eq!(refused("GET", HERE, two), Some(HOST));
+        assert_eq!(refused("GET", LOCAL_IP, two), Some(HOST));
     }
 
     #[test]
     fn programs_elsewhere_and_proxies_may_use_any_name() {
         let host = "Host: gw.site.example\n";
-        assert_eq!(refused("POST", ELSEWHERE, host), None);
-        assert_eq!(refused("POST", HERE, &format!("{host}X-Forwarded-For: 192.0.2.7")), None);
-        assert_eq!(refused("GET", HERE, host), Some(HOST), "nothing here calls this machine so");
+        assert_eq!(refused("POST", REMOTE_IP, host), None);
+        assert_eq!(refused("POST", LOCAL_IP, &format!("{host}X-Forwarded-For: 192.0.2.7")), None);
+        assert_eq!(refused("GET", LOCAL_IP, host), Some(HOST), "nothing here calls this machine so");
         let over_tls =
             format!("{host}Via: 1.1 proxy\nAccept-Language: en\nSec-Fetch-Site: same-origin\nSec-Fetch-Mode: cors");
-        assert_eq!(refused("POST", HERE, &over_tls), None);
-        assert_eq!(refused("GET", HERE, ""), None, "HTTP/1.0");
+        assert_eq!(refused("POST", LOCAL_IP, &over_tls), None);
+        assert_eq!(refused("GET", LOCAL_IP, ""), None, "HTTP/1.0");
     }
 }

@@ -18,7 +18,7 @@ pub(super) enum Refusal {
     /// It comes from this machine, and only the gateway's owner may administer without a token.
     NotOwner,
     /// The token was sent unencrypted.
-    InTheClear,
+    Unencrypted,
     /// The token is malformed.
     Unreadable(TokenError),
     /// The token is for new gateways.
@@ -49,7 +49,7 @@ impl Refusal {
                 ),
                 "`sudo sensorctl token admin` makes a token; send it as `Authorization: Bearer sctl_...`",
             ),
-            Self::InTheClear => (
+            Self::Unencrypted => (
                 forbidden,
                 "this token came without encryption, so others may have read it".to_owned(),
                 "remove it, make another with `sensorctl token`, and send that to https:// at the same address",

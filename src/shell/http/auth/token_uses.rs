@@ -57,7 +57,7 @@ impl TokenUses {
         let text = serde_json::to_vec(&times.saved).expect("times are JSON");
         drop(times);
         if let Err(error) = file::replace_with(path, &text, &file::Options { sync: false, ..Default::default() }) {
-            warn!(path = %path.display(), err = %error, "the last use of tokens is not kept over a restart");
+            warn!(path = %path.display(), err = %error, "the last use of tokens is not persisted");
         }
     }
 

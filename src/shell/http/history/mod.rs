@@ -28,11 +28,11 @@ static READERS: Semaphore = Semaphore::const_new(2);
 static QUEUE: Semaphore = Semaphore::const_new(256);
 
 /// A page of what was asked for; with `here`, only of what this gateway keeps itself.
-pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
-    let formers = if here { Vec::new() } else { moved::matching(api, &asked) };
-    let mut page = page_by_present_regions(api, asked.clone(), here).await?;
-    for former in &formers {
-        if let Some(request) = moved::request(&asked, former)? {
+pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
+    let former_regions = if here { Vec::new() } else { moved::matching(api, &requested) };
+    let mut page = page_by_present_regions(api, requested.clone(), here).await?;
+    for former in &former_regions {
+        if let Some(request) = moved::request(&requested, former)? {
             moved::merge(&mut page, page_by_present_regions(api, request, false).await?, former);
         } else {
             moved::relabel(&mut page, former);
@@ -45,7 +45,7 @@ pub(super) async fn page(api: &Api, asked: HistoryRequest, here: bool) -> Result
 async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
     let _queued = QUEUE
         .try_acquire()
-        .map_err(|_| Failure::busy("too many queries of the history wait").hint("ask again in a second"))?;
+        .map_err(|_| Failure::busy("too many history queries are queued").hint("ask again in a second"))?;
     // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
     let reading = READERS.acquire().await.expect("the semaphore is never closed");
     let text = request.pattern.clone();
@@ -79,7 +79,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         covered_until.extend(synced.iter().map(|(node, until)| (node.to_string(), rfc3339(*until))));
         answers.missing.extend(damaged.iter().map(|node| (node.to_string(), request.since)));
     } else {
-        answers = remote::ask(api, &request, sources, &damaged).await?;
+        answers = remote::query_peers(api, &request, sources, &damaged).await?;
     }
     answers.missing.extend(lost_disk(api, &request));
     rows.retain(|(_, row)| !answers.superseded.contains(&row.node));
@@ -124,7 +124,7 @@ fn lost_disk(api: &Api, request: &HistoryRequest) -> Option<(String, Wall)> {
     let params = api.node.params();
     let period = lost::period(api.node.storage().dir()?)?;
     let since = period.start.max(request.since);
-    let is_asked = since < period.end.min(request.until)
+    let is_in_range = since < period.end.min(request.until)
         && request.pattern.matches_node(params.region.as_str(), params.node.as_str());
-    is_asked.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
+    is_in_range.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
 }

@@ -20,16 +20,16 @@ pub(super) fn matching(api: &Api, request: &HistoryRequest) -> Vec<FormerRegion>
 }
 
 /// What to ask the present region about the time in a former one, unless the request goes there anyway.
-pub(super) fn request(asked: &HistoryRequest, former: &FormerRegion) -> Result<Option<HistoryRequest>, Failure> {
-    if asked.pattern.matches_region(former.present.as_str()) {
+pub(super) fn request(requested: &HistoryRequest, former: &FormerRegion) -> Result<Option<HistoryRequest>, Failure> {
+    if requested.pattern.matches_region(former.present.as_str()) {
         return Ok(None);
     }
-    let pattern = format!("{}/{}", former.present, asked.pattern.for_node(former.node.as_str()));
+    let pattern = format!("{}/{}", former.present, requested.pattern.for_node(former.node.as_str()));
     let request = HistoryRequest {
         pattern: Pattern::parse(&pattern).map_err(|error| Failure::bad_request(error.to_string()))?,
-        since: asked.since.max(former.period.start),
-        until: asked.until.min(former.period.end),
-        ..asked.clone()
+        since: requested.since.max(former.period.start),
+        until: requested.until.min(former.period.end),
+        ..requested.clone()
     };
     Ok(Some(request))
 }

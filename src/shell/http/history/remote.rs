@@ -43,14 +43,14 @@ pub(super) struct Answers {
 }
 
 /// Queries all other gateways. `damaged` lists those whose local copy has lost data.
-pub(super) async fn ask(
+pub(super) async fn query_peers(
     api: &Api,
     request: &HistoryRequest,
     sources: Vec<Source>,
     damaged: &BTreeSet<NodeId>,
 ) -> Result<Answers, Failure> {
     let near = stream::iter(sources)
-        .map(|source| ask_source(api, request, source, damaged))
+        .map(|source| query_source(api, request, source, damaged))
         .buffered(AT_ONCE)
         .collect::<Vec<_>>();
     let others = regions::matching(api, Some(&request.pattern)).await?;
@@ -63,7 +63,7 @@ pub(super) async fn ask(
     let (near, far) = tokio::join!(near, regions::ask::<HistoryPage>(api, others, REGION_TIMEOUT, of_region));
     let has_answered = |region: &RegionId| far.iter().any(|(id, answer)| id == region && answer.is_ok());
     let hosted: Vec<_> = hosted.into_iter().map(|(region, guest)| (has_answered(&region), guest)).collect();
-    let hosted = stream::iter(hosted).map(|(has_answered, guest)| ask_hosts(api, request, guest, has_answered));
+    let hosted = stream::iter(hosted).map(|(has_answered, guest)| query_hosts(api, request, guest, has_answered));
     let near: Vec<Answers> = near.into_iter().chain(hosted.buffered(AT_ONCE).collect::<Vec<_>>().await).collect();
     let Answers { mut pages, mut missing, mut superseded } = Answers::default();
     for answers in near {
@@ -88,7 +88,7 @@ pub(super) async fn ask(
     Ok(Answers { pages, missing, superseded })
 }
 
-async fn ask_source(api: &Api, request: &HistoryRequest, source: Source, damaged: &BTreeSet<NodeId>) -> Answers {
+async fn query_source(api: &Api, request: &HistoryRequest, source: Source, damaged: &BTreeSet<NodeId>) -> Answers {
     let origin = &source.origin;
     let pattern = request.pattern.for_node(origin.as_str());
     let mut answers = Answers::default();
@@ -121,7 +121,7 @@ async fn is_refusing(info: Option<&NodeInfo>) -> bool {
 }
 
 /// What the hub holds of a metered region's only gateway. If that one has answered, only what it may have lost before its start.
-async fn ask_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
+async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
     let name = guest.clone();
     let known = api.node.inspect(move |node, _| (node.hosts_of(&name), info_of(node, &name))).await;
     let (hosts, info) = known.unwrap_or_default();

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_module_stands_behind_all_that_it_imports_and_once() {
+    fn each_module_is_bundled_once_after_its_imports() {
         let modules = [
             ("page.js", "import { a } from './a.js';\nimport { b as c } from './b.js';\na(c);"),
             ("a.js", "// About a.\nimport { b } from './b.js';\nexport function a() {}"),

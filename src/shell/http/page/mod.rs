@@ -104,8 +104,8 @@ pub(super) async fn or_no_such_path(
 
 /// The file of the page that a browser asks for. Programs that do not ask for HTML get none where a browser gets HTML.
 pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
-    let is_asked = matches!(*method, Method::GET | Method::HEAD);
-    let file = FILES.iter().find(|file| is_asked && file.path == path)?;
+    let is_get_or_head = matches!(*method, Method::GET | Method::HEAD);
+    let file = FILES.iter().find(|file| is_get_or_head && file.path == path)?;
     if file.kind == HTML && !wants_html(headers) {
         return None;
     }
@@ -114,7 +114,7 @@ pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response
     let coding = if packed.is_some() { "-gzip" } else { "" };
     let tag = format!("\"{}{coding}\"", Hash::of(file.text.as_bytes()).short());
     let is_known = headers.get_all(IF_NONE_MATCH).iter().any(|known| known.as_bytes() == tag.as_bytes());
-    let about = [
+    let common_headers = [
         (CONTENT_TYPE, file.kind),
         (CONTENT_SECURITY_POLICY, POLICY.as_str()),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -124,9 +124,9 @@ pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response
         (ETAG, &tag),
     ];
     Some(match packed {
-        _ if is_known => (StatusCode::NOT_MODIFIED, about).into_response(),
-        Some(packed) => (about, [(CONTENT_ENCODING, "gzip")], packed).into_response(),
-        None => (about, file.text.as_str()).into_response(),
+        _ if is_known => (StatusCode::NOT_MODIFIED, common_headers).into_response(),
+        Some(packed) => (common_headers, [(CONTENT_ENCODING, "gzip")], packed).into_response(),
+        None => (common_headers, file.text.as_str()).into_response(),
     })
 }
 
@@ -146,36 +146,37 @@ mod tests {
 
     const BROWSER: &str = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
 
-    fn ask(method: Method, path: &str, headers: &[(axum::http::HeaderName, &str)]) -> Option<Response> {
+    fn fetch(method: Method, path: &str, headers: &[(axum::http::HeaderName, &str)]) -> Option<Response> {
         let headers = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_str(value).unwrap()));
         file(&method, path, &headers.collect())
     }
 
     #[test]
-    fn a_browser_gets_the_page_and_a_program_what_it_always_got() {
-        assert!(ask(Method::GET, "/", &[(ACCEPT, BROWSER)]).is_some());
+    fn only_browsers_get_the_page() {
+        assert!(fetch(Method::GET, "/", &[(ACCEPT, BROWSER)]).is_some());
         for accept in ["*/*", "application/json", "text/*", ""] {
-            assert!(ask(Method::GET, "/", &[(ACCEPT, accept)]).is_none(), "{accept}");
+            assert!(fetch(Method::GET, "/", &[(ACCEPT, accept)]).is_none(), "{accept}");
         }
-        assert!(ask(Method::GET, "/", &[]).is_none());
-        assert!(ask(Method::POST, "/", &[(ACCEPT, BROWSER)]).is_none());
-        assert!(ask(Method::GET, "/v1", &[(ACCEPT, BROWSER)]).is_none());
+        assert!(fetch(Method::GET, "/", &[]).is_none());
+        assert!(fetch(Method::POST, "/", &[(ACCEPT, BROWSER)]).is_none());
+        assert!(fetch(Method::GET, "/v1", &[(ACCEPT, BROWSER)]).is_none());
     }
 
     #[test]
-    fn a_browser_that_has_a_file_is_told_so() {
-        let first = ask(Method::GET, "/page/page.js", &[]).unwrap();
+    fn a_cached_file_gets_not_modified() {
+        let first = fetch(Method::GET, "/page/page.js", &[]).unwrap();
         let tag = first.headers()[ETAG].to_str().unwrap();
-        let again = ask(Method::GET, "/page/page.js", &[(IF_NONE_MATCH, tag)]).unwrap();
+        let again = fetch(Method::GET, "/page/page.js", &[(IF_NONE_MATCH, tag)]).unwrap();
         assert_eq!(again.status(), StatusCode::NOT_MODIFIED);
-        let other = ask(Method::GET, "/", &[(ACCEPT, BROWSER), (IF_NONE_MATCH, tag)]).unwrap();
+        let other = fetch(Method::GET, "/", &[(ACCEPT, BROWSER), (IF_NONE_MATCH, tag)]).unwrap();
         assert_eq!(other.status(), StatusCode::OK);
     }
 
     #[test]
     fn a_browser_that_takes_gzip_gets_it() {
-        let [plain, packed] = ["identity", "gzip, br"]
-            .map(|coding| ask(Method::GET, "/page/page.js", &[(axum::http::header::ACCEPT_ENCODING, coding)]).unwrap());
+        let [plain, packed] = ["identity", "gzip, br"].map(|coding| {
+            fetch(Method::GET, "/page/page.js", &[(axum::http::header::ACCEPT_ENCODING, coding)]).unwrap()
+        });
         assert_eq!(
             (plain.headers().get(CONTENT_ENCODING), &packed.headers()[CONTENT_ENCODING]),
             (None, &"gzip".parse().unwrap())
@@ -185,12 +186,12 @@ mod tests {
 
     #[test]
     fn each_file_that_the_page_names_is_there_and_each_module_is_part_of_it() {
-        let named: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("page/")).collect();
-        assert_eq!(named, ["page/page.js"]);
-        assert!(ask(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(STYLE));
+        let referenced: Vec<&str> = FILES[0].text.split('"').filter(|text| text.starts_with("page/")).collect();
+        assert_eq!(referenced, ["page/page.js"]);
+        assert!(fetch(Method::GET, "/page/page.js", &[]).is_some() && FILES[0].text.contains(STYLE));
         let script = &FILES[2].text;
-        let is_in = |name: &str| script.contains(&format!("const ${} = ", name.trim_end_matches(".js")));
-        let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_in(name)).collect();
+        let is_bundled = |name: &str| script.contains(&format!("const ${} = ", name.trim_end_matches(".js")));
+        let unused: Vec<&str> = MODULES.iter().map(|(name, _)| *name).filter(|name| !is_bundled(name)).collect();
         assert!(unused.is_empty(), "nobody imports {unused:?}");
     }
 
@@ -202,12 +203,12 @@ mod tests {
     }
 
     #[test]
-    fn the_page_makes_no_markup_of_text() {
+    fn the_page_never_interprets_text_as_html() {
         for file in FILES.iter() {
-            for way in
+            for sink in
                 ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "style=\"", "onclick"]
             {
-                assert!(!file.text.contains(way), "{} has {way}", file.path);
+                assert!(!file.text.contains(sink), "{} has {sink}", file.path);
             }
         }
     }

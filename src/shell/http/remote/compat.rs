@@ -24,14 +24,14 @@ pub(super) async fn get_over_http(
     path: &str,
     timeout: Duration,
 ) -> Result<Response, String> {
-    let asking = async {
+    let exchange = async {
         let response: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
         if response.id != node.as_str() {
             return Ok(Err(format!("{} answers there", response.id)));
         }
         api.get(&format!("{addr}{path}")).send().await.map(Ok)
     };
-    let answer = tokio::time::timeout(timeout, asking).await.map_err(|_| "no answer in time")?.map_err(explain)??;
+    let answer = tokio::time::timeout(timeout, exchange).await.map_err(|_| "no answer in time")?.map_err(explain)??;
     let mut head = Response::builder().status(answer.status());
     if let Some(kind) = answer.headers().get(CONTENT_TYPE) {
         head = head.header(CONTENT_TYPE, kind);

@@ -27,8 +27,8 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Fa
     let Closed { links, api: is_api_closed } = roster.closed();
     let files = api.node.storage().dir().into_iter().chain(api.file_with_secrets.as_deref());
     let public = files.filter(|path| file::is_public(path)).filter_map(|path| path.canonicalize().ok());
-    let alive = view.members.iter().filter(|member| member.liveness != Liveness::Left);
-    let gateways = alive.map(|member| KeyRow {
+    let remaining = view.members.iter().filter(|member| member.liveness != Liveness::Left);
+    let gateways = remaining.map(|member| KeyRow {
         id: member.node.to_string(),
         region: member.region.to_string(),
         liveness: member.liveness.as_str().to_owned(),

@@ -49,7 +49,7 @@ pub(super) async fn confirm(
 
 async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token: &str) -> Response {
     if gateway != api.node.params().node.as_str() {
-        return ask_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
+        return forward_to_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
     }
     let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
     let Some(rows) = alarms::of_region(api, &linked.region).await else { return unavailable() };
@@ -84,11 +84,11 @@ async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
 }
 
 /// The answer of the gateway that has signed a link: several gateways may share one public address.
-async fn ask_signer(api: &Api, caller: &Caller, method: Method, gateway: &str, token: &str) -> Option<Response> {
+async fn forward_to_signer(api: &Api, caller: &Caller, method: Method, gateway: &str, token: &str) -> Option<Response> {
     let signer = NodeId::new(gateway).ok()?;
     LinkedAlarm::claimed_by(token)?;
     // The link is not verified yet, so it counts as an attempt. Otherwise anybody could fill a metered uplink.
-    if caller.asker.is_some() || !caller.may_try_again() {
+    if caller.requester.is_some() || !caller.may_try_again() {
         return Some(unavailable());
     }
     let request =

@@ -141,7 +141,7 @@ fn silence_row(silence: &Silence) -> SilenceRow {
 /// Acknowledges the alarm `NUMBER` of this region, or `REGION:NUMBER`.
 pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
     let (region, number) = id.rsplit_once(':').map_or((None, id.as_str()), |(region, number)| (Some(region), number));
-    let wrong = || Failure::bad_request(format!("{id:?} is no alarm; write its number, as in `sensorctl alarms`"));
+    let wrong = || Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"));
     let number = number.parse().map_err(|_| wrong())?;
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;

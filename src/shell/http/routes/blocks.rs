@@ -93,9 +93,9 @@ pub(super) async fn headers(
             let schema = "sensorctl/history-blocks/v1".to_owned();
             return Ok(Json(BlockHeaders { schema, blocks, next: (to < newest).then_some(to) }));
         };
-        let question =
+        let peer_query =
             format!("/v1/history/blocks/{chain}?after={after}&limit={limit}&here=true", chain = path(&chain));
-        if let Ok(answer) = remote::json(&api, &other, &question, TIMEOUT).await {
+        if let Ok(answer) = remote::json(&api, &other, &peer_query, TIMEOUT).await {
             return Ok(Json(answer));
         }
     }
@@ -122,7 +122,7 @@ pub(super) async fn payload(
     let mut holders = holders(&api, &chain, here).await?;
     holders.retain(|holder| holder.number >= number);
     if holders.is_empty() || number == 0 {
-        return Err(Failure::not_found(format!("nobody holds a block {number} of {node}/{store}")));
+        return Err(Failure::not_found(format!("no gateway stores block {number} of {node}/{store}")));
     }
     holders.sort_by_key(|holder| holder.other.is_some());
     let mut is_gone = false;
@@ -188,7 +188,7 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
     };
     let holders = api.node.inspect(move |node, _| inspect(node)).await?;
     if holders.is_empty() {
-        let message = format!("nobody is known to hold the chain {}/{}", chain.node, chain.store);
+        let message = format!("no gateway is known to store the chain {}/{}", chain.node, chain.store);
         return Err(Failure::not_found(message).hint("GET /v1/history/blocks lists all chains"));
     }
     Ok(holders)
@@ -196,7 +196,7 @@ async fn holders(api: &Api, chain: &Voter, here: bool) -> Result<Vec<Holder>, Fa
 
 fn chain(node: &str, store: &str) -> Result<Voter, Failure> {
     let node = NodeId::new(node).map_err(|error| Failure::bad_request(error.to_string()))?;
-    let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is no id of a store")))?;
+    let store: StoreId = store.parse().map_err(|_| Failure::bad_request(format!("{store:?} is not a store id")))?;
     Ok(Voter { node, store })
 }
 
@@ -205,7 +205,7 @@ fn path(chain: &Voter) -> String {
 }
 
 fn silent(chain: &Voter) -> Failure {
-    let message = format!("nobody who holds the blocks of {} answers", chain.node);
+    let message = format!("no gateway that stores the blocks of {} answers", chain.node);
     Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }
 

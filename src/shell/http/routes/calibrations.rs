@@ -97,7 +97,7 @@ async fn matching(api: &Api, pattern: Option<&str>, here: bool) -> Result<Vec<Ca
         return Ok(Vec::new());
     }
     let query = serde_json::from_value(serde_json::json!({ "pattern": pattern, "here": here }));
-    let Json(latest) = readings::list(State(api.clone()), Ok(Query(query.expect("these are its fields")))).await?;
+    let Json(latest) = readings::list(State(api.clone()), Ok(Query(query.expect("the fields match the type")))).await?;
     let now = api.node.inspect(|_, now| now.wall).await?;
     let contradicting = contradicting(api, &rules).await?;
     Ok(latest.readings.into_iter().filter_map(|reading| row(&rules, reading, &contradicting, now)).collect())

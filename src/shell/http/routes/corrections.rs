@@ -28,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const WHAT_BYTES_MAX: usize = 1000;
 /// A correction may go on for this long, in milliseconds.
-const LASTS_MS_MAX: u64 = 24 * 3_600_000;
+const DURATION_MS_MAX: u64 = 24 * 3_600_000;
 
 pub(super) async fn correct(
     State(api): State<Api>,
@@ -40,9 +40,11 @@ pub(super) async fn correct(
     let now = api.node.clock().now().wall;
     let id = id.unwrap_or(now.as_millis());
     if what.is_empty() || what.len() > WHAT_BYTES_MAX {
-        return Err(Failure::bad_request(format!("what says in 1 to {WHAT_BYTES_MAX} bytes what is corrected")));
+        return Err(Failure::bad_request(format!(
+            "`what` must describe the correction in 1 to {WHAT_BYTES_MAX} bytes"
+        )));
     }
-    if now.as_millis().checked_sub(id).is_none_or(|age| age > LASTS_MS_MAX) {
+    if now.as_millis().checked_sub(id).is_none_or(|age| age > DURATION_MS_MAX) {
         return Err(Failure::bad_request("id is not of a correction of the last 24 hours; leave it out to begin one"));
     }
     let gone = match gone {
@@ -56,8 +58,10 @@ pub(super) async fn correct(
     let mut samples = BTreeMap::<Channel, Vec<Sample>>::new();
     for (channel, times) in strike {
         let channel = Channel::new(&channel).map_err(|error| Failure::bad_request(error.to_string()))?;
-        let past =
-            times.into_iter().map(Wall::from_millis).filter(|time| time.as_millis() <= now.as_millis() + LASTS_MS_MAX);
+        let past = times
+            .into_iter()
+            .map(Wall::from_millis)
+            .filter(|time| time.as_millis() <= now.as_millis() + DURATION_MS_MAX);
         samples.entry(channel).or_default().extend(past.map(struck));
     }
     for reading in write {

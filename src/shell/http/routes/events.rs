@@ -46,7 +46,7 @@ pub(super) async fn events(
     };
     let from = time("from", query.from)?;
     let to = time("to", query.to)?;
-    let is_meant = |event: &Event| {
+    let is_selected = |event: &Event| {
         let at = moment(&event.time, now);
         query.since.is_none_or(|since| event.id > since)
             && (query.room.is_none() || query.room == event.room)
@@ -57,8 +57,8 @@ pub(super) async fn events(
     };
     let limit = query.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let events = match query.since {
-        None => api.events.newest(limit, is_meant),
-        Some(_) => api.events.list(is_meant).into_iter().take(limit).collect(),
+        None => api.events.newest(limit, is_selected),
+        Some(_) => api.events.list(is_selected).into_iter().take(limit).collect(),
     };
     Ok(Json(EventList {
         schema: "sensorctl/events/v1".into(),

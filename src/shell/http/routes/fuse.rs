@@ -143,12 +143,12 @@ fn at_checkpoint(
     let fused = header.fused.as_ref().ok_or_else(none)?;
     let plain =
         |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
-    let wanted_ones = fused.estimates.iter().filter(|estimate| wanted.takes(&estimate.subject));
+    let selected = fused.estimates.iter().filter(|estimate| wanted.takes(&estimate.subject));
     let GroupId::Region(region) = &header.group else {
-        return Ok((index.get(), taken_at, wanted_ones.map(plain).collect()));
+        return Ok((index.get(), taken_at, selected.map(plain).collect()));
     };
     if !explain {
-        return Ok((index.get(), taken_at, wanted_ones.map(plain).collect()));
+        return Ok((index.get(), taken_at, selected.map(plain).collect()));
     }
     let body = checkpoints::body(api, index, &document)?.ok_or_else(none)?;
     let entries = body.entries().map_err(|error| checkpoints::corrupt(&error))?;
@@ -156,12 +156,12 @@ fn at_checkpoint(
     let rules = Rules::new(fused.params.clone()).map_err(|error| Failure::gone(error.to_string()))?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();
-    let shown = wanted_ones.map(|estimate| {
+    let views = selected.map(|estimate| {
         let of = subjects.iter().find(|(key, of)| key.is_of(of.as_ref(), &estimate.subject));
         let parts = of.map(|(key, of)| groups.explain(key, of.as_ref(), taken_at).1);
         EstimateView { contributions: parts.unwrap_or_default(), ..plain(estimate) }
     });
-    Ok((index.get(), taken_at, shown.collect()))
+    Ok((index.get(), taken_at, views.collect()))
 }
 
 /// The row of an estimate, with its group's current label.

@@ -62,7 +62,7 @@ pub(super) async fn band(
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (since, until) = times(query.since, query.until, present(&api).await?)?;
     let length = until.millis_after(since).max(0) as u64;
-    let default_step = format!("{}ms", handy(length / TIMES));
+    let default_step = format!("{}ms", round_interval(length / TIMES));
     let spans = Spans::parse(query.every.as_deref().unwrap_or(&default_step), query.tz.as_deref())
         .map_err(Failure::bad_request)?;
     let every = spans.millis();
@@ -122,7 +122,7 @@ fn members(rules: Rules, wanted: &EstimateFilter) -> impl FnMut(&Record) -> Resu
         members.insert(sensor.clone());
         channels.insert(sensor.channel.clone());
         if channels.len() > CHANNELS_MAX {
-            let message = format!("at most {CHANNELS_MAX} channels are fused over time, and these are more");
+            let message = format!("at most {CHANNELS_MAX} channels are fused over time, and more match");
             return Err(Failure::bad_request(message).hint("name one quantity, as lobby/temp"));
         }
         Ok(true)
@@ -183,19 +183,23 @@ fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
 }
 
 /// Rounds up to a human-friendly interval, in milliseconds.
-fn handy(length: u64) -> u64 {
+fn round_interval(length: u64) -> u64 {
     const SECONDS: [u64; 13] = [1, 5, 10, 30, 60, 300, 600, 1800, 3600, 3 * 3600, 6 * 3600, 12 * 3600, 24 * 3600];
-    let handy = SECONDS.into_iter().map(|seconds| seconds * 1000).find(|handy| *handy >= length);
-    handy.unwrap_or_else(|| length.next_multiple_of(24 * 3_600_000))
+    let round_interval =
+        SECONDS.into_iter().map(|seconds| seconds * 1000).find(|round_interval| *round_interval >= length);
+    round_interval.unwrap_or_else(|| length.next_multiple_of(24 * 3_600_000))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::handy;
+    use super::round_interval;
 
     #[test]
-    fn times_are_those_that_people_think_in() {
+    fn intervals_are_rounded_to_familiar_lengths() {
         let hour = 3_600_000;
-        assert_eq!([hour, 7 * 24 * hour, 365 * 24 * hour].map(|length| handy(length / 300)), [30_000, hour, 48 * hour]);
+        assert_eq!(
+            [hour, 7 * 24 * hour, 365 * 24 * hour].map(|length| round_interval(length / 300)),
+            [30_000, hour, 48 * hour]
+        );
     }
 }

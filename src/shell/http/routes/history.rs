@@ -62,7 +62,7 @@ pub(super) async fn history(
         Some(other) => return Err(Failure::bad_request(format!("format {other:?} is neither json nor csv"))),
     };
     let here = query.here;
-    let request = understand(query, present(&api).await?)?;
+    let request = parse_query(query, present(&api).await?)?;
     let first = page(&api, request.clone(), here).await?;
     if is_csv { csv(api, request, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
 }
@@ -93,7 +93,7 @@ fn csv(api: Api, request: HistoryRequest, here: bool, first: HistoryPage) -> Res
     Ok(Body::from_stream(stream::iter([Ok(text)]).chain(further)))
 }
 
-fn understand(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {
+fn parse_query(query: HistoryQuery, now: Wall) -> Result<HistoryRequest, Failure> {
     let pattern = parse_pattern(query.pattern.as_deref())?;
     let is_open_ended = query.until.is_none() && query.every.is_none();
     let (since, until) = times(query.since, query.until, now)?;

@@ -61,7 +61,7 @@ pub(crate) async fn write(
     let body = as_utf_8(&api.budget, unpacked(&api.budget, &headers, body)?)?;
     let text = std::str::from_utf8(&body).map_err(|error| Failure::bad_request(format!("not UTF-8 text: {error}")))?;
     let mut lines = Lines::new(text, &database, precision);
-    let mut is_any_taken = false;
+    let mut is_any_accepted = false;
     loop {
         let now = api.node.clock().now().wall;
         let mut readings = lines.next(BATCH_MAX, now);
@@ -72,14 +72,14 @@ pub(crate) async fn write(
         if let Reply::Refused { why } = answer(api.intake.put(readings, Ack::Memory).await?, TIMEOUT).await? {
             return Err(why.into());
         }
-        is_any_taken = true;
+        is_any_accepted = true;
     }
     match lines.refused_count {
         0 => Ok(StatusCode::NO_CONTENT),
         count => {
             let listed = lines.refused.join("\n");
             // This prefix tells clients that the other lines were stored, so that they do not resend everything.
-            let why = if is_any_taken { format!("partial write: {listed} dropped={count}") } else { listed };
+            let why = if is_any_accepted { format!("partial write: {listed} dropped={count}") } else { listed };
             Err(Failure::bad_request(why))
         }
     }
@@ -152,8 +152,8 @@ pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Resul
 
 /// One value of a form.
 fn form_value(form: &[u8], name: &str) -> String {
-    let whole = format!("http://form/?{}", String::from_utf8_lossy(form));
-    let pairs = reqwest::Url::parse(&whole).ok();
+    let form_url = format!("http://form/?{}", String::from_utf8_lossy(form));
+    let pairs = reqwest::Url::parse(&form_url).ok();
     let found = pairs.as_ref().and_then(|url| url.query_pairs().find(|(key, _)| key == name));
     found.map(|(_, value)| value.into_owned()).unwrap_or_default()
 }

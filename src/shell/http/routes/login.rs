@@ -53,20 +53,20 @@ pub(super) async fn make(
 ) -> Result<Json<Invitation>, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let permission = if query.acknowledge { Permission::Acknowledge } else { Permission::Read };
-    let made = |path, until_ms| {
+    let link_reply = |path, until_ms| {
         let api = api.node.params().api.as_ref().map(ToString::to_string);
         Json(Invitation { schema: "sensorctl/invitation/v1".into(), api, path, until_ms })
     };
     if !api.keyring.roster().closed().api {
-        return Ok(made("/".to_owned(), None));
+        return Ok(link_reply("/".to_owned(), None));
     }
     let now = api.node.clock().now();
     let secret = Token::new(Kind::Client, &api.keyring.key(), []).secret();
     if !api.links.add(secret.id(), permission, now.mono) {
-        let why = format!("{LINKS_MAX} links wait to be opened, which is the most");
+        let why = format!("{LINKS_MAX} links wait to be opened, which is the limit");
         return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
     }
-    Ok(made(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
+    Ok(link_reply(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
 }
 
 /// Starts a session for the browser that opened a link.

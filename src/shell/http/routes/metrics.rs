@@ -38,22 +38,22 @@ pub(super) async fn metrics(
 ) -> Result<Response, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     api.intake.drop_gone().await;
-    let stored = api.node.inspect(move |node, _| held(node, query.readings)).await?;
+    let stored = api.node.inspect(move |node, _| stored_readings(node, query.readings)).await?;
     let estimates = api.fuser.estimates(&EstimateFilter::default(), false).await?;
-    let estimates: Vec<_> = estimates.into_iter().map(|shown| shown.estimate).collect();
-    let (view, rung) =
+    let estimates: Vec<_> = estimates.into_iter().map(|fused| fused.estimate).collect();
+    let (view, fired) =
         api.node.inspect(|node, now| (node.view(now), node.alarms().cloned().unwrap_or_default())).await?;
     let params = api.node.params();
     let own = view.rules_reports.get(&params.node).and_then(|report| report.read().ok()).unwrap_or_default();
     let text = readings::text(&stored)
         + &fusion::text(&estimates, &api.intake.standing_faults())
-        + &alarms::text(params.region.as_str(), &rung, &own)
+        + &alarms::text(params.region.as_str(), &fired, &own)
         + &api.node.metrics().text(&view);
     let form = [(header::CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
     Ok((form, text).into_response())
 }
 
-fn held(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
+fn stored_readings(node: &Node, whose: Whose) -> Vec<(Key, Reading)> {
     let read = |(key, entry): (KeyRef<'_>, &Entry)| Some((key.to_key(), entry.value.reading()?));
     let replica = node.replica();
     match whose {

@@ -148,7 +148,7 @@ mod tests {
     const LINK: &str = "/ack/{gateway}/{token}";
 
     #[test]
-    fn who_may_read_changes_nothing_and_who_may_write_writes_readings_and_acknowledges_alarms() {
+    fn readers_change_nothing_and_writers_only_write_readings_and_acknowledge_alarms() {
         let routes = all().into_listed();
         let open: Vec<&str> = routes.iter().filter(|route| route.role.is_none()).map(|route| route.path).collect();
         assert_eq!(open, ["/livez", "/readyz", "/ping", "/health", "/v1/sessions", LINK, LINK]);

@@ -121,7 +121,7 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
     let on_roster = on_roster.filter_map(|(_, line)| line.place());
     let on_roster = on_roster.map(|assignment| (&assignment.node, assignment.region.as_ref().or(only_region)));
     let voters = view.regions.iter().flat_map(|it| it.voters.iter().map(|voter| (&voter.node, Some(&it.id))));
-    let unheard = on_roster.chain(voters).map(|(name, region)| (name, region, TargetState::Unknown));
+    let unseen = on_roster.chain(voters).map(|(name, region)| (name, region, TargetState::Unknown));
     let members = view.members.iter().map(|member| {
         let state = match member.liveness {
             Liveness::Dead => TargetState::Offline,
@@ -134,7 +134,7 @@ fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
         (&member.node, Some(&member.region), state)
     });
     let mut known = BTreeMap::new();
-    for (name, region, state) in unheard.chain(members) {
+    for (name, region, state) in unseen.chain(members) {
         let is_removed = region.is_some_and(|region| view.regions.iter().all(|other| other.id != *region));
         if is_removed && state != TargetState::Online {
             known.remove(name.as_str());

@@ -34,7 +34,7 @@ pub(super) async fn test(
     let me = &api.node.params().node;
     let others = announced
         .iter()
-        .filter(|(node, announced)| node != me && announced.sends.contains(&name) && caller.asker.is_none());
+        .filter(|(node, announced)| node != me && announced.sends.contains(&name) && caller.requester.is_none());
     let others = join_all(others.take(OTHERS_MAX).map(|(node, _)| test_on(&api, node, &name)));
     let (own, others) = tokio::join!(test_here(&api, &name), others);
     let tests: Vec<ReceiverTest> = own.into_iter().chain(others).collect();

@@ -21,7 +21,7 @@ use sensorctl_runtime::access::Identity;
 /// How long the disk may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A gateway that is offline for longer than this may no longer know any peer, and then needs a token.
-const REMEMBERED: Duration = Duration::from_secs(30 * 24 * 3600);
+const OFFLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Puts a new key beside the one in use. Asked again before the next start, it is the same one.
 pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure> {
@@ -51,7 +51,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
 
 /// One of those that are `off`, if `me` is the last gateway whose key it knows.
 fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
-    let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + REMEMBERED > now);
+    let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + OFFLINE_MAX > now);
     let gateways_where = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {
         let lines = roster.lines().map(|(_, line)| line).filter(|line| wanted(line));
         lines.filter_map(|line| Some(line.place()?.node.clone())).collect()
@@ -69,9 +69,9 @@ mod tests {
     use sensorctl_core::roster::Assignment;
 
     #[test]
-    fn whoever_is_off_still_knows_somebody_when_it_comes_back() {
+    fn an_offline_gateway_still_knows_a_valid_peer_key_on_return() {
         let node = |number: u32| NodeId::new(&format!("gw-{number}")).unwrap();
-        let now = Wall::from_millis(0) + 2 * REMEMBERED;
+        let now = Wall::from_millis(0) + 2 * OFFLINE_MAX;
         let line = |number| Line::new(Grant::Gateway(Assignment { node: node(number), region: None }), &node(1), now);
         let mut roster: Roster = (1..=3).map(|number| (Hash::of(&[number as u8]), line(number))).collect();
         let (me, third) = (node(1), node(3));
@@ -80,6 +80,6 @@ mod tests {
         roster.merge([(Hash::of(b"before"), Line { removed: Some((now, node(2))), ..line(2) })]);
         assert_eq!(would_be_lost(&roster, &me, &off, now), Some(&third));
         assert_eq!(would_be_lost(&roster, &me, &BTreeSet::new(), now), None);
-        assert_eq!(would_be_lost(&roster, &me, &off, now + REMEMBERED), None);
+        assert_eq!(would_be_lost(&roster, &me, &off, now + OFFLINE_MAX), None);
     }
 }

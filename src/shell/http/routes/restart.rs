@@ -55,6 +55,6 @@ pub(super) async fn restart(
         let _ = turn(State(api.clone())).await?;
     }
     check_file(&api).await?;
-    api.door.ask_restart();
+    api.door.request_restart();
     Ok(Json(json!({ "ok": true })))
 }

@@ -15,8 +15,8 @@ use sensorctl_core::roster::{Grant, Line};
 pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, Failure> {
     let view = api.node.view().await?;
     let roster = api.keyring.roster();
-    let on_it = roster.lines().filter(|(_, line)| line.holds());
-    let gateways = on_it.filter_map(|(key, line)| {
+    let valid_lines = roster.lines().filter(|(_, line)| line.holds());
+    let gateways = valid_lines.filter_map(|(key, line)| {
         let assignment = line.place()?;
         let member = view.members.iter().find(|member| member.node == assignment.node);
         let region = assignment.region.as_ref().or(member.map(|member| &member.region));

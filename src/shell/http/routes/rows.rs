@@ -70,8 +70,9 @@ impl RowWriter {
             _ => {
                 let text = rfc3339(time);
                 // The last minute that a `Timestamp` can hold is not kept, since part of it has no RFC 3339 text.
-                let is_whole = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
-                self.minute = if is_whole { text.as_bytes().first_chunk().map(|text| (minute, *text)) } else { None };
+                let is_in_range = minute < Timestamp::MAX.as_millisecond() as u64 / MINUTE_MS;
+                self.minute =
+                    if is_in_range { text.as_bytes().first_chunk().map(|text| (minute, *text)) } else { None };
                 into.extend_from_slice(text.as_bytes());
             }
         }
@@ -81,7 +82,7 @@ impl RowWriter {
 #[inline(never)]
 fn write_any(into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
     let row = reading_row(key, entry, region.as_str(), now);
-    row.map(|row| serde_json::to_writer(into, &row).expect("a row is JSON, and memory takes all")).is_some()
+    row.map(|row| serde_json::to_writer(into, &row).expect("a row serializes to memory")).is_some()
 }
 
 /// A row of `checkpoint ls`.
@@ -109,7 +110,7 @@ mod tests {
     use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]
-    fn watchers_get_the_same_row_as_those_who_ask() {
+    fn watches_and_queries_return_the_same_row() {
         let (at, now) = (Wall::from_millis(1_700_000_000_007), Wall::from_millis(1_700_000_000_020));
         let key = Key::new("gw-1".parse().unwrap(), "küche/temp".parse().unwrap());
         let full =

@@ -53,13 +53,13 @@ impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
     pub async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
         let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
-        let by = match (&caller.asker, query.by) {
+        let by = match (&caller.requester, query.by) {
             (Some(gateway), Some(by)) => {
                 format!("{} on {gateway}", by.chars().take(ACTOR_CHARS_MAX).collect::<String>())
             }
             _ => format!("{} on {}", caller.actor(), api.node.params().node),
         };
-        Ok(Self { api, is_forwarded: caller.asker.is_some(), base, at, by: by.replace(char::is_control, " ") })
+        Ok(Self { api, is_forwarded: caller.requester.is_some(), base, at, by: by.replace(char::is_control, " ") })
     }
 
     /// The answer to a change that leads to these tables, and has not been made.

@@ -141,8 +141,9 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
 async fn check_regions(api: &Api, tables: &[Table]) -> Result<(), Failure> {
     let view = api.node.view().await?;
     let known: Vec<&str> = view.regions.iter().map(|region| region.id.as_str()).collect();
-    let mut named = tables.iter().flat_map(|table| table.regions.iter().map(move |region| (table, region.as_str())));
-    let Some((table, region)) = named.find(|(_, region)| !known.contains(region)) else { return Ok(()) };
+    let mut referenced =
+        tables.iter().flat_map(|table| table.regions.iter().map(move |region| (table, region.as_str())));
+    let Some((table, region)) = referenced.find(|(_, region)| !known.contains(region)) else { return Ok(()) };
     let why = format!("{} {:?} names the region {region:?}, which the cluster does not have", table.kind, table.name());
     Err(Failure::bad_request(why + &did_you_mean(region, &known)).hint("`sensorctl regions` lists them"))
 }

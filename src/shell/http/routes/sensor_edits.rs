@@ -13,12 +13,12 @@ use sensorctl_core::time::Wall;
 type Keys = Map<String, Value>;
 
 /// The keys that say which sensors a table is of.
-const NAMING: [&str; 2] = ["sensors", "regions"];
+const SELECTOR_KEYS: [&str; 2] = ["sensors", "regions"];
 
 /// Sets `keys` among all agreed tables, each with its kind. `in_effect` are the rules of this gateway.
 pub(super) fn edit(all: &mut Vec<(&str, Keys)>, mut keys: Keys, in_effect: &[SensorRule]) {
-    let name = only(&keys, &NAMING);
-    let is_named = |(kind, table): &(&str, Keys)| *kind == SENSOR && only(table, &NAMING) == name;
+    let name = only(&keys, &SELECTOR_KEYS);
+    let is_named = |(kind, table): &(&str, Keys)| *kind == SENSOR && only(table, &SELECTOR_KEYS) == name;
     if !all.iter().any(is_named) {
         // Agreed tables replace those of the file that have the same `sensors`.
         let local = in_effect.iter().filter(|rule| name.get("sensors").is_some_and(|name| *name == *rule.sensors));
@@ -52,7 +52,7 @@ fn holds_from(keys: &Keys) -> Option<Wall> {
 }
 
 fn has_settings(keys: &Keys) -> bool {
-    keys.keys().any(|key| !NAMING.contains(&key.as_str()) && !KEYS.contains(&key.as_str()))
+    keys.keys().any(|key| !SELECTOR_KEYS.contains(&key.as_str()) && !KEYS.contains(&key.as_str()))
 }
 
 fn only(keys: &Keys, wanted: &[&str]) -> Keys {

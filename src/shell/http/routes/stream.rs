@@ -41,7 +41,7 @@ pub(super) async fn push(
     body: Body,
 ) -> Result<Response, Failure> {
     let Acknowledged { ack, text, timeout } = acknowledged(query)?;
-    let taker = Taker {
+    let ingest = StreamIngest {
         api,
         ack,
         ack_text: text,
@@ -54,11 +54,11 @@ pub(super) async fn push(
         taken: 0,
         refused: 0,
         ended: None,
-        said_all: false,
+        is_finished: false,
     };
-    let answers = stream::unfold(taker, |mut taker| async move {
-        let line = taker.next().await?;
-        Some((Ok::<_, Infallible>(line), taker))
+    let answers = stream::unfold(ingest, |mut ingest| async move {
+        let line = ingest.next().await?;
+        Some((Ok::<_, Infallible>(line), ingest))
     });
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(answers)).into_response())
 }
@@ -66,7 +66,7 @@ pub(super) async fn push(
 /// What became of a batch: its lines, how many readings they had, and the node's answer.
 type BatchOutcome = (RangeInclusive<u64>, u64, Result<Reply, AskError>);
 
-struct Taker {
+struct StreamIngest {
     api: Api,
     ack: Ack,
     ack_text: String,
@@ -81,40 +81,40 @@ struct Taker {
     refused: u64,
     /// Why nothing more is read.
     ended: Option<String>,
-    said_all: bool,
+    is_finished: bool,
 }
 
-impl Taker {
+impl StreamIngest {
     /// The next line of the answer, at the end none.
     async fn next(&mut self) -> Option<String> {
         loop {
             if let Some(line) = self.outgoing.pop_front() {
                 return Some(line);
             }
-            if self.said_all {
+            if self.is_finished {
                 return None;
             }
             if self.waiting.is_empty()
                 && let Some(ended) = self.ended.take()
             {
-                self.said_all = true;
+                self.is_finished = true;
                 let rest = std::mem::replace(&mut self.body, Body::empty().into_data_stream());
                 discard(false, Body::from_stream(rest));
                 return Some(self.summary(ended));
             }
-            let hears = self.ended.is_none() && self.waiting.len() < WAITING_MAX;
+            let can_receive = self.ended.is_none() && self.waiting.len() < WAITING_MAX;
             self.silence.begin(LINE_TIMEOUT);
             tokio::select! {
                 biased;
                 Some(answered) = self.waiting.next(), if !self.waiting.is_empty() => self.on_answer(answered),
-                heard = self.body.next(), if hears => match heard {
+                heard = self.body.next(), if can_receive => match heard {
                     Some(Ok(bytes)) => self.on_bytes(&bytes).await,
                     // The last line may have arrived in part: it is not taken.
                     Some(Err(error)) if is_revoked(&error) => self.ended = Some(Revoked.to_string()),
                     Some(Err(error)) => self.ended = Some(format!("the connection broke: {error}")),
                     None => self.on_end().await,
                 },
-                () = &mut self.silence, if hears => {
+                () = &mut self.silence, if can_receive => {
                     let seconds = LINE_TIMEOUT.as_secs();
                     let kept = "a space or an empty line now and then keeps a quiet sender connected";
                     self.ended = Some(format!("nothing came for {seconds} s; {kept}"));

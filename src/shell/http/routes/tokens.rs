@@ -56,7 +56,7 @@ pub(super) async fn make(
         None => {
             let valid = wanted.valid_ms.unwrap_or(VALID_MS);
             if valid > VALID_MS_MAX {
-                return Err(Failure::bad_request("a token for gateways counts for a year at most".to_owned()));
+                return Err(Failure::bad_request("a token for gateways is valid for a year at most".to_owned()));
             }
             if wanted.metered && wanted.region.is_none() {
                 return Err(Failure::bad_request("a metered uplink is that of a region: name one with `region`"));
@@ -84,7 +84,7 @@ pub(super) async fn make(
             }
             let addrs = params.api.iter().cloned();
             if wanted.valid_ms.is_some_and(|valid| !(1..=CLIENT_VALID_MS_MAX).contains(&valid)) {
-                return Err(Failure::bad_request("a token counts for more than no time, and for 100 years at most"));
+                return Err(Failure::bad_request("a token's lifetime must be above zero, and 100 years at most"));
             }
             let until = wanted.valid_ms.map(|valid| now + Duration::from_millis(valid));
             (Token::new(Kind::Client, &key, addrs), Grant::Client { name, role, until }, until)
@@ -161,13 +161,13 @@ pub(super) async fn remove(
 ) -> Result<Json<Value>, Failure> {
     let roster = api.keyring.roster();
     // Also those that have expired by this clock: another gateway's may be behind.
-    let about: Vec<Hash> =
+    let subjects: Vec<Hash> =
         tokens(&roster, Wall::default()).filter(|(_, known, _)| *known == name).map(|(id, ..)| id).collect();
-    if about.is_empty() {
+    if subjects.is_empty() {
         let why = format!("there is no token called {name}");
         return Err(Failure::not_found(why).hint("`sensorctl token ls` lists them".to_owned()));
     }
-    revoke(&api, &caller, about).await
+    revoke(&api, &caller, subjects).await
 }
 
 /// Bans a gateway.
@@ -178,18 +178,18 @@ pub(super) async fn keep_out(
 ) -> Result<Json<Value>, Failure> {
     let node: NodeId = parse(&node)?;
     let roster = api.keyring.roster();
-    let about: Vec<Hash> = roster.keys_of(&node).collect();
-    if about.is_empty() && roster.is_closed() {
+    let subjects: Vec<Hash> = roster.keys_of(&node).collect();
+    if subjects.is_empty() && roster.is_closed() {
         return Err(Failure::not_found(format!("no gateway called {node} belongs to this cluster")));
     }
-    revoke(&api, &caller, about).await
+    revoke(&api, &caller, subjects).await
 }
 
-async fn revoke(api: &Api, caller: &Caller, about: Vec<Hash>) -> Result<Json<Value>, Failure> {
-    for id in &about {
+async fn revoke(api: &Api, caller: &Caller, subjects: Vec<Hash>) -> Result<Json<Value>, Failure> {
+    for id in &subjects {
         note(api, caller, Action::Removed(*id)).await?;
     }
-    run(api, Command::Revoke { about }, TIMEOUT).await
+    run(api, Command::Revoke { about: subjects }, TIMEOUT).await
 }
 
 /// Records the actor on the roster.

@@ -61,8 +61,8 @@ impl Store {
     }
 
     /// Whether it is time to write.
-    pub fn is_due(&self, now: Mono, has_news: bool, drift_after: Duration) -> bool {
-        now.since(self.written_at) >= if has_news { self.pause } else { self.pause.max(drift_after / 2) }
+    pub fn is_due(&self, now: Mono, has_changes: bool, drift_after: Duration) -> bool {
+        now.since(self.written_at) >= if has_changes { self.pause } else { self.pause.max(drift_after / 2) }
     }
 
     /// Replaces the file. A gateway that has nothing to keep gets none.
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_read_is_left_out() {
+    async fn unreadable_records_are_skipped() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Clock::default().now().mono);
         Store::open(dir.path(), now).0.write(saved(&[("huge", 1e300), ("usual", 1.0)]), now).await;
         let channels = || Store::open(dir.path(), now).1.sensors.keys().map(ToString::to_string).collect::<Vec<_>>();
@@ -127,13 +127,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_written_rarely_and_not_at_all_without_anything_to_keep() {
+    async fn the_store_is_written_rarely_and_never_when_empty() {
         let (dir, now) = (tempfile::tempdir().unwrap(), Clock::default().now().mono);
         let (mut store, _) = Store::open(dir.path(), now);
         store.write(Saved::default(), now).await;
         assert!(!dir.path().join(FILE).exists() && store.is_due(now, true, 12 * HOUR));
         store.write(saved(&[("a", 1.0)]), now).await;
-        let is_due = |after: Duration, has_news: bool| store.is_due(now + after, has_news, 12 * HOUR);
+        let is_due = |after: Duration, has_changes: bool| store.is_due(now + after, has_changes, 12 * HOUR);
         assert_eq!([is_due(HOUR / 60, true), is_due(HOUR / 6, true)], [false, true]);
         assert_eq!([is_due(5 * HOUR, false), is_due(6 * HOUR, false)], [false, true]);
     }

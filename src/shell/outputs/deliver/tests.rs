@@ -95,7 +95,7 @@ async fn deliver_all(state: State, times: Range<u64>, maybe_sent: Range<u64>) ->
 }
 
 #[tokio::test]
-async fn an_invalid_point_costs_no_other_and_they_stay_in_order() {
+async fn only_the_invalid_point_is_dropped_and_order_is_preserved() {
     let (state, tally, _) = deliver_all(State { invalid: vec![3, 700], ..State::default() }, 0..1000, 0..0).await;
     assert_eq!(tally, Tally { accepted: 998, repeated: 0, skipped: 2, why: Some("invalid".into()) });
     assert!(state.estimates.is_sorted() && state.estimates.len() == 998);
@@ -110,7 +110,7 @@ async fn the_boundary_of_retention_is_found_in_a_few_requests() {
 }
 
 #[tokio::test]
-async fn a_target_that_refuses_everything_costs_no_point_whenever_that_begins_and_ends() {
+async fn no_point_is_lost_while_a_target_refuses_everything() {
     for (begins, lasts) in (1..20).flat_map(|begins| [1, 2, 3, 9].map(|lasts| (begins, lasts))) {
         let state = State { invalid: vec![5], broken: begins..begins + lasts, ..State::default() };
         let (state, ..) = deliver_all(state, 0..16, 0..0).await;
@@ -134,7 +134,7 @@ async fn repeats_that_an_ordered_target_refuses_are_no_outage_and_no_loss() {
 }
 
 #[tokio::test]
-async fn a_query_tells_repeats_from_late_points() {
+async fn a_query_distinguishes_duplicates_from_late_points() {
     let estimates = (0..900).filter(|time| *time != 7).collect();
     let state = State { needs_order: true, can_be_queried: true, estimates, ..State::default() };
     let (state, tally, _) = deliver_all(state, 0..1000, 0..1000).await;

@@ -47,9 +47,9 @@ async fn measure(node: &NodeHandle, times: std::ops::Range<u64>) {
     node.sense(times.map(reading).collect()).await.unwrap();
 }
 
-/// Waits until this is so.
-async fn until(is_so: impl Fn() -> bool) {
-    while !is_so() {
+/// Waits until the condition holds.
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -3,7 +3,7 @@
 //! A file that is replaced, truncated or rewritten is read from its start. [`positions`] persists how far each was
 //! read, so that the gateway resumes there after a restart.
 
-mod piece;
+mod chunk;
 pub mod positions;
 mod reading;
 mod rotated;
@@ -28,7 +28,7 @@ use positions::Positions;
 use tail::Tail;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
-const PIECE_BYTES: usize = 4 * LINE_BYTES_MAX;
+const CHUNK_BYTES: usize = 4 * LINE_BYTES_MAX;
 
 pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
     let path = Path::new(&config.path);
@@ -40,7 +40,7 @@ pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
         ticks.tick().await;
         let is_stream = tokio::fs::metadata(path)
             .await
-            .is_ok_and(|about| about.file_type().is_fifo() || about.file_type().is_char_device());
+            .is_ok_and(|metadata| metadata.file_type().is_fifo() || metadata.file_type().is_char_device());
         let done = if is_stream { listen(path, config.interval.0, feed).await } else { catch_up(&mut tail).await };
         match done {
             Ok(()) => is_failing = false,
@@ -57,11 +57,11 @@ pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
 /// stall the gateway.
 async fn catch_up(tail: &mut Tail<'_>) -> io::Result<()> {
     loop {
-        let begun = Instant::now();
+        let started = Instant::now();
         if !tail.read().await? {
             return Ok(());
         }
-        tokio::time::sleep(begun.elapsed()).await;
+        tokio::time::sleep(started.elapsed()).await;
     }
 }
 
@@ -76,14 +76,14 @@ async fn listen(path: &Path, quiet: Duration, feed: &Feed) -> io::Result<()> {
     };
     let mut input = Receiver::from_file_unchecked(file.into_std().await)?;
     let mut lines = Lines::default();
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
-        match timeout(quiet, input.read(&mut piece)).await {
+        match timeout(quiet, input.read(&mut chunk)).await {
             Ok(Ok(0)) => {
                 feed.send_lines(lines.end()).await;
                 return Ok(());
             }
-            Ok(read) => lines.add(&piece[..read?]),
+            Ok(read) => lines.add(&chunk[..read?]),
             Err(_) if is_whole(lines.rest()) => feed.send_lines(lines.end()).await,
             Err(_) => {}
         }

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::sensors::file::piece::Piece;
+use crate::sensors::file::chunk::Chunk;
 use crate::sensors::owners::Owners;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::file::replace;
@@ -33,8 +33,8 @@ pub struct FilePosition {
     /// All readings before this offset are durable.
     pub offset: u64,
     /// The chunks read since then that have lines without a timestamp.
-    #[serde(default)]
-    pub pieces: Vec<Piece>,
+    #[serde(default, rename = "pieces")]
+    pub chunks: Vec<Chunk>,
 }
 
 /// A change to a source's files.
@@ -44,14 +44,15 @@ enum Update {
     /// All its files, the oldest first.
     Files(Vec<FilePosition>),
     /// Another chunk of the file with this id.
-    Piece((u64, u64), Piece),
+    #[serde(rename = "piece")]
+    Chunk((u64, u64), Chunk),
 }
 
 #[derive(Serialize, Deserialize)]
 struct Line {
     path: String,
     #[serde(flatten)]
-    news: Update,
+    update: Update,
 }
 
 /// The file positions of one gateway. Cheap to clone. Its methods do blocking writes.
@@ -67,7 +68,7 @@ struct PositionFile {
 
 #[derive(Default)]
 struct State {
-    places: BTreeMap<String, Vec<FilePosition>>,
+    by_path: BTreeMap<String, Vec<FilePosition>>,
     /// Where lines are added, once something was written.
     journal: Option<File>,
     is_failing: bool,
@@ -112,19 +113,19 @@ impl Positions {
     /// When the previous run last read these files, as far as is known.
     pub fn last_read(&self, positions: &[FilePosition]) -> Wall {
         let alive = self.0.as_ref().and_then(|saved| saved.alive).map(wall);
-        let lines = positions.iter().flat_map(|position| &position.pieces).map(|piece| piece.to);
+        let lines = positions.iter().flat_map(|position| &position.chunks).map(|chunk| chunk.to);
         lines.chain(alive).max().unwrap_or_default()
     }
 
     /// The files of the source that reads `path`, the oldest first.
     pub fn of(&self, path: &str) -> Vec<FilePosition> {
-        let positions = self.0.as_ref().and_then(|saved| saved.state().places.get(path).cloned());
+        let positions = self.0.as_ref().and_then(|saved| saved.state().by_path.get(path).cloned());
         positions.unwrap_or_default()
     }
 
     /// Records a chunk read from the file with this id.
-    pub fn add_piece(&self, path: &str, id: (u64, u64), piece: Piece) {
-        self.add(path, Update::Piece(id, piece));
+    pub fn add_piece(&self, path: &str, id: (u64, u64), chunk: Chunk) {
+        self.add(path, Update::Chunk(id, chunk));
     }
 
     /// These are the source's files.
@@ -132,10 +133,10 @@ impl Positions {
         self.add(path, Update::Files(positions));
     }
 
-    fn add(&self, path: &str, news: Update) {
+    fn add(&self, path: &str, update: Update) {
         let Some(saved) = &self.0 else { return };
         let mut current = saved.state();
-        let line = Line { path: path.to_owned(), news };
+        let line = Line { path: path.to_owned(), update };
         let text = written(&line);
         current.learn(line);
         let added = match &mut current.journal {
@@ -147,24 +148,24 @@ impl Positions {
 
     /// Writes everything anew. It is on disk when this returns.
     pub fn save(&self) {
-        let Some(kept) = &self.0 else { return };
-        let mut current = kept.state();
-        let saved = kept.write_all(&mut current);
-        current.note(saved, &kept.file);
+        let Some(position_file) = &self.0 else { return };
+        let mut current = position_file.state();
+        let saved = position_file.write_all(&mut current);
+        current.note(saved, &position_file.file);
     }
 }
 
 impl PositionFile {
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().expect("no holder panics")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
     /// Writes the file anew.
     fn write_all(&self, current: &mut State) -> io::Result<()> {
         let lines = current
-            .places
+            .by_path
             .iter()
-            .map(|(path, positions)| Line { path: path.clone(), news: Update::Files(positions.clone()) });
+            .map(|(path, positions)| Line { path: path.clone(), update: Update::Files(positions.clone()) });
         replace(&self.file, &lines.flat_map(|line| written(&line)).collect::<Vec<u8>>())?;
         current.journal = Some(OpenOptions::new().append(true).open(&self.file)?);
         Ok(())
@@ -173,12 +174,12 @@ impl PositionFile {
 
 impl State {
     fn learn(&mut self, line: Line) {
-        let positions = self.places.entry(line.path).or_default();
-        match line.news {
+        let positions = self.by_path.entry(line.path).or_default();
+        match line.update {
             Update::Files(all) => *positions = all,
-            Update::Piece(id, piece) => {
+            Update::Chunk(id, chunk) => {
                 let position = positions.iter_mut().rfind(|position| position.id == id);
-                position.into_iter().for_each(|position| position.pieces.push(piece));
+                position.into_iter().for_each(|position| position.chunks.push(chunk));
             }
         }
     }
@@ -198,7 +199,7 @@ impl State {
 }
 
 fn written(line: &Line) -> Vec<u8> {
-    let mut text = serde_json::to_vec(line).expect("a place is JSON");
+    let mut text = serde_json::to_vec(line).expect("a position serializes to JSON");
     text.push(b'\n');
     text
 }
@@ -221,34 +222,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_outlive_a_life_that_ends_anywhere() {
+    fn positions_survive_a_crash_at_any_point() {
         let dir = tempfile::tempdir().unwrap();
         let open = || Positions::open(dir.path(), Duration::ZERO);
-        let place = |number: u64, offset| FilePosition {
+        let saved_position = |number: u64, offset| FilePosition {
             id: (1, number),
             head: (1, "a".to_owned()),
             offset,
-            pieces: Vec::new(),
+            chunks: Vec::new(),
         };
-        let piece = |end| Piece::from((end, 3, 1, 2));
-        let places = open();
-        assert!(places.of("a").is_empty());
-        places.set("a", vec![place(7, 10), place(8, 0)]);
-        places.add_piece("a", (1, 7), piece(20));
-        places.set("b", vec![place(9, 5)]);
-        places.add_piece("a", (1, 8), piece(30));
+        let chunk = |end| Chunk::from((end, 3, 1, 2));
+        let reopened = open();
+        assert!(reopened.of("a").is_empty());
+        reopened.set("a", vec![saved_position(7, 10), saved_position(8, 0)]);
+        reopened.add_piece("a", (1, 7), chunk(20));
+        reopened.set("b", vec![saved_position(9, 5)]);
+        reopened.add_piece("a", (1, 8), chunk(30));
         let wanted = [
-            FilePosition { pieces: vec![piece(20)], ..place(7, 10) },
-            FilePosition { pieces: vec![piece(30)], ..place(8, 0) },
+            FilePosition { chunks: vec![chunk(20)], ..saved_position(7, 10) },
+            FilePosition { chunks: vec![chunk(30)], ..saved_position(8, 0) },
         ];
-        assert_eq!((open().of("a"), open().of("b")), (wanted.to_vec(), vec![place(9, 5)]));
+        assert_eq!((open().of("a"), open().of("b")), (wanted.to_vec(), vec![saved_position(9, 5)]));
 
         // The last line is torn.
         let file = dir.path().join(FILE);
         let text = fs::read(&file).unwrap();
         fs::write(&file, &text[..text.len() - 3]).unwrap();
-        assert_eq!(open().of("a")[1], place(8, 0));
-        places.save();
+        assert_eq!(open().of("a")[1], saved_position(8, 0));
+        reopened.save();
         assert_eq!(open().of("a"), wanted);
         assert_eq!(fs::read_to_string(&file).unwrap().lines().count(), 2);
     }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use crate::formats::json::is_whole;
 use crate::formats::lines::{LINE_BYTES_MAX, Line, Lines};
 use crate::sensors::feed::Feed;
-use crate::sensors::file::piece::Piece;
+use crate::sensors::file::chunk::Chunk;
 use crate::sensors::file::positions::{FilePosition, Positions, wall};
 use crate::sensors::file::rotated;
 use crate::sensors::file::rotated::Found;
@@ -19,7 +19,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
 /// Bytes that are read at a time, so that a long file is never in memory whole.
-const PIECE_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;
+const CHUNK_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;
 /// The smaller chunk size for data written while the gateway was down, so that it delays nothing else.
 const PAST_BYTES: u64 = LINE_BYTES_MAX as u64;
 /// Bytes at the start of a file that tell it from others.
@@ -40,7 +40,7 @@ pub struct Reading {
     /// Bytes read.
     pub position: u64,
     /// Chunks that a previous run read, and may have lost.
-    pub again: VecDeque<Piece>,
+    pub again: VecDeque<Chunk>,
     lines: Lines,
     /// What was written while nobody read it.
     past: Option<Backlog>,
@@ -75,8 +75,8 @@ impl Reading {
 
     /// The position to persist for a newly opened file.
     pub fn place(&self) -> FilePosition {
-        let pieces = self.again.iter().copied().collect();
-        FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, pieces }
+        let chunks = self.again.iter().copied().collect();
+        FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, chunks }
     }
 
     /// Bytes of whole lines.
@@ -92,8 +92,8 @@ impl Reading {
     /// Whether the file that is there by now is another, or has other content.
     pub fn is_other(&self, found: &Found) -> bool {
         let is_latest = self.position == found.length && found.length <= LATEST_BYTES_MAX;
-        let is_written_anew = is_latest && self.changed.is_some_and(|changed| changed != found.modified);
-        self.found.id != found.id || self.position > found.length || is_written_anew
+        let is_rewritten = is_latest && self.changed.is_some_and(|changed| changed != found.modified);
+        self.found.id != found.id || self.position > found.length || is_rewritten
     }
 
     /// Whether another file begins as this one did.
@@ -108,7 +108,7 @@ impl Reading {
     pub fn was_alone(&mut self, since: Wall, now: Wall, interval: Duration) -> Wall {
         let to = wall(self.found.modified).min(now);
         let from = if since < to { since } else { to - interval };
-        let start = self.again.back().map_or(self.position, |piece| piece.end);
+        let start = self.again.back().map_or(self.position, |chunk| chunk.end);
         self.past = Some(Backlog { start, end: self.found.length, from, to });
         to
     }
@@ -127,10 +127,10 @@ impl Reading {
         file.seek(SeekFrom::Start(self.position)).await?;
         let mut bytes = Vec::new();
         let read = (&mut file).take(room).read_to_end(&mut bytes).await?;
-        let mut piece = again.unwrap_or_else(|| self.piece(read as u64, feed.now(), interval));
+        let mut chunk = again.unwrap_or_else(|| self.next_chunk(read as u64, feed.now(), interval));
         self.position += read as u64;
-        let about = file.metadata().await?;
-        self.changed = if about.len() == self.position { about.modified().ok() } else { None };
+        let metadata = file.metadata().await?;
+        self.changed = if metadata.len() == self.position { metadata.modified().ok() } else { None };
         if self.head.0 < HEAD_BYTES_MAX && read > 0 {
             self.head = head(&self.found.path).await;
         }
@@ -144,53 +144,53 @@ impl Reading {
             return Ok(read);
         }
         if again.is_none() {
-            piece.make_room(lines.len());
+            chunk.make_room(lines.len());
         }
-        let parsed = piece.read(lines);
+        let parsed = chunk.read(lines);
         if parsed.is_timed_here {
-            self.last = self.last.max(piece.to);
+            self.last = self.last.max(chunk.to);
             if again.is_none() && positions.are_kept() {
                 // Record the chunk before sending its readings, so that a reread assigns the same times.
                 let positions = positions.clone();
                 let name = name.to_owned();
                 let id = self.found.id;
-                let _ = task::spawn_blocking(move || positions.add_piece(&name, id, piece)).await;
+                let _ = task::spawn_blocking(move || positions.add_piece(&name, id, chunk)).await;
             }
         }
         if is_past {
             feed.send_past(parsed.readings, parsed.refused).await
         } else {
-            feed.send_beside(parsed.readings, parsed.refused).await
+            feed.send_partial(parsed.readings, parsed.refused).await
         }
         Ok(read)
     }
 
     /// How much to read, and the recorded chunk if a previous run has read it.
-    fn room(&mut self, is_past: bool) -> (u64, Option<Piece>) {
-        let Some(piece) = self.again.front() else {
+    fn room(&mut self, is_past: bool) -> (u64, Option<Chunk>) {
+        let Some(chunk) = self.again.front() else {
             // What was written since then has times of its own, and comes next.
             let past = if is_past { self.past.map(|past| past.end - self.position) } else { None };
-            return (past.map_or(PIECE_BYTES, |rest| rest.min(PAST_BYTES)), None);
+            return (past.map_or(CHUNK_BYTES, |rest| rest.min(PAST_BYTES)), None);
         };
-        let room = piece.end.saturating_sub(self.position);
-        match room.checked_sub(PIECE_BYTES) {
+        let room = chunk.end.saturating_sub(self.position);
+        match room.checked_sub(CHUNK_BYTES) {
             // Other chunks precede it, whose lines have their own timestamps.
             Some(before @ 1..) => (before.min(PAST_BYTES), None),
             _ => (room, self.again.pop_front()),
         }
     }
 
-    /// The next piece, with the time in which it was written: after everything before it, whatever the clocks of files say.
-    fn piece(&self, length: u64, now: Wall, interval: Duration) -> Piece {
+    /// The next chunk, with the period in which it was written: after all earlier chunks, regardless of file times.
+    fn next_chunk(&self, length: u64, now: Wall, interval: Duration) -> Chunk {
         let end = self.position + length;
         if let Some(past) = self.past.filter(|past| past.start < past.end && end <= past.end) {
             let from = past.at(self.position).max(self.last);
-            return Piece { end, read: now, from, to: past.at(end).max(from) };
+            return Chunk { end, read: now, from, to: past.at(end).max(from) };
         }
         let changed = wall(self.found.modified);
-        let is_news = changed > self.last && changed <= now && changed + interval + CHANGED_BEFORE >= now;
-        let to = if is_news { changed } else { now }.min(now - ROOM).max(self.last);
-        Piece { end, read: now, from: self.last.max(to - interval), to }
+        let is_recent = changed > self.last && changed <= now && changed + interval + CHANGED_BEFORE >= now;
+        let to = if is_recent { changed } else { now }.min(now - ROOM).max(self.last);
+        Chunk { end, read: now, from: self.last.max(to - interval), to }
     }
 }
 

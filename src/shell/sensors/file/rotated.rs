@@ -21,13 +21,13 @@ pub struct Found {
 
 impl Found {
     /// Looks for a file.
-    pub async fn look(path: &Path) -> io::Result<Self> {
+    pub async fn inspect_path(path: &Path) -> io::Result<Self> {
         Self::new(path, &tokio::fs::metadata(path).await?)
     }
 
-    fn new(path: &Path, about: &Metadata) -> io::Result<Self> {
-        let id = (about.dev(), about.ino());
-        Ok(Self { path: path.to_owned(), id, length: about.len(), modified: about.modified()? })
+    fn new(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+        let id = (metadata.dev(), metadata.ino());
+        Ok(Self { path: path.to_owned(), id, length: metadata.len(), modified: metadata.modified()? })
     }
 
     /// Whether this is the file that a position refers to, even if it has grown.
@@ -99,10 +99,15 @@ mod tests {
     use super::*;
 
     /// The names of the files that are to be read, and from where.
-    fn names(path: &Path, place: &FilePosition, is_other: bool) -> Vec<(String, u64)> {
-        let files = files_since(path, std::slice::from_ref(place), is_other);
+    fn names(path: &Path, saved_position: &FilePosition, is_other: bool) -> Vec<(String, u64)> {
+        let files = files_since(path, std::slice::from_ref(saved_position), is_other);
         let name = |file: &Found| file.path.file_name().unwrap().to_str().unwrap().to_owned();
-        files.iter().map(|(file, place)| (name(file), place.as_ref().map_or(0, |place| place.offset))).collect()
+        files
+            .iter()
+            .map(|(file, saved_position)| {
+                (name(file), saved_position.as_ref().map_or(0, |saved_position| saved_position.offset))
+            })
+            .collect()
     }
 
     #[test]
@@ -111,30 +116,31 @@ mod tests {
         let at = |name: &str| dir.path().join(name);
         let path = at("log");
         fs::write(&path, "first\nsecond\n").unwrap();
-        let look = |path: &Path| Found::new(path, &fs::metadata(path).unwrap()).unwrap();
-        let place = FilePosition { id: look(&path).id, head: head(&path, 6).unwrap(), offset: 6, pieces: Vec::new() };
-        assert_eq!(names(&path, &place, false), [("log".into(), 6)]);
-        // What has nothing to do with it, or is packed.
+        let inspect_path = |path: &Path| Found::new(path, &fs::metadata(path).unwrap()).unwrap();
+        let saved_position =
+            FilePosition { id: inspect_path(&path).id, head: head(&path, 6).unwrap(), offset: 6, chunks: Vec::new() };
+        assert_eq!(names(&path, &saved_position, false), [("log".into(), 6)]);
+        // Unrelated and compressed files.
         fs::write(at("log.bak"), "first\nsecond\n").unwrap();
         fs::write(at("log.2.gz"), "first\nsecond\n").unwrap();
 
         fs::rename(&path, at("log.1")).unwrap();
-        assert_eq!(names(&path, &place, false), [("log.1".into(), 6)]);
+        assert_eq!(names(&path, &saved_position, false), [("log.1".into(), 6)]);
         fs::write(&path, "third, longer than before\n").unwrap();
-        assert_eq!(names(&path, &place, false), [("log.1".into(), 6), ("log".into(), 0)]);
-        assert_eq!(names(&path, &place, true), [("log.1".into(), 6), ("log".into(), 0)]);
+        assert_eq!(names(&path, &saved_position, false), [("log.1".into(), 6), ("log".into(), 0)]);
+        assert_eq!(names(&path, &saved_position, true), [("log.1".into(), 6), ("log".into(), 0)]);
 
-        // Copied and cut, and rotated once more.
+        // Copied and truncated, and rotated once more.
         fs::remove_file(at("log.1")).unwrap();
         fs::write(at("log-20261224"), "first\nsecond\n").unwrap();
-        let later = look(&at("log-20261224")).modified + std::time::Duration::from_secs(1);
+        let later = inspect_path(&at("log-20261224")).modified + std::time::Duration::from_secs(1);
         fs::write(at("log-20261225"), "other\n").unwrap();
         File::options().write(true).open(at("log-20261225")).unwrap().set_modified(later).unwrap();
         let all = [("log-20261224".into(), 6), ("log-20261225".into(), 0), ("log".into(), 0)];
-        assert_eq!(names(&path, &place, false), all);
+        assert_eq!(names(&path, &saved_position, false), all);
 
         // Gone for good.
         fs::remove_file(at("log-20261224")).unwrap();
-        assert_eq!(names(&path, &place, false), [("log".into(), 0)]);
+        assert_eq!(names(&path, &saved_position, false), [("log".into(), 0)]);
     }
 }

@@ -65,7 +65,7 @@ impl<'a> Tail<'a> {
     /// # Errors
     /// Why the file cannot be read.
     pub async fn read(&mut self) -> io::Result<bool> {
-        let found = match Found::look(&self.path).await {
+        let found = match Found::inspect_path(&self.path).await {
             Ok(found) => found,
             Err(error) => {
                 // What appears later is new from its first line.
@@ -113,9 +113,11 @@ impl<'a> Tail<'a> {
             self.files.push_back(Reading::new(found, position).await);
         } else {
             let mut since = self.positions.last_read(&positions);
-            for (found, place) in self.files_since(positions, false).await {
-                let mut reading = Reading::new(found, place.as_ref().map_or(0, |place| place.offset)).await;
-                reading.again = place.map(|place| place.pieces.into()).unwrap_or_default();
+            for (found, saved_position) in self.files_since(positions, false).await {
+                let mut reading =
+                    Reading::new(found, saved_position.as_ref().map_or(0, |saved_position| saved_position.offset))
+                        .await;
+                reading.again = saved_position.map(|saved_position| saved_position.chunks.into()).unwrap_or_default();
                 since = reading.was_alone(since, self.feed.now(), self.interval);
                 self.files.push_back(reading);
             }
@@ -175,9 +177,9 @@ impl<'a> Tail<'a> {
 
     /// Periodically checks whether the readings are durable, so that the next run need not reread them. The check
     /// follows a read, since a node with nothing new to write would not reply.
-    async fn poll_disk(&mut self, has_news: bool) {
+    async fn poll_disk(&mut self, has_new_data: bool) {
         let Some(request) = &mut self.sync_request else {
-            if has_news
+            if has_new_data
                 && let Some(reading) = self.files.front()
                 && self.requested_at.elapsed() >= self.positions.interval()
             {
@@ -185,23 +187,23 @@ impl<'a> Tail<'a> {
                 let position = reading.position;
                 let offset = reading.whole();
                 self.requested_at = Instant::now();
-                self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.ask_disk().await });
+                self.sync_request = Some(SyncRequest { id, position, offset, answer: self.feed.request_sync().await });
             }
             return;
         };
-        let is_kept = match request.answer.try_recv() {
+        let is_persisted = match request.answer.try_recv() {
             Err(TryRecvError::Empty) => return,
             answer => answer.unwrap_or(false),
         };
         let Some(SyncRequest { id, position, offset, .. }) = self.sync_request.take() else { return };
         let mut positions = self.positions.of(self.name);
-        if !is_kept {
+        if !is_persisted {
             return;
         }
-        let Some(reached) = positions.iter().rposition(|place| place.id == id) else { return };
+        let Some(reached) = positions.iter().rposition(|saved_position| saved_position.id == id) else { return };
         positions.drain(..reached);
         positions[0].offset = offset;
-        positions[0].pieces.retain(|piece| piece.end > position);
+        positions[0].chunks.retain(|chunk| chunk.end > position);
         if let Some(reading) = self.files.iter().find(|reading| reading.found.id == id) {
             positions[0].head = reading.head.clone();
         }

@@ -3,8 +3,8 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::formats::Readings;
 use crate::intake::Sensed;
+use crate::sensors::mocks::shown;
 use crate::sensors::owners::{Claims, Owners};
-use crate::sensors::stand_ins::shown;
 use crate::sensors::tracker::Tracker;
 use sensorctl_runtime::clock::Clock;
 
@@ -31,13 +31,13 @@ impl Reader {
         std::iter::from_fn(|| self.sensed.try_recv().ok()).flat_map(|sensed| sensed.readings).collect()
     }
 
-    /// Checks what comes of each message in turn.
+    /// Checks the readings that each message yields.
     async fn expect(&mut self, steps: &[(&str, &str, &str)]) {
         for (topic, payload, expected) in steps {
             let readings = self.readings(topic, payload).await;
-            let shown: Vec<_> =
+            let rendered: Vec<_> =
                 readings.iter().map(|(channel, reading)| format!("{channel} {}", shown(reading))).collect();
-            assert_eq!(shown.join(", "), *expected, "{topic} {payload}");
+            assert_eq!(rendered.join(", "), *expected, "{topic} {payload}");
         }
     }
 }
@@ -116,7 +116,7 @@ async fn a_message_that_has_waited_is_uncertain_unless_it_has_a_time() {
 }
 
 #[tokio::test]
-async fn names_that_become_one_channel_stay_apart() {
+async fn colliding_names_get_distinct_channels() {
     let mut reader = Reader::new();
     let mut channels = Vec::new();
     for topic in ["hall 1/t", "hall_1/t", "hall 1/t", "hall_1/t"] {
@@ -177,14 +177,14 @@ async fn a_full_source_says_so_until_a_channel_has_been_silent_for_an_hour() {
 }
 
 #[tokio::test]
-async fn a_name_holds_at_its_broker_and_a_bluetooth_address_everywhere() {
+async fn a_name_is_scoped_to_its_broker_and_a_bluetooth_address_is_global() {
     let mut here = Reader::new();
-    let mut there = Reader::new();
-    there.messages.broker = Identity::worldwide("another");
-    there.delivery.client = Some("receiver");
+    let mut other_reader = Reader::new();
+    other_reader.messages.broker = Identity::worldwide("another");
+    other_reader.delivery.client = Some("receiver");
     for (topic, is_same) in [("zigbee2mqtt/fridge", false), ("hall/BTtoMQTT/A4C1", true)] {
         let one = here.readings(topic, r#"{"t":4}"#).await.remove(0).1;
-        let other = there.readings(topic, r#"{"t":4}"#).await.remove(0).1;
+        let other = other_reader.readings(topic, r#"{"t":4}"#).await.remove(0).1;
         assert_eq!(one.device == other.device, is_same, "{topic}");
         assert_eq!(one.interval_s, (!is_same).then_some(3600));
     }
@@ -263,7 +263,7 @@ async fn announcements_give_units_and_say_what_is_offline() {
 }
 
 #[tokio::test]
-async fn numbers_in_id_count_messages_until_one_returns() {
+async fn numeric_ids_are_message_counters_until_one_repeats() {
     let mut reader = Reader::new();
     for (id, expected) in [(1, "4"), (1, "4"), (2, "4"), (1, "uncertain"), (2, "uncertain")] {
         assert_eq!(shown(&reader.readings("m", &format!(r#"{{"id":{id},"t":4}}"#)).await[1].1), expected);

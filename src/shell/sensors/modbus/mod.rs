@@ -75,7 +75,7 @@ fn device(config: &ModbusSource) -> Option<(Device, Identity)> {
         (Endpoint::Serial { path: config.serial.clone(), baud, parity, stop_bits }, address)
     };
     let timing = Timing { timeout: config.timeout.0, pause: config.pause.0, connect_pause: config.connect_pause.0 };
-    let identity = address.below(&unit.to_string()).unless_named(&config.device);
+    let identity = address.below(&unit.to_string()).or_configured(&config.device);
     Some((Device::new(endpoint, unit, timing), identity))
 }
 
@@ -199,7 +199,7 @@ fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall
 /// The words of an answer; or why there are none, and what may have been meant.
 fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
     let ReadRange { table, first, .. } = want;
-    let (why, meant) = match answer {
+    let (why, suggestion) = match answer {
         Ok(words) => return Ok(words),
         Err(ReadError::Refused(why)) => {
             let intended = if why.is_about_address() { modbus::meant(table, first.into()) } else { None };
@@ -207,8 +207,8 @@ fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
         }
         Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => (why.clone(), None),
     };
-    let meant = meant.map(|meant| format!("; if its manual says {first}, write {meant}"));
-    Err(format!("{why}: {} {first}{}", table.as_str(), meant.unwrap_or_default()))
+    let suggestion = suggestion.map(|suggestion| format!("; if its manual says {first}, write {suggestion}"));
+    Err(format!("{why}: {} {first}{}", table.as_str(), suggestion.unwrap_or_default()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use crate::formats::registers::Table;
 /// Maximum gap of unwanted registers that is read to save a request.
 const GAP_MAX: usize = 16;
 /// Rounds that a silent register is left out at most.
-const SITS_OUT_MAX: u32 = 16;
+const SKIPPED_ROUNDS_MAX: u32 = 16;
 
 /// A range to read from a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub struct Plan {
     /// The last range that was answered. It distinguishes a silent register from a silent device.
     answered: Option<ReadRange>,
     /// The index of the range to probe next if that one fails.
-    turn: usize,
+    next_probe: usize,
     /// Whether nothing was answered the last time.
     is_silent: bool,
     /// Unanswered ranges by index: for how many rounds they are skipped, how many of those remain, and why.
@@ -56,7 +56,14 @@ impl Plan {
                 None => requests.push(Request(vec![(index, want)])),
             }
         }
-        Self { wants: wants.to_vec(), requests, answered: None, turn: 0, is_silent: false, unanswered: BTreeMap::new() }
+        Self {
+            wants: wants.to_vec(),
+            requests,
+            answered: None,
+            next_probe: 0,
+            is_silent: false,
+            unanswered: BTreeMap::new(),
+        }
     }
 
     /// Reads all ranges from a device, and returns their results in order.
@@ -74,9 +81,9 @@ impl Plan {
         let mut gone = None;
         let mut open: VecDeque<Request> = self.requests.iter().cloned().collect();
         while let Some(request) = open.pop_front() {
-            let answer = match gone.clone().or_else(|| self.sit_out(&request)) {
+            let answer = match gone.clone().or_else(|| self.skip_reason(&request)) {
                 Some(why) => Err(why),
-                None => self.ask(device, &request).await,
+                None => self.send(device, &request).await,
             };
             match &answer {
                 Ok(_) => is_any_good = true,
@@ -108,7 +115,7 @@ impl Plan {
     }
 
     /// Sends a request. It counts as unanswered only if the device answers another; else the device is unreachable.
-    async fn ask(&mut self, device: &Device, request: &Request) -> Answer {
+    async fn send(&mut self, device: &Device, request: &Request) -> Answer {
         let (table, first, count) = request.range();
         let (index, want) = request.0[0];
         let mut answer = device.read(table, first, count).await;
@@ -126,7 +133,7 @@ impl Plan {
                 self.unanswered.remove(&index);
             }
             Err(why @ ReadError::Unanswered(_)) if request.0.len() == 1 => {
-                let times = self.unanswered.get(&index).map_or(1, |(times, ..)| (2 * times).min(SITS_OUT_MAX));
+                let times = self.unanswered.get(&index).map_or(1, |(times, ..)| (2 * times).min(SKIPPED_ROUNDS_MAX));
                 self.unanswered.insert(index, (times, times, why.clone()));
             }
             Err(_) => {}
@@ -135,7 +142,7 @@ impl Plan {
     }
 
     /// Why a request is left out this round, if it is: each time-out delays all others.
-    fn sit_out(&mut self, request: &Request) -> Option<ReadError> {
+    fn skip_reason(&mut self, request: &Request) -> Option<ReadError> {
         let [(index, _)] = request.0[..] else { return None };
         let (_, left, why) = self.unanswered.get_mut(&index)?;
         *left = left.checked_sub(1)?;
@@ -144,7 +151,7 @@ impl Plan {
 
     /// Requests one range other than `failed`, to see whether the device is reachable.
     async fn probe(&mut self, device: &Device, failed: Option<ReadRange>) -> Result<(), String> {
-        let in_turn = self.wants.iter().copied().cycle().skip(self.turn).take(self.wants.len());
+        let in_turn = self.wants.iter().copied().cycle().skip(self.next_probe).take(self.wants.len());
         let want = self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed);
         let want = want.ok_or_else(String::new)?;
         match device.read(want.table, want.first, want.count).await {
@@ -153,7 +160,7 @@ impl Plan {
                 Ok(())
             }
             Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => {
-                self.turn = (self.turn + 1) % self.wants.len();
+                self.next_probe = (self.next_probe + 1) % self.wants.len();
                 Err(why)
             }
         }

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use super::*;
 use crate::config::SourceConfig;
 use crate::intake::Sensed;
-use crate::sensors::stand_ins::{ModbusAnswer, ModbusServer};
+use crate::sensors::mocks::{ModbusAnswer, ModbusServer};
 use sensorctl_runtime::clock::Clock;
 
 /// A converter with device 1 behind it. That one has the registers 0 to 9 and 12, each of which holds its own address, and
@@ -46,10 +46,10 @@ async fn first_words(sources: Vec<ModbusSource>, channels: &[&str]) -> Vec<Strin
     let all = async {
         while words.contains(&None) {
             for (channel, reading) in sensed.recv().await.unwrap().readings {
-                let place = channels.iter().position(|known| *known == channel.as_str()).unwrap();
+                let index = channels.iter().position(|known| *known == channel.as_str()).unwrap();
                 let unit = reading.unit.unwrap_or_default();
-                let said = reading.value.map(|value| format!("{value}{unit}"));
-                words[place].get_or_insert(said.or(reading.note).unwrap());
+                let rendered = reading.value.map(|value| format!("{value}{unit}"));
+                words[index].get_or_insert(rendered.or(reading.note).unwrap());
             }
         }
     };
@@ -58,7 +58,7 @@ async fn first_words(sources: Vec<ModbusSource>, channels: &[&str]) -> Vec<Strin
 }
 
 #[tokio::test]
-async fn one_register_that_is_missing_spoils_no_other() {
+async fn a_missing_register_does_not_fail_the_others() {
     let (port, seen) = device().await;
     let read = r#"
         { input = 3, channel = "temp", unit = "°C", scale = 0.1, offset = -1.0 },
@@ -74,7 +74,7 @@ async fn one_register_that_is_missing_spoils_no_other() {
 }
 
 #[tokio::test]
-async fn a_device_teaches_what_can_be_read_at_once() {
+async fn the_plan_learns_which_registers_can_be_read_together() {
     let (port, seen) = device().await;
     let config = settings(port, 1, "{ input = 9, channel = \"a\" }, { input = 12, channel = \"b\" }");
     let (device, mut plan) = planned(&config);
@@ -111,7 +111,7 @@ async fn a_register_without_an_answer_discards_no_other_wherever_it_stands() {
 }
 
 #[tokio::test]
-async fn silence_ends_after_the_timeout_of_the_settings() {
+async fn a_request_ends_after_the_configured_timeout() {
     let server = converter(|| ModbusAnswer::Silence).await;
     let config = settings(server.port, 1, "{ input = 500, channel = 'a' }");
     let (device, mut plan) = planned(&ModbusSource { timeout: crate::config::Span::millis(20), ..config });
@@ -155,11 +155,11 @@ fn gateways_know_a_sensor_by_its_address_whatever_they_call_it() {
 #[test]
 fn mistakes_in_the_settings_are_named() {
     use crate::config::sources::Source as _;
-    let said = |read: &str| {
+    let rendered = |read: &str| {
         let found = settings(1, 1, read).findings().into_iter().flatten().next();
         found.map(|(key, why)| format!("{key} {why}")).unwrap_or_default()
     };
-    assert_eq!(said("{ input = 0, channel = \"a\", none = 0x8000, scale = 2 }"), "");
+    assert_eq!(rendered("{ input = 0, channel = \"a\", none = 0x8000, scale = 2 }"), "");
     for (read, part) in [
         ("", "read is missing"),
         ("{ input = 0 }", "without a channel"),
@@ -172,7 +172,7 @@ fn mistakes_in_the_settings_are_named() {
         ("{ input = 0, channel = \"a\", scale = 0 }", "always be the same"),
         ("{ input = 0, channel = \"a\" }, { input = 1, channel = \"a\" }", "a twice"),
     ] {
-        assert!(said(read).contains(part), "{read}: {}", said(read));
+        assert!(rendered(read).contains(part), "{read}: {}", rendered(read));
     }
     let named: ModbusSource = toml::from_str("every = \"5s\"").unwrap();
     assert_eq!(named.interval, crate::config::Span::secs(5), "it has two names");
@@ -182,10 +182,10 @@ fn mistakes_in_the_settings_are_named() {
         [("read", "has holding 40011; if the manual counts from 40001, write holding = 10".to_owned())]
     );
     assert_eq!(settings(1, 1, "{ holding = 32080, channel = \"a\" }").doubts(std::path::Path::new("")), []);
-    for (text, meant) in
+    for (text, expected) in
         [("plc", ("plc", 502)), ("plc:1502", ("plc", 1502)), ("[::1]:1502", ("::1", 1502)), ("::1", ("::1", 502))]
     {
-        assert_eq!(modbus::server(text), Ok((meant.0.to_owned(), meant.1)));
+        assert_eq!(modbus::server(text), Ok((expected.0.to_owned(), expected.1)));
     }
     assert!(["", "http://plc", "plc:", "plc:0", "a b"].iter().all(|text| modbus::server(text).is_err()));
 }

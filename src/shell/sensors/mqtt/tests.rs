@@ -2,7 +2,7 @@ use rumqttc::mqttbytes::QoS;
 use rumqttc::mqttbytes::v4::{Packet, PubAck};
 use tempfile::tempdir;
 
-use crate::sensors::stand_ins::{MqttPeer, Running, port};
+use crate::sensors::mocks::{MqttPeer, Running, port};
 
 fn settings(addr: &str, topics: &[&str]) -> String {
     format!("[[sources]]\nkind = 'mqtt'\nserver = '{addr}'\ntopics = {topics:?}\n")
@@ -39,7 +39,7 @@ async fn after_a_restart_the_session_goes_on_and_known_devices_can_go_offline() 
 }
 
 #[tokio::test]
-async fn a_broker_that_hangs_up_at_the_topics_of_units_is_asked_without_them() {
+async fn discovery_topics_are_omitted_if_the_broker_disconnects_on_them() {
     let (dir, (listener, addr)) = (tempdir().unwrap(), port().await);
     let _source = Running::start(&dir, &settings(&addr, &["hall/#"]));
     for expected in ["homeassistant/binary_sensor/+/+/config", "hall/#"] {

@@ -65,7 +65,7 @@ impl Codec {
             [0x10, low @ ..0x80, ..] => (usize::from(low), 2),
             [0x10, low, high @ ..0x80, ..] => (usize::from(low & 0x7F) | usize::from(high) << 7, 3),
             [] | [0x10] | [0x10, _] => return Ok(None),
-            _ => return Err(malformed("the first is no CONNECT, or too long")),
+            _ => return Err(malformed("the first packet is not CONNECT, or is too long")),
         };
         let Some(body) = input.get(start..start + length) else { return Ok(None) };
         let matching = body.strip_prefix(b"\0\x04MQTT").or_else(|| body.strip_prefix(b"\0\x06MQIsdp"));
@@ -131,7 +131,7 @@ impl Codec {
                 v4::Packet::Disconnect
             }
             v5::Packet::Disconnect(_) => return Err(CodecError::Lost),
-            _ => return Err(malformed("it is out of place")),
+            _ => return Err(malformed("its type is unexpected")),
         })
     }
 

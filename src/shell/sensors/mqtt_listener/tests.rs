@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::*;
-use crate::sensors::stand_ins::{MqttPeer, Running, free_address};
+use crate::sensors::mocks::{MqttPeer, Running, free_address};
 
 fn settings(addr: &str) -> String {
     format!("[[sources]]\nkind = 'mqtt-listener'\nlisten = '{addr}'\n")
@@ -86,7 +86,7 @@ async fn a_device_writes_only_while_its_password_is_accepted() {
 }
 
 #[test]
-fn what_a_bridge_retains_is_old_only_right_after_it_connects() {
+fn retained_messages_of_a_bridge_are_old_only_right_after_it_connects() {
     let start = Instant::now();
     let mut replay = Replay { last: start, topics: BTreeMap::new() };
     for (payload, second, age) in

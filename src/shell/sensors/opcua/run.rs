@@ -88,7 +88,7 @@ impl Watched<'_> {
                 refused.push(format!("{channel}: {why}"));
             }
         }
-        feed.send_beside(failed, refused).await;
+        feed.send_partial(failed, refused).await;
         let mut ticks = tokio::time::interval(self.config.interval.0);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

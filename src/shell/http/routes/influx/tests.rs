@@ -13,15 +13,15 @@ fn client() -> Client {
     by_key::client(|_| true, None).build().unwrap()
 }
 
-/// The status of an answer, and what it says is wrong.
-async fn said(answer: Response, key: &str) -> (u16, String) {
+/// The status and error message of a response.
+async fn status_and_error(answer: Response, key: &str) -> (u16, String) {
     let status = answer.status().as_u16();
     let body: Value = serde_json::from_str(&answer.text().await.unwrap()).unwrap_or_default();
     (status, body[key].as_str().unwrap_or_default().to_owned())
 }
 
 /// The values that the gateway holds below `home`, by channel.
-async fn held(closed: &Closed) -> Vec<(String, f64)> {
+async fn stored_values(closed: &Closed) -> Vec<(String, f64)> {
     let url = format!("https://{}/v1/readings?pattern=home/**", closed.addr);
     let answer = client().get(url).bearer_auth(closed.token(Role::Read)).send().await.unwrap();
     let body: Value = answer.json().await.unwrap();
@@ -35,19 +35,19 @@ async fn clients_of_both_versions_write_with_a_token_where_they_have_a_password(
     let token = closed.token(Role::Write).to_string();
     let post = |path: &str, body: &'static str| client().post(format!("https://{}{path}", closed.addr)).body(body);
     let first = post("/write?db=home", "a v=1").basic_auth("telegraf", Some(&token));
-    assert_eq!(said(first.send().await.unwrap(), "error").await, (204, String::new()));
+    assert_eq!(status_and_error(first.send().await.unwrap(), "error").await, (204, String::new()));
     let second = post("/api/v2/write?org=o&bucket=home", "b v=2").header("Authorization", format!("Token {token}"));
-    assert_eq!(said(second.send().await.unwrap(), "message").await, (204, String::new()));
+    assert_eq!(status_and_error(second.send().await.unwrap(), "message").await, (204, String::new()));
     let third = post(&format!("/write?db=home&u=me&p={token}"), "c v=3");
-    assert_eq!(said(third.send().await.unwrap(), "error").await, (204, String::new()));
+    assert_eq!(status_and_error(third.send().await.unwrap(), "error").await, (204, String::new()));
     let expected = [("home/a/v", 1.0), ("home/b/v", 2.0), ("home/c/v", 3.0)];
-    assert_eq!(held(&closed).await, expected.map(|(name, value)| (name.to_owned(), value)));
+    assert_eq!(stored_values(&closed).await, expected.map(|(name, value)| (name.to_owned(), value)));
 
-    let (status, why) = said(post("/write?db=home", "d v=4").send().await.unwrap(), "error").await;
+    let (status, why) = status_and_error(post("/write?db=home", "d v=4").send().await.unwrap(), "error").await;
     assert!(status == 401 && why.contains("sensorctl token write"), "{status} {why}");
     let reads = post("/api/v2/write?bucket=home", "d v=4")
         .header("Authorization", format!("Token {}", closed.token(Role::Read)));
-    let (status, why) = said(reads.send().await.unwrap(), "message").await;
+    let (status, why) = status_and_error(reads.send().await.unwrap(), "message").await;
     assert!(status == 403 && why.contains("this token may read"), "{status} {why}");
 }
 
@@ -56,8 +56,8 @@ async fn a_latin_1_byte_does_not_refuse_the_body() {
     let closed = closed("").await;
     let request = client().post(format!("http://{}/write?db=home", closed.addr));
     let answer = request.body(&b"k\xFCche v=1,note=\"20\xB0\""[..]).send().await.unwrap();
-    assert_eq!(said(answer, "error").await, (204, String::new()));
-    assert_eq!(held(&closed).await, [("home/küche/v".to_owned(), 1.0)]);
+    assert_eq!(status_and_error(answer, "error").await, (204, String::new()));
+    assert_eq!(stored_values(&closed).await, [("home/küche/v".to_owned(), 1.0)]);
 }
 
 #[tokio::test]
@@ -65,15 +65,15 @@ async fn good_lines_of_a_bad_body_are_kept_and_the_bad_ones_named() {
     let closed = closed("").await;
     let write = async |query: &str, body: Vec<u8>, packed: &str| {
         let request = client().post(format!("http://{}/write{query}", closed.addr)).body(body);
-        said(request.header("Content-Encoding", packed).send().await.unwrap(), "error").await
+        status_and_error(request.header("Content-Encoding", packed).send().await.unwrap(), "error").await
     };
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
     packed.write_all(b"a v=1\nb v=\nc v=3i 1700000000").unwrap();
     let (status, why) = write("?db=home&precision=s", packed.finish().unwrap(), "gzip").await;
     assert_eq!((status, &*why), (400, "partial write: unable to parse 'b v=': missing field value of \"v\" dropped=1"));
-    assert_eq!(held(&closed).await, [("home/a/v".to_owned(), 1.0), ("home/c/v".to_owned(), 3.0)]);
+    assert_eq!(stored_values(&closed).await, [("home/a/v".to_owned(), 1.0), ("home/c/v".to_owned(), 3.0)]);
 
-    for (query, body, coding, status, said) in [
+    for (query, body, coding, status, expected) in [
         ("?db=home", "nonsense", "identity", 400, "unable to parse 'nonsense': missing fields"),
         ("", "a v=1", "identity", 400, "database is required"),
         ("?db=home&precision=d", "a v=1", "identity", 400, "invalid precision"),
@@ -82,7 +82,7 @@ async fn good_lines_of_a_bad_body_are_kept_and_the_bad_ones_named() {
         ("?db=home", "", "identity", 204, ""),
     ] {
         let (found, why) = write(query, body.into(), coding).await;
-        assert!(found == status && why.contains(said), "{query} {body}: {found} {why}");
+        assert!(found == status && why.contains(expected), "{query} {body}: {found} {why}");
     }
     let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
     (0..=UNPACKED_MAX >> 20).for_each(|_| packed.write_all(&[b' '; 1 << 20]).unwrap());
@@ -90,16 +90,19 @@ async fn good_lines_of_a_bad_body_are_kept_and_the_bad_ones_named() {
 }
 
 #[tokio::test]
-async fn clients_find_what_they_look_for_before_they_write() {
+async fn preflight_requests_of_influxdb_clients_succeed() {
     let closed = closed("").await;
     let url = |path: &str| format!("http://{}{path}", closed.addr);
     let ping = client().get(url("/ping")).send().await.unwrap();
     assert_eq!((ping.status().as_u16(), ping.headers()["x-influxdb-version"].to_str().unwrap()), (204, VERSION));
-    assert_eq!(said(client().get(url("/health")).send().await.unwrap(), "status").await, (200, "pass".to_owned()));
-    let ask = async |body: &'static str| client().post(url("/query")).body(body).send().await.unwrap();
-    let made = ask("q=CREATE+DATABASE+%22telegraf%22").await.text().await.unwrap();
-    assert_eq!(made, r#"{"results":[{"statement_id":0}]}"#);
-    let (status, why) = said(ask("q=SELECT+1").await, "error").await;
+    assert_eq!(
+        status_and_error(client().get(url("/health")).send().await.unwrap(), "status").await,
+        (200, "pass".to_owned())
+    );
+    let post = async |body: &'static str| client().post(url("/query")).body(body).send().await.unwrap();
+    let created = post("q=CREATE+DATABASE+%22telegraf%22").await.text().await.unwrap();
+    assert_eq!(created, r#"{"results":[{"statement_id":0}]}"#);
+    let (status, why) = status_and_error(post("q=SELECT+1").await, "error").await;
     assert!(status == 400 && why.contains("/v1/history"), "{status} {why}");
-    assert_eq!(said(ask("").await, "error").await.0, 400);
+    assert_eq!(status_and_error(post("").await, "error").await.0, 400);
 }

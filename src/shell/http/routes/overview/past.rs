@@ -88,7 +88,7 @@ impl ChartCache {
         rooms: &BTreeSet<Subject>,
         now: Wall,
     ) -> Option<(u64, u64)> {
-        let mut all = self.lines.lock().expect("no holder panics");
+        let mut all = self.lines.lock().expect("the lock is not poisoned");
         if !all.contains_key(&window.step) && all.len() >= STEPS_MAX {
             all.pop_first();
         }
@@ -123,7 +123,7 @@ impl ChartCache {
         rooms: BTreeSet<Subject>,
     ) -> Result<(), Failure> {
         let front = {
-            let mut all = self.lines.lock().expect("no holder panics");
+            let mut all = self.lines.lock().expect("the lock is not poisoned");
             all.get_mut(&window.step).and_then(|lines| lines.front.take()).filter(|(slot, _)| *slot == from)
         };
         let node = api.node.clone();
@@ -145,7 +145,7 @@ impl ChartCache {
                     }
                 }
             }
-            let mut all = past.lines.lock().expect("no holder panics");
+            let mut all = past.lines.lock().expect("the lock is not poisoned");
             let lines = all.entry(window.step).or_default();
             for room in rooms {
                 lines.rooms.entry(room).or_default();
@@ -170,12 +170,17 @@ impl ChartCache {
 
     /// The gateways and regions whose readings may be missing in the lines.
     pub fn missing(&self, window: Window) -> BTreeSet<String> {
-        self.lines.lock().expect("no holder panics").get(&window.step).map(|it| it.missing.clone()).unwrap_or_default()
+        self.lines
+            .lock()
+            .expect("the lock is not poisoned")
+            .get(&window.step)
+            .map(|it| it.missing.clone())
+            .unwrap_or_default()
     }
 
     /// The line of a room, which ends with what is known now.
     pub fn line(&self, window: Window, room: &Estimate) -> Line {
-        let all = self.lines.lock().expect("no holder panics");
+        let all = self.lines.lock().expect("the lock is not poisoned");
         let known = all.get(&window.step).and_then(|lines| lines.rooms.get(&room.subject));
         let mut points: Vec<Option<Point>> =
             (window.first..=window.last).map(|slot| known?.get(&slot).copied()).collect();
@@ -207,10 +212,10 @@ fn nameless(subject: &Subject) -> Subject {
 
 fn point(estimate: &Estimate) -> Option<Point> {
     let value = estimate.value?;
-    let unsure = 2.0 * estimate.sigma.unwrap_or_default();
+    let uncertainty = 2.0 * estimate.sigma.unwrap_or_default();
     Some(match (estimate.status, estimate.interval) {
         (Status::Inconsistent, Some(all)) => [value, all.lo, all.hi],
-        _ => [value, value - unsure, value + unsure],
+        _ => [value, value - uncertainty, value + uncertainty],
     })
 }
 
@@ -238,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_stays_empty_unless_the_sensors_speak_as_seldom() {
+    fn a_gap_stays_empty_unless_it_is_within_the_reporting_interval() {
         assert_eq!(bridged("..xxxx.xx...xx."), "..xxxxxxx...xx.");
         assert_eq!(bridged("x..x..x........x..x.."), "xxxxxxx........xxxx..");
         assert_eq!((bridged("...x."), bridged("...")), ("...x.".into(), "...".into()));

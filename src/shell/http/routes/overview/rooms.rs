@@ -26,14 +26,14 @@ const SENSORS_MAX: usize = 12;
 pub(super) fn fitting(mut rooms: Vec<EstimateView>, alarmed: &BTreeSet<String>) -> (Vec<EstimateView>, u64) {
     let more = rooms.len().saturating_sub(ROOMS_MAX) as u64;
     if more > 0 {
-        let is_well = |EstimateView { estimate, .. }: &EstimateView| {
+        let is_healthy = |EstimateView { estimate, .. }: &EstimateView| {
             (
                 !alarmed.contains(&estimate.subject.group),
                 estimate.status != Status::Inconsistent,
                 estimate.rejected.is_empty() && estimate.stale == 0,
             )
         };
-        rooms.sort_by(|a, b| (is_well(a), order(a)).cmp(&(is_well(b), order(b))));
+        rooms.sort_by(|a, b| (is_healthy(a), order(a)).cmp(&(is_healthy(b), order(b))));
         rooms.truncate(ROOMS_MAX);
     }
     rooms.sort_by(|a, b| order(a).cmp(&order(b)));
@@ -49,28 +49,28 @@ fn order(view: &EstimateView) -> (bool, Option<&RegionId>, &str, &str) {
 /// The overview row of an estimate.
 pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow {
     let EstimateView { estimate, contributions, .. } = view;
-    let unsure = estimate.sigma;
+    let uncertainty = estimate.sigma;
     let off: BTreeMap<Sensor, Option<f64>> = estimate
         .rejected
         .iter()
         .map(|out| (Sensor { node: out.node.clone(), channel: out.channel.clone() }, out.off))
         .collect();
     // Silent sensors are only counted, and a device received by two gateways is one reading.
-    let is_heard = |part: &Contribution| !matches!(part.reason.as_deref(), Some("stale" | COPY));
+    let is_reporting = |part: &Contribution| !matches!(part.reason.as_deref(), Some("stale" | COPY));
     let (out, mut parts): (Vec<_>, Vec<_>) =
-        contributions.into_iter().filter(is_heard).partition(|part| part.reason.is_some());
+        contributions.into_iter().filter(is_reporting).partition(|part| part.reason.is_some());
     parts.sort_by_key(|part| Reverse((part.weight * 1e9) as u64));
     parts.truncate(SENSORS_MAX);
     parts.sort_by(|a, b| a.sensor.cmp(&b.sensor));
     let suspect_row = |part: Contribution| DoubtedRow {
-        value: part.value.map(|value| rounded(value, unsure)),
-        off: off.get(&part.sensor).copied().flatten().map(|off| rounded(off, unsure)),
+        value: part.value.map(|value| rounded(value, uncertainty)),
+        off: off.get(&part.sensor).copied().flatten().map(|off| rounded(off, uncertainty)),
         reason: part.reason.unwrap_or_default(),
         node: part.sensor.node.to_string(),
         channel: part.sensor.channel.to_string(),
     };
     let part = |part: Contribution| PartRow {
-        value: part.value.map(|value| rounded(value, unsure)),
+        value: part.value.map(|value| rounded(value, uncertainty)),
         weight: (part.weight * 1000.0).round() / 1000.0,
         node: part.sensor.node.to_string(),
         channel: part.sensor.channel.to_string(),
@@ -82,9 +82,11 @@ pub(super) fn row(view: EstimateView, past: Option<Line>, now: Wall) -> RoomRow 
         quantity: written(&estimate.subject.quantity).into_owned(),
         kind: estimate.kind.as_str().to_owned(),
         unit: estimate.subject.unit,
-        value: estimate.value.map(|value| rounded(value, unsure)),
-        sigma: unsure.map(|sigma| rounded(sigma, unsure)),
-        interval: estimate.interval.map(|interval| (rounded(interval.lo, unsure), rounded(interval.hi, unsure))),
+        value: estimate.value.map(|value| rounded(value, uncertainty)),
+        sigma: uncertainty.map(|sigma| rounded(sigma, uncertainty)),
+        interval: estimate
+            .interval
+            .map(|interval| (rounded(interval.lo, uncertainty), rounded(interval.hi, uncertainty))),
         status: estimate.status.as_str().to_owned(),
         n: estimate.n,
         used: estimate.used,
@@ -121,8 +123,8 @@ mod tests {
 
     const NOW: Wall = Wall::from_millis(1_700_000_000_000);
 
-    /// What is shown of these sensors, `(region, gateway, channel, value)`, with a group of these channels.
-    fn shown(channels: &[&str], sensors: &[(&str, &str, &str, f64)]) -> Vec<RoomRow> {
+    /// The rooms for these sensors, `(region, gateway, channel, value)`, with a group of these channels.
+    fn room_rows(channels: &[&str], sensors: &[(&str, &str, &str, f64)]) -> Vec<RoomRow> {
         let channels: Vec<String> = channels.iter().map(ToString::to_string).collect();
         let rule = GroupRule { name: "hall".into(), channels, ..GroupRule::default() };
         let rules = Some(rule).filter(|rule| !rule.channels.is_empty()).into_iter().collect();
@@ -155,17 +157,17 @@ mod tests {
     fn sensors_that_a_rule_puts_together_are_shown_with_their_group_alone() {
         let sensors =
             [("eu", "a", "hall/n/temp", 20.0), ("eu", "b", "hall/n/temp", 20.1), ("eu", "b", "hall/s/temp", 20.1)];
-        assert_eq!(names(&shown(&["hall/**"], &sensors)), [("eu", "hall", 3)]);
-        assert_eq!(names(&shown(&[], &sensors)), [("eu", "eu", 2), ("eu", "eu", 1)]);
-        assert_eq!(names(&shown(&["hall/s/*"], &sensors)), [("eu", "eu", 2), ("eu", "hall", 1)]);
+        assert_eq!(names(&room_rows(&["hall/**"], &sensors)), [("eu", "hall", 3)]);
+        assert_eq!(names(&room_rows(&[], &sensors)), [("eu", "eu", 2), ("eu", "eu", 1)]);
+        assert_eq!(names(&room_rows(&["hall/s/*"], &sensors)), [("eu", "eu", 2), ("eu", "hall", 1)]);
     }
 
     #[test]
     fn a_group_of_several_regions_is_a_room_in_each_that_has_several_sensors() {
         let one_each = [("eu", "a", "hall/temp", 20.0), ("us", "b", "hall/temp", 20.1)];
-        assert_eq!(names(&shown(&["hall/**"], &one_each)), [("all", "hall", 2)]);
+        assert_eq!(names(&room_rows(&["hall/**"], &one_each)), [("all", "hall", 2)]);
         let more = [one_each[0], one_each[1], ("us", "c", "hall/temp", 20.2)];
-        assert_eq!(names(&shown(&["hall/**"], &more)), [("eu", "hall", 1), ("us", "hall", 2)]);
+        assert_eq!(names(&room_rows(&["hall/**"], &more)), [("eu", "hall", 1), ("us", "hall", 2)]);
     }
 
     #[test]
@@ -178,24 +180,24 @@ mod tests {
         let sensors: Vec<_> = channels.iter().enumerate().flat_map(both).collect();
         let sensors: Vec<_> =
             sensors.iter().map(|(region, node, channel, value)| (*region, *node, &**channel, *value)).collect();
-        let rooms = shown(&[], &sensors);
+        let rooms = room_rows(&[], &sensors);
         assert_eq!((rooms.len(), &rooms[ROOMS_MAX - 1].quantity), (ROOMS_MAX, &channels[ROOMS_MAX]));
     }
 
     #[test]
-    fn a_sensor_that_is_left_out_already_is_no_spare_one() {
+    fn a_rejected_sensor_does_not_count_as_spare() {
         let mut sensors =
             vec![("eu", "a", "t", 20.0), ("eu", "b", "t", 20.1), ("eu", "c", "t", 20.05), ("eu", "d", "t", 20.0)];
-        assert_eq!(shown(&[], &sensors)[0].spare, 1);
+        assert_eq!(room_rows(&[], &sensors)[0].spare, 1);
         sensors[3].3 = 27.123_456;
-        let room = &shown(&[], &sensors)[0];
+        let room = &room_rows(&[], &sensors)[0];
         assert_eq!((room.spare, room.used, room.sensors.len()), (0, 3, 3));
         assert_eq!((room.rejected[0].value, &*room.rejected[0].reason), (Some(27.1235), "outlier"));
         assert!(room.rejected[0].off.is_some_and(|off| off > 7.0));
     }
 
     #[test]
-    fn numbers_keep_the_digits_that_mean_something() {
+    fn numbers_keep_their_significant_digits() {
         assert_eq!(rounded(20.123_456_789, Some(0.07)), 20.1235);
         assert_eq!(rounded(-0.000_123_456_789, Some(0.000_01)), -0.000_123_5);
         assert_eq!(rounded(1013.25, None), 1013.25);

@@ -62,9 +62,9 @@ pub(super) fn put_back(view: &mut View, at: Wall, now: Wall, events: &[Event]) {
         member.liveness = reported.copied().unwrap_or(member.liveness);
         member.last_heard = None;
     }
-    let led = before.into_iter().filter(|event| event.kind == "leader");
+    let leader_events = before.into_iter().filter(|event| event.kind == "leader");
     let leaders: BTreeMap<&str, &str> =
-        led.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
+        leader_events.filter_map(|event| Some((event.region.as_deref()?, event.gateway.as_deref()?))).collect();
     for region in &mut view.regions {
         region.leader = leaders.get(region.id.as_str()).and_then(|leader| NodeId::new(leader).ok());
     }

@@ -14,7 +14,7 @@ use sensorctl_core::time::Wall;
 /// A part of a file that was read at once. Read again as the same piece, its lines have the same times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64, u64, u64)", into = "(u64, u64, u64, u64)")]
-pub struct Piece {
+pub struct Chunk {
     /// Where it ends in the file.
     pub end: u64,
     /// When it was read.
@@ -25,16 +25,16 @@ pub struct Piece {
     pub to: Wall,
 }
 
-impl From<(u64, u64, u64, u64)> for Piece {
+impl From<(u64, u64, u64, u64)> for Chunk {
     fn from((end, read, from, to): (u64, u64, u64, u64)) -> Self {
         let [read, from, to] = [read, from, to].map(Wall::from_millis);
         Self { end, read, from, to }
     }
 }
 
-impl From<Piece> for (u64, u64, u64, u64) {
-    fn from(piece: Piece) -> Self {
-        (piece.end, piece.read.as_millis(), piece.from.as_millis(), piece.to.as_millis())
+impl From<Chunk> for (u64, u64, u64, u64) {
+    fn from(chunk: Chunk) -> Self {
+        (chunk.end, chunk.read.as_millis(), chunk.from.as_millis(), chunk.to.as_millis())
     }
 }
 
@@ -48,7 +48,7 @@ pub struct ParsedLines {
     pub is_timed_here: bool,
 }
 
-impl Piece {
+impl Chunk {
     /// Widens the time range to a millisecond per line, at most up to the read time: the history stores one reading per
     /// channel and timestamp.
     pub fn make_room(&mut self, lines: usize) {
@@ -95,42 +95,42 @@ mod tests {
     #[test]
     fn lines_without_a_time_are_spread_over_the_time_in_which_they_were_written() {
         let at = |ms: u64| Wall::from_millis(1_700_000_000_000 + ms);
-        let piece = Piece { end: 0, read: at(250), from: at(0), to: at(200) };
+        let chunk = Chunk { end: 0, read: at(250), from: at(0), to: at(200) };
         let mut lines = Lines::default();
         lines.add(
             b"{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\",\"value\":1}\n{\"channel\":\"a\",\"value\":2}\n",
         );
         lines.add(b"{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:20.217Z\"}\nnonsense\n");
-        let said = piece.read(&mut lines);
-        let times: Vec<_> = said.readings.iter().map(|(channel, reading)| (channel.as_str(), reading.time)).collect();
+        let parsed = chunk.read(&mut lines);
+        let times: Vec<_> = parsed.readings.iter().map(|(channel, reading)| (channel.as_str(), reading.time)).collect();
         assert_eq!(times, [("a", at(100)), ("b", at(200)), ("a", at(200)), ("a", at(217))]);
-        assert!(said.is_timed_here && said.refused.len() == 1);
+        assert!(parsed.is_timed_here && parsed.refused.len() == 1);
 
         let mut own = |time: &str| {
             lines.add(format!("{{\"channel\":\"a\",\"value\":3,\"time\":\"2023-11-14T22:13:{time}Z\"}}\n").as_bytes());
-            piece.read(&mut lines).is_timed_here
+            chunk.read(&mut lines).is_timed_here
         };
         assert!(!own("20.217"), "a line with a time of its own has it whenever it is read");
         assert!(own("30.251"), "but one that is over ten seconds ahead has that of its arrival");
     }
 
     #[test]
-    fn lines_that_come_faster_than_the_clock_tells_them_apart_have_times_of_their_own() {
+    fn lines_within_one_clock_tick_get_distinct_times() {
         let at = |ms: u64| Wall::from_millis(1_700_000_000_000 + ms);
-        let mut piece = Piece { end: 0, read: at(11), from: at(0), to: at(1) };
+        let mut chunk = Chunk { end: 0, read: at(11), from: at(0), to: at(1) };
         let mut lines = Lines::default();
         lines.add("{\"channel\":\"a\",\"value\":1}\n".repeat(3).as_bytes());
-        piece.make_room(3);
-        let times: Vec<_> = piece.read(&mut lines).readings.iter().map(|(_, reading)| reading.time).collect();
+        chunk.make_room(3);
+        let times: Vec<_> = chunk.read(&mut lines).readings.iter().map(|(_, reading)| reading.time).collect();
         assert_eq!(times, [at(1), at(2), at(3)]);
-        piece.make_room(10_000);
-        assert_eq!(piece.to, at(11), "nothing is read before it is written");
+        chunk.make_room(10_000);
+        assert_eq!(chunk.to, at(11), "nothing is read before it is written");
     }
 
     #[test]
-    fn a_piece_is_written_as_four_numbers() {
-        let piece = Piece::from((7, 250, 0, 200));
-        assert_eq!(serde_json::to_string(&piece).unwrap(), "[7,250,0,200]");
-        assert_eq!(serde_json::from_str::<Piece>("[7,250,0,200]").unwrap(), piece);
+    fn a_chunk_is_serialized_as_four_numbers() {
+        let chunk = Chunk::from((7, 250, 0, 200));
+        assert_eq!(serde_json::to_string(&chunk).unwrap(), "[7,250,0,200]");
+        assert_eq!(serde_json::from_str::<Chunk>("[7,250,0,200]").unwrap(), chunk);
     }
 }

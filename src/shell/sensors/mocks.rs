@@ -86,8 +86,8 @@ impl Running {
     }
 
     /// Waits for a status.
-    pub async fn status(&self, is_it: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
-        until(async || Some(self.sources.status().remove(0)).filter(&is_it)).await
+    pub async fn status(&self, predicate: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
+        until(async || Some(self.sources.status().remove(0)).filter(&predicate)).await
     }
 }
 
@@ -100,7 +100,7 @@ async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
             }
         }
     };
-    timeout(TIMEOUT, polling).await.expect("it happens in time")
+    timeout(TIMEOUT, polling).await.expect("the condition holds before the timeout")
 }
 
 pub async fn port() -> (TcpListener, String) {

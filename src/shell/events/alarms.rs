@@ -8,15 +8,15 @@ use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Alarm, Alarms, State};
 use sensorctl_core::spelling::written;
 
-const RINGS: &str = "alarm_rings";
+const FIRING: &str = "alarm_rings";
 const SEEN: &str = "alarm_seen";
-const OVER: &str = "alarm_over";
+const RESOLVED: &str = "alarm_over";
 
 /// The newest event and the firing cause of each alarm, by number.
 #[derive(Debug, Default)]
-pub(super) struct Rings(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
+pub(super) struct AlarmEvents(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
 
-impl Rings {
+impl AlarmEvents {
     /// Restores the state from past events, oldest first.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
@@ -24,41 +24,41 @@ impl Rings {
     }
 
     /// Takes a region's agreed alarms, and returns the events to emit. `before` is the prefix of each alarm number.
-    pub fn look(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
+    pub fn update(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
         let mut new_events = Vec::new();
-        let rung: BTreeMap<u64, &Alarm> =
+        let fired: BTreeMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();
-        for (number, alarm) in &rung {
+        for (number, alarm) in &fired {
             let known = self.0.entry(*number).or_insert_with(|| {
-                let begun = begun(&format!("{before}{number}"), region, alarm, names);
-                new_events.push(begun.clone());
-                begun
+                let firing_event = firing_event(&format!("{before}{number}"), region, alarm, names);
+                new_events.push(firing_event.clone());
+                firing_event
             });
             let id = known.alarm.clone().unwrap_or_default();
             let cause = if alarm.state == State::Ringing && alarm.unsure.is_none() { alarm.sight.cause } else { None };
             let before = cause.and_then(|cause| self.1.insert(*number, cause));
             if before.is_some_and(|before| Some(before) != cause) {
-                *known = begun(&id, region, alarm, names);
+                *known = firing_event(&id, region, alarm, names);
                 new_events.push(known.clone());
             }
-            if alarm.seen.is_some() && known.kind == RINGS {
+            if alarm.seen.is_some() && known.kind == FIRING {
                 new_events.push(next(known, SEEN));
             }
-            if alarm.state == State::Over && known.kind != OVER {
-                next(known, OVER);
+            if alarm.state == State::Over && known.kind != RESOLVED {
+                next(known, RESOLVED);
                 known.text = sentence(&id, region, alarm, names);
                 known.level = if alarm.ended.is_some() { "warn" } else { "good" }.into();
                 new_events.push(known.clone());
             }
         }
         self.0.retain(|number, known| {
-            let is_present = rung.contains_key(number);
-            if !is_present && known.kind != OVER {
-                new_events.push(next(known, OVER));
+            let is_present = fired.contains_key(number);
+            if !is_present && known.kind != RESOLVED {
+                new_events.push(next(known, RESOLVED));
             }
             is_present
         });
-        self.1.retain(|number, _| rung.contains_key(number));
+        self.1.retain(|number, _| fired.contains_key(number));
         new_events
     }
 }
@@ -68,17 +68,17 @@ fn number(id: &str) -> Option<u64> {
     id.rsplit(':').next()?.parse().ok()
 }
 
-fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
-    let about = &alarm.about;
+fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
+    let subject = &alarm.about;
     let observation = alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).clone();
-    let sensor = about.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
+    let sensor = subject.sensor.as_ref().and_then(|sensor| sensor.split_once(':'));
     Event {
         level: "bad".into(),
-        kind: RINGS.into(),
-        region: Some(about.other_region.clone().unwrap_or_else(|| region.to_owned())),
-        room: about.group.clone(),
-        quantity: about.quantity.as_deref().map(|quantity| written(quantity).into_owned()),
-        gateway: about.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
+        kind: FIRING.into(),
+        region: Some(subject.other_region.clone().unwrap_or_else(|| region.to_owned())),
+        room: subject.group.clone(),
+        quantity: subject.quantity.as_deref().map(|quantity| written(quantity).into_owned()),
+        gateway: subject.gateway.clone().or(sensor.map(|(gateway, _)| gateway.to_owned())),
         channel: sensor.map(|(_, channel)| written(channel).into_owned()),
         alarm: Some(id.to_owned()),
         text: sentence(id, region, &Alarm { state: State::Ringing, sight: observation, ..alarm.clone() }, names),
@@ -90,8 +90,8 @@ fn begun(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
 fn next(known: &mut Event, kind: &str) -> Event {
     // It is unknown here how an alarm ended that is no longer listed.
     let (level, what) = if kind == SEEN { ("info", "was seen") } else { ("good", "is over, and had rung for") };
-    let about = known.text.split_once(": ").map_or("", |(_, about)| about);
-    let text = format!("alarm {} {what}: {about}", known.alarm.as_deref().unwrap_or_default());
+    let subject = known.text.split_once(": ").map_or("", |(_, subject)| subject);
+    let text = format!("alarm {} {what}: {subject}", known.alarm.as_deref().unwrap_or_default());
     *known = Event { level: level.into(), kind: kind.into(), text, ..known.clone() };
     known.clone()
 }
@@ -121,37 +121,37 @@ mod tests {
     }
 
     #[test]
-    fn an_alarm_is_noted_when_it_rings_when_it_is_seen_and_when_it_is_over() {
-        let mut rings = Rings::default();
+    fn an_alarm_is_logged_when_fired_acknowledged_and_resolved() {
+        let mut tracker = AlarmEvents::default();
         let mut all = Vec::new();
-        let mut look = |rings: &mut Rings, alarms: &Alarms| {
-            let said = rings.look("main", "", alarms, &Names::default());
-            all.extend(said.clone());
-            said.into_iter().map(|event| event.text).collect::<Vec<_>>()
+        let mut update = |tracker: &mut AlarmEvents, alarms: &Alarms| {
+            let emitted = tracker.update("main", "", alarms, &Names::default());
+            all.extend(emitted.clone());
+            emitted.into_iter().map(|event| event.text).collect::<Vec<_>>()
         };
-        assert_eq!(look(&mut rings, &alarm(State::Waiting, false)), [""; 0]);
-        let about = "too warm, main gw-1:cold/temp, 6.5 above 5";
-        assert_eq!(look(&mut rings, &alarm(State::Ringing, false)), [format!("alarm 7 rings: {about}")]);
-        assert_eq!(look(&mut rings, &alarm(State::Ringing, false)), [""; 0]);
-        assert_eq!(look(&mut rings, &alarm(State::Ringing, true)), [format!("alarm 7 was seen: {about}")]);
+        assert_eq!(update(&mut tracker, &alarm(State::Waiting, false)), [""; 0]);
+        let subject = "too warm, main gw-1:cold/temp, 6.5 above 5";
+        assert_eq!(update(&mut tracker, &alarm(State::Ringing, false)), [format!("alarm 7 rings: {subject}")]);
+        assert_eq!(update(&mut tracker, &alarm(State::Ringing, false)), [""; 0]);
+        assert_eq!(update(&mut tracker, &alarm(State::Ringing, true)), [format!("alarm 7 was seen: {subject}")]);
         // A pending notification of its end keeps the alarm listed.
         for _ in 0..2 {
-            look(&mut rings, &alarm(State::Over, true));
+            update(&mut tracker, &alarm(State::Over, true));
         }
-        assert_eq!(look(&mut rings, &Alarms::default()), [""; 0]);
+        assert_eq!(update(&mut tracker, &Alarms::default()), [""; 0]);
         let kinds: Vec<&str> = all.iter().map(|event| event.kind.as_str()).collect();
-        assert_eq!(kinds, [RINGS, SEEN, OVER]);
+        assert_eq!(kinds, [FIRING, SEEN, RESOLVED]);
         assert_eq!((all[0].gateway.as_deref(), all[0].channel.as_deref()), (Some("gw-1"), Some("cold/temp")));
     }
 
     #[test]
-    fn a_restart_notes_nothing_again() {
-        let before = Rings::default().look("main", "main:", &alarm(State::Ringing, false), &Names::default());
-        let mut rings = Rings::after(before.iter());
-        assert_eq!(rings.look("main", "main:", &alarm(State::Ringing, false), &Names::default()), []);
-        let over = rings.look("main", "main:", &Alarms::default(), &Names::default()).remove(0);
+    fn a_restart_repeats_no_event() {
+        let before = AlarmEvents::default().update("main", "main:", &alarm(State::Ringing, false), &Names::default());
+        let mut tracker = AlarmEvents::after(before.iter());
+        assert_eq!(tracker.update("main", "main:", &alarm(State::Ringing, false), &Names::default()), []);
+        let over = tracker.update("main", "main:", &Alarms::default(), &Names::default()).remove(0);
         assert!(over.text.starts_with("alarm main:7 is over, and had rung for: too warm"), "{}", over.text);
-        let mut rings = Rings::after(before.iter().chain([&over]));
-        assert_eq!(rings.look("main", "main:", &Alarms::default(), &Names::default()), []);
+        let mut tracker = AlarmEvents::after(before.iter().chain([&over]));
+        assert_eq!(tracker.update("main", "main:", &Alarms::default(), &Names::default()), []);
     }
 }

@@ -18,11 +18,11 @@ type Key = (String, [Option<String>; 4]);
 
 /// A currently active condition.
 #[derive(Clone, Debug)]
-pub(super) struct Standing {
+pub(super) struct Condition {
     /// The event to emit if it persists.
-    pub begins: Event,
+    pub start_event: Event,
     /// Kind and text of the event to emit when it ends.
-    pub ends: (&'static str, String),
+    pub end_event: (&'static str, String),
     /// Debounce time for both its start and its end.
     pub delay: Duration,
     /// Whether a broader cause suppresses it.
@@ -37,50 +37,52 @@ struct State {
     /// When its start or end will be reported.
     due: Mono,
     /// Whether it was active at the last evaluation.
-    stands: bool,
-    ends: Option<Event>,
+    is_active: bool,
+    end_event: Option<Event>,
     delay: Duration,
 }
 
 /// Tracks the active conditions.
 #[derive(Debug, Default)]
-pub(super) struct Judge(BTreeMap<Key, State>);
+pub(super) struct Debouncer(BTreeMap<Key, State>);
 
-impl Judge {
+impl Debouncer {
     /// Restores the state from past events, oldest first.
     pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
-        let begun = || State { is_reported: true, due: Mono::NEVER, stands: true, ends: None, delay: GRACE };
-        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), begun())).collect())
+        let started = || State { is_reported: true, due: Mono::NEVER, is_active: true, end_event: None, delay: GRACE };
+        Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started())).collect())
     }
 
     /// Takes all currently active conditions, and returns the events to emit.
-    pub fn judge(&mut self, now: Mono, standing: Vec<Standing>) -> Vec<Event> {
+    pub fn evaluate(&mut self, now: Mono, active: Vec<Condition>) -> Vec<Event> {
         let mut new_events = Vec::new();
         let mut over: Vec<Key> = self.0.keys().cloned().collect();
-        for Standing { begins, ends: (kind, text), delay, covered } in standing {
-            let key = key(&begins.kind, &begins);
+        for Condition { start_event, end_event: (kind, text), delay, covered } in active {
+            let key = key(&start_event.kind, &start_event);
             over.retain(|other| *other != key);
-            let fresh = || State { is_reported: false, due: now + delay, stands: true, ends: None, delay };
+            let fresh = || State { is_reported: false, due: now + delay, is_active: true, end_event: None, delay };
             let state = self.0.entry(key).or_insert_with(fresh);
-            state.stands = true;
+            state.is_active = true;
             state.delay = delay;
-            state.ends = Some(Event { level: "good".into(), kind: kind.into(), text, ..begins.clone() });
+            state.end_event = Some(Event { level: "good".into(), kind: kind.into(), text, ..start_event.clone() });
             if covered {
                 state.due = now + delay.max(GRACE);
             } else if !state.is_reported && now >= state.due {
                 state.is_reported = true;
-                new_events.push(begins);
+                new_events.push(start_event);
             }
         }
         for key in over {
             let Some(state) = self.0.get_mut(&key) else { continue };
-            if std::mem::replace(&mut state.stands, false) {
+            if std::mem::replace(&mut state.is_active, false) {
                 state.due = now + state.delay;
             }
             if !state.is_reported || now >= state.due {
                 let state = self.0.remove(&key);
                 new_events.extend(
-                    state.filter(|state| state.is_reported).map(|state| state.ends.unwrap_or_else(|| over_by(&key))),
+                    state
+                        .filter(|state| state.is_reported)
+                        .map(|state| state.end_event.unwrap_or_else(|| over_by(&key))),
                 );
             }
         }
@@ -101,30 +103,30 @@ const ENDS: &[(&str, &str)] = &[
 
 /// The events whose conditions are still active, oldest first.
 pub fn standing<'a>(events: impl Iterator<Item = &'a Event>) -> Vec<&'a Event> {
-    let mut standing: Vec<&Event> = Vec::new();
+    let mut active: Vec<&Event> = Vec::new();
     for event in events {
         match ENDS.iter().find(|(_, end)| *end == event.kind) {
-            Some((begin, _)) => standing.retain(|begun| key(&begun.kind, begun) != key(begin, event)),
-            None if ENDS.iter().any(|(begin, _)| *begin == event.kind) => standing.push(event),
+            Some((begin, _)) => active.retain(|started| key(&started.kind, started) != key(begin, event)),
+            None if ENDS.iter().any(|(begin, _)| *begin == event.kind) => active.push(event),
             None => {}
         }
     }
-    standing
+    active
 }
 
 fn key(kind: &str, event: &Event) -> Key {
-    let about = [&event.region, &event.room, &event.gateway, &event.channel].map(Clone::clone);
-    (kind.to_owned(), about)
+    let subject = [&event.region, &event.room, &event.gateway, &event.channel].map(Clone::clone);
+    (kind.to_owned(), subject)
 }
 
 /// The end event for a condition that began before a restart and has not been seen since.
 fn over_by((kind, [region, room, gateway, channel]): &Key) -> Event {
     let end = ENDS.iter().find(|(begin, _)| begin == kind).map_or("", |(_, end)| *end);
-    let about = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
+    let subject = channel.as_ref().or(gateway.as_ref()).or(room.as_ref()).or(region.as_ref());
     Event {
         level: "good".into(),
         kind: end.into(),
-        text: format!("{} is well again", about.map_or("the cluster", String::as_str)),
+        text: format!("{} is well again", subject.map_or("the cluster", String::as_str)),
         region: region.clone(),
         room: room.clone(),
         gateway: gateway.clone(),
@@ -137,58 +139,58 @@ fn over_by((kind, [region, room, gateway, channel]): &Key) -> Event {
 mod tests {
     use super::*;
 
-    fn lost(gateway: &str, covered: bool) -> Standing {
-        let begins = Event {
+    fn lost(gateway: &str, covered: bool) -> Condition {
+        let start_event = Event {
             level: "bad".into(),
             kind: "gateway_lost".into(),
             gateway: Some(gateway.into()),
             text: format!("{gateway} is lost"),
             ..Event::default()
         };
-        Standing {
-            begins,
-            ends: ("gateway_back", format!("{gateway} is back")),
+        Condition {
+            start_event,
+            end_event: ("gateway_back", format!("{gateway} is back")),
             delay: Duration::from_secs(4),
             covered,
         }
     }
 
     /// The events emitted at each second, given these active conditions.
-    fn said(judge: &mut Judge, seconds: std::ops::Range<u64>, standing: &[Standing]) -> Vec<String> {
+    fn emitted(debouncer: &mut Debouncer, seconds: std::ops::Range<u64>, active: &[Condition]) -> Vec<String> {
         let at = |second| Mono::ZERO + Duration::from_secs(second);
-        seconds.flat_map(|second| judge.judge(at(second), standing.to_vec())).map(|event| event.text).collect()
+        seconds.flat_map(|second| debouncer.evaluate(at(second), active.to_vec())).map(|event| event.text).collect()
     }
 
     #[test]
-    fn what_lasts_is_said_once_and_so_is_its_end() {
-        let mut judge = Judge::default();
-        assert_eq!(said(&mut judge, 0..3, &[lost("a", false)]), [""; 0], "too short");
-        assert_eq!(said(&mut judge, 3..9, &[]), [""; 0]);
-        assert_eq!(said(&mut judge, 9..30, &[lost("a", false)]), ["a is lost"]);
-        assert_eq!(said(&mut judge, 30..32, &[]), [""; 0]);
-        assert_eq!(said(&mut judge, 32..40, &[lost("a", false)]), [""; 0], "it was back for a moment alone");
-        assert_eq!(said(&mut judge, 40..50, &[]), ["a is back"]);
+    fn a_persistent_condition_emits_one_start_and_one_end_event() {
+        let mut debouncer = Debouncer::default();
+        assert_eq!(emitted(&mut debouncer, 0..3, &[lost("a", false)]), [""; 0], "too short");
+        assert_eq!(emitted(&mut debouncer, 3..9, &[]), [""; 0]);
+        assert_eq!(emitted(&mut debouncer, 9..30, &[lost("a", false)]), ["a is lost"]);
+        assert_eq!(emitted(&mut debouncer, 30..32, &[]), [""; 0]);
+        assert_eq!(emitted(&mut debouncer, 32..40, &[lost("a", false)]), [""; 0], "it was back for a moment alone");
+        assert_eq!(emitted(&mut debouncer, 40..50, &[]), ["a is back"]);
     }
 
     #[test]
-    fn what_has_a_greater_cause_is_not_said() {
-        let mut judge = Judge::default();
-        assert_eq!(said(&mut judge, 0..50, &[lost("a", true), lost("b", true)]), [""; 0]);
-        assert_eq!(said(&mut judge, 50..70, &[lost("b", false)]), [""; 0], "it may still come back");
-        assert_eq!(said(&mut judge, 70..90, &[lost("b", false)]), ["b is lost"]);
+    fn a_condition_covered_by_another_is_suppressed() {
+        let mut debouncer = Debouncer::default();
+        assert_eq!(emitted(&mut debouncer, 0..50, &[lost("a", true), lost("b", true)]), [""; 0]);
+        assert_eq!(emitted(&mut debouncer, 50..70, &[lost("b", false)]), [""; 0], "it may still come back");
+        assert_eq!(emitted(&mut debouncer, 70..90, &[lost("b", false)]), ["b is lost"]);
     }
 
     #[test]
-    fn a_restart_says_nothing_again() {
-        let begun = lost("a", false).begins;
-        let mut judge = Judge::after([&begun].into_iter());
-        assert_eq!(said(&mut judge, 0..20, &[lost("a", false)]), [""; 0]);
-        assert_eq!(said(&mut judge, 20..30, &[]), ["a is back"]);
-        let ended = Event { kind: "gateway_back".into(), ..begun.clone() };
-        let mut judge = Judge::after([&begun, &ended].into_iter());
-        assert_eq!(said(&mut judge, 0..20, &[lost("a", false)]), ["a is lost"]);
-        let mut judge = Judge::after([&begun].into_iter());
-        assert_eq!(said(&mut judge, 0..20, &[]), [""; 0], "who has just started knows nobody yet");
-        assert_eq!(said(&mut judge, 20..40, &[]), ["a is well again"]);
+    fn a_restart_repeats_no_event() {
+        let started = lost("a", false).start_event;
+        let mut debouncer = Debouncer::after([&started].into_iter());
+        assert_eq!(emitted(&mut debouncer, 0..20, &[lost("a", false)]), [""; 0]);
+        assert_eq!(emitted(&mut debouncer, 20..30, &[]), ["a is back"]);
+        let ended = Event { kind: "gateway_back".into(), ..started.clone() };
+        let mut debouncer = Debouncer::after([&started, &ended].into_iter());
+        assert_eq!(emitted(&mut debouncer, 0..20, &[lost("a", false)]), ["a is lost"]);
+        let mut debouncer = Debouncer::after([&started].into_iter());
+        assert_eq!(emitted(&mut debouncer, 0..20, &[]), [""; 0], "who has just started knows nobody yet");
+        assert_eq!(emitted(&mut debouncer, 20..40, &[]), ["a is well again"]);
     }
 }
