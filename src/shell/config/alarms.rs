@@ -120,7 +120,7 @@ pub(super) fn check(
     for (index, alarm) in raw.alarm.iter().enumerate() {
         let index = index.to_string();
         if !alarm.name.is_empty() && !names.insert(&alarm.name) {
-            add(&["alarm", &index, "name"], "is that of another alarm; give each a name of its own".to_owned());
+            add(&["alarm", &index, "name"], "is used by another alarm; give each a name of its own".to_owned());
         }
         match alarm.rule().check() {
             Ok(rule) => rules.push(rule),

@@ -493,7 +493,7 @@ fn sources(
         let name = source.name().to_owned();
         let index = index.to_string();
         let twice = !names.insert(name.clone());
-        let twice = twice.then(|| ("name", "is that of another source; give each a name of its own".to_owned()));
+        let twice = twice.then(|| ("name", "is used by another source; give each a name of its own".to_owned()));
         for (key, why) in twice.into_iter().chain(source.findings()) {
             f.add_at(&["sources", &index, key], &format!("sources.{key} of {name}"), &why);
         }

@@ -68,7 +68,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
             && url.password().is_none()
     };
     if !output.s3_endpoint.is_empty() && !endpoint.is_some_and(|url| is_address(&url) && url.query().is_none()) {
-        add("s3_endpoint", "is no address; write http://HOST:PORT or https://HOST:PORT".to_owned());
+        add("s3_endpoint", "is not a valid address; write http://HOST:PORT or https://HOST:PORT".to_owned());
     }
     if !output.s3_region.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')) {
         add("s3_region", "is no region of S3; write for instance \"eu-central-1\"".to_owned());
@@ -80,7 +80,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
         Err(why) => add("url", why),
         Ok(Destination::Folder(path)) => {
             if !output.user.is_empty() {
-                add("user", "belongs to a url that begins with s3://".to_owned());
+                add("user", "requires a url that begins with s3://".to_owned());
             }
             output.url = path.display().to_string();
         }
@@ -120,16 +120,16 @@ mod tests {
             ("url = \"s3://\"", "names no bucket"),
             ("url = \"s3://me:secret@lab/readings\"", "user and password_file"),
             ("url = \"s3://lab/a/../b\"", "\"..\""),
-            ("url = \"/srv\"\ns3_region = \"eu-central-1\"", "outputs.s3_region belongs to"),
-            ("url = \"/srv\"\nuser = \"me\"\npassword_file = \"/dev/null\"", "outputs.user belongs to"),
-            ("url = \"s3://lab\"\ns3_endpoint = \"127.0.0.1:9000\"", "outputs.s3_endpoint is no address"),
+            ("url = \"/srv\"\ns3_region = \"eu-central-1\"", "outputs.s3_region requires"),
+            ("url = \"/srv\"\nuser = \"me\"\npassword_file = \"/dev/null\"", "outputs.user requires"),
+            ("url = \"s3://lab\"\ns3_endpoint = \"127.0.0.1:9000\"", "outputs.s3_endpoint is not a valid address"),
             ("url = \"s3://lab\"\ns3_region = \"eu central\"", "outputs.s3_region is no region"),
-            ("url = \"s3://lab\"\ntoken_file = \"/dev/null\"", "outputs.token_file means nothing"),
+            ("url = \"s3://lab\"\ntoken_file = \"/dev/null\"", "outputs.token_file does not apply"),
             ("url = \"s3://lab\"\nca_file = \"/dev/null\"\ns3_endpoint = \"http://h\"", "begins with https://"),
             ("url = \"/srv\"\n[history]\nkeep = false", "set history.keep = true"),
             (
                 "url = \"http://h\"\n[[outputs]]\nkind = \"influx\"\nurl = \"http://i\"\ns3_region = \"a\"",
-                "s3_region belongs to",
+                "s3_region requires",
             ),
         ] {
             let found = read(wrong).unwrap_err();

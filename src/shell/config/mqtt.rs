@@ -96,7 +96,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
         }
     }
     if mqtt.server.is_empty() && !mqtt.sensors.is_empty() {
-        add("sensors", "stands there without mqtt.server, the broker that it is for".to_owned());
+        add("sensors", "is set without mqtt.server, the broker that it is for".to_owned());
     }
     let discovery = (!mqtt.discovery.is_empty()).then(|| mqtt.discovery.clone());
     let settings = BrokerSettings {
@@ -117,7 +117,7 @@ impl BrokerSettings<'_> {
             for (key, _) in
                 [("user", user), ("password_file", password_file)].iter().filter(|(_, settings)| !settings.is_empty())
             {
-                add(key, "stands there without server, the broker that it is for".to_owned());
+                add(key, "is set without server, the broker that it is for".to_owned());
             }
             return None;
         }

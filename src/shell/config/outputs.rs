@@ -150,7 +150,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         if !is_plain || output.name.len() > NAME_BYTES_MAX {
             add("name", format!("must be at most {NAME_BYTES_MAX} of the characters a-z, A-Z, 0-9, - and _"));
         } else if !output.name.is_empty() && !names.insert(output.name.clone()) {
-            add("name", "is that of another output or of [mqtt]; choose another".to_owned());
+            add("name", "is used by another output or by [mqtt]; choose another".to_owned());
         }
         if let Err(why) = proxy::check(&output.proxy) {
             add("proxy", why);
@@ -163,12 +163,12 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         {
             add("url", why);
         } else if !seen.insert(output.url.clone()) {
-            add("url", "stands there twice; one entry is enough".to_owned());
+            add("url", "appears twice; one entry is enough".to_owned());
         }
         match (output.user.is_empty(), output.password_file.is_empty(), output.token_file.is_empty()) {
             (false, true, _) => add("password_file", "is missing; name a file with the password of user".to_owned()),
             (true, false, _) => add("user", "is missing; password_file requires it".to_owned()),
-            (false, false, false) => add("token_file", "cannot stand beside user; choose one".to_owned()),
+            (false, false, false) => add("token_file", "conflicts with user; choose one".to_owned()),
             _ => {}
         }
         if let Some(Err(error)) = (!output.sensors.is_empty()).then(|| Pattern::parse(&output.sensors)) {
@@ -186,7 +186,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         let has_login = !output.user.is_empty() || !output.token_file.is_empty();
         for (key, is_set) in [("credentials_file", !output.credentials_file.is_empty()), ("s3_role", output.s3_role)] {
             if is_set && has_login {
-                add(key, "cannot stand beside user or token_file; choose one".to_owned());
+                add(key, "conflicts with user or token_file; choose one".to_owned());
             }
         }
         let [_, secure] = output.kind.schemes();
@@ -194,7 +194,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
             if output.s3_endpoint.is_empty() { output.urls().next().unwrap_or_default() } else { &output.s3_endpoint };
         let is_secure = url.parse().is_ok_and(|url: Url| url.scheme() == secure || url.scheme() == "s3");
         if !output.ca_file.is_empty() && !is_secure {
-            add("ca_file", format!("belongs to a url that begins with {secure}://"));
+            add("ca_file", format!("requires a url that begins with {secure}://"));
         }
         let files = [
             ("password_file", &mut output.password_file),
@@ -234,7 +234,7 @@ pub(super) fn settle(output: &mut Value, folder: &Path) {
 /// Why an output's address is invalid. The message follows the name of the setting.
 #[derive(Debug, thiserror::Error)]
 enum AddressError {
-    #[error("is no address; write {plain}://HOST:PORT or {secure}://HOST:PORT")]
+    #[error("is not a valid address; write {plain}://HOST:PORT or {secure}://HOST:PORT")]
     Malformed { plain: &'static str, secure: &'static str },
     #[error(
         "holds a user, a password or a token; write those into user and into files that password_file or \
@@ -273,8 +273,8 @@ mod tests {
             ("", "url"),
             ("url = \"http://h\"\nname = \"a/b\"", "outputs.name must be"),
             ("url = \"http://h\"\nname = \"mqtt\"", "choose another"),
-            ("url = \"127.0.0.1:8086\"", "outputs.url is no address"),
-            ("url = \"ftp://127.0.0.1\"", "outputs.url is no address"),
+            ("url = \"127.0.0.1:8086\"", "outputs.url is not a valid address"),
+            ("url = \"ftp://127.0.0.1\"", "outputs.url is not a valid address"),
             ("url = \"nats://h\"", "write http://HOST:PORT"),
             ("url = \"http://h\"\nuser = \"me\"", "outputs.password_file is missing"),
             ("url = \"http://h\"\npassword_file = \"/dev/null\"", "outputs.user is missing"),
@@ -282,7 +282,7 @@ mod tests {
             ("url = \"http://h\"\nsensors = \"a[\"", "outputs.sensors is refused"),
             ("url = \"http://h\"\nsensors = \"**\"\n[history]\nkeep = false", "set history.keep = true"),
             ("url = \"http://h\"\nca_file = \"/dev/null\"", "begins with https://"),
-            ("url = \"http://h\"\n[[outputs]]\nkind = \"influx\"\nurl = \"http://h\"", "stands there twice"),
+            ("url = \"http://h\"\n[[outputs]]\nkind = \"influx\"\nurl = \"http://h\"", "appears twice"),
             ("url = \"http://h\"\n[[outputs]]\nkind = \"inflx\"\nurl = \"http://i\"", "did you mean `influx`"),
             (
                 "url = \"http://h\"\n[[outputs]]\nkind = \"nats\"\nurl = \"http://h\"",

@@ -216,16 +216,16 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
             name if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) => {
                 add("name", "is too long, or more than one line");
             }
-            _ if !names.insert(send.name.clone()) => add("name", "stands there twice; give each a name of its own"),
+            _ if !names.insert(send.name.clone()) => add("name", "appears twice; give each a name of its own"),
             _ => {}
         }
         let (what, allowed) = send.allowed();
         for key in send.given().filter(|key| !allowed.contains(&key.as_str())) {
             match key.as_str() {
                 "webhook" if send.kind.is_none() => {
-                    add("command", "cannot stand beside webhook; write two entries with a name each");
+                    add("command", "conflicts with webhook; write two entries with a name each");
                 }
-                "ca_file" => add("ca_file", "belongs to a webhook that begins with https://"),
+                "ca_file" => add("ca_file", "requires a webhook that begins with https://"),
                 _ => add(&key, &format!("is not for {what}; leave it out, or write another kind")),
             }
         }
@@ -262,13 +262,13 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         }
         ("", _) => {}
         (url, "") if !is_web_address(url) => {
-            add("webhook", "is no address; write http://HOST/PATH or https://HOST/PATH")
+            add("webhook", "is not a valid address; write http://HOST/PATH or https://HOST/PATH")
         }
         (url, "") if !send.ca_file.is_empty() && !url.parse().is_ok_and(|url: Url| url.scheme() == "https") => {
-            add("ca_file", "belongs to a webhook that begins with https://");
+            add("ca_file", "requires a webhook that begins with https://");
         }
         (_, "") => {}
-        _ => add("webhook_file", "cannot stand beside webhook; write one of them"),
+        _ => add("webhook_file", "conflicts with webhook; write one of them"),
     }
     for (key, _) in [("token_file", &send.token_file), ("chat", &send.chat)].iter().filter(|(_, it)| it.is_empty()) {
         if is_telegram {

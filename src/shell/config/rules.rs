@@ -152,7 +152,7 @@ fn check_alarms(raw: &RawNode, tables: &[Table], add: &mut impl FnMut(&[&str], S
         if let Err(error) = alarm.rule().check() {
             add(&[ALARM, &at.to_string(), error.key], error.why);
         } else if tables[..at].iter().any(|other| other.name() == table.name() && overlaps(other)) {
-            let why = "is that of another alarm in the same region; give each a name of its own, or other regions";
+            let why = "is used by another alarm in the same region; give each a name of its own, or other regions";
             add(&[ALARM, &at.to_string(), "name"], why.to_owned());
         }
     }
@@ -296,7 +296,7 @@ above = 41.0
         let refused = [
             (format!("{TEXT}[[send]]\nname = 'x'\ncommand = ['sh']"), "rules.toml:24", "send is no rule"),
             (format!("[fusion]\nttl = '1s'\n{TEXT}"), "rules.toml:2", "fusion.ttl is no rule"),
-            (TEXT.replace("[\"us\"]", "[\"eu\"]"), "rules.toml:20", "alarm.name is that of another"),
+            (TEXT.replace("[\"us\"]", "[\"eu\"]"), "rules.toml:20", "alarm.name is used by another"),
             (TEXT.replace("[\"us\"]", "\"us\""), "rules.toml:21", "alarm.regions must be a list"),
             (TEXT.replace("above = 41.0", "abvoe = 41.0"), "rules.toml:23", "abvoe"),
             (TEXT.replace("1e-7", "-1"), "rules.toml:", "sigma must not be negative"),

@@ -195,7 +195,7 @@ fn a_mistake_in_any_source_or_dotted_key_is_reported_at_its_own_line() {
     assert!(after("command = [\"a\"]\nunit = 3\n").starts_with("node.toml:10: invalid type: integer `3`"));
     assert!(after("").starts_with("node.toml:7: sources.command of exec is empty"), "{}", after(""));
     let message = after("command = [\"a\"]\n[[sources]]\nkind = \"file\"\npath = \"a\"\nname = \"exec\"\n");
-    assert_eq!(message, "node.toml:13: sources.name of exec is that of another source; give each a name of its own");
+    assert_eq!(message, "node.toml:13: sources.name of exec is used by another source; give each a name of its own");
     let message = error(&format!("consensus.voters_max = 99\n{MINIMAL}"));
     assert_eq!(message, "node.toml:1: consensus.voters_max is 99; it must lie between 1 and 15");
     let groups = "[[fusion.group]]\nname = \"a\"\nchannels = [\"a\"]\n".repeat(2);
@@ -493,13 +493,9 @@ fn an_alarm_is_read_and_what_is_wrong_with_one_is_named_with_its_line() {
             "when = \"lots\"",
             "node.toml:8: alarm.when must be \"silent\", \"disagree\", \"lost\" or \"unhealthy\"",
         ),
-        ("http://127.0.0.1:9/ring", "127.0.0.1:9", "node.toml:13: send.webhook is no address"),
-        ("webhook", "command = [\"x\"]\nwebhook", "node.toml:13: send.command cannot stand beside webhook"),
-        (
-            "webhook",
-            "ca_file = \"ca.pem\"\nwebhook",
-            "node.toml:13: send.ca_file belongs to a webhook that begins with",
-        ),
+        ("http://127.0.0.1:9/ring", "127.0.0.1:9", "node.toml:13: send.webhook is not a valid address"),
+        ("webhook", "command = [\"x\"]\nwebhook", "node.toml:13: send.command conflicts with webhook"),
+        ("webhook", "ca_file = \"ca.pem\"\nwebhook", "node.toml:13: send.ca_file requires a webhook that begins with"),
         ("webhook = \"http", "ca_file = \"no.pem\"\nwebhook = \"https", "node.toml:13: send.ca_file cannot be read"),
     ] {
         let message = error(&good.replace(from, to));
@@ -517,7 +513,7 @@ fn a_broker_is_named_once_for_all_that_use_it() {
     let SourceConfig::Mqtt(source) = &config.sources[0] else { panic!("{:?}", config.sources) };
     assert_eq!(source.broker.as_ref(), Some(&mqtt.broker));
     for (from, to, expected) in [
-        ("mqtts://broker", "", "node.toml:3: mqtt.user stands there without server"),
+        ("mqtts://broker", "", "node.toml:3: mqtt.user is set without server"),
         ("mqtts://broker", "http://broker", "node.toml:2: mqtt.server begins with \"http\""),
         ("user = \"me\"", "password_file = \"no/such\"", "node.toml:3: mqtt.password_file names no/such"),
         ("user = \"me\"", "prefix = \"a/#\"", "node.toml:3: mqtt.prefix is \"a/#\", which holds + or #"),

@@ -19,7 +19,7 @@ const SECURE: &str = "https:";
 pub enum ClientError {
     #[error(transparent)]
     Trust(#[from] ca_file::TrustError),
-    #[error("the proxy is no address: {error}")]
+    #[error("the proxy is not a valid address: {error}")]
     InvalidProxy { error: <Url as std::str::FromStr>::Err },
     #[error("{}", chain(.0))]
     Build(reqwest::Error),

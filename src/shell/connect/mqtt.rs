@@ -170,7 +170,7 @@ async fn forward_incoming(mut events: EventLoop, deliver: mpsc::Sender<IncomingM
                 let received =
                     IncomingMessage { topic, payload: message.payload.to_vec(), is_retained: message.retain };
                 if deliver.send(received).await.is_err() {
-                    return "nobody listens any more".to_owned();
+                    return "the receiving task has stopped".to_owned();
                 }
             }
             Ok(_) => {}

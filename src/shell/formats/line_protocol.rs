@@ -71,7 +71,7 @@ enum LineError {
     MissingFieldValue { key: String },
     #[error("unbalanced quotes")]
     UnbalancedQuotes,
-    #[error("something follows the text of {key:?}")]
+    #[error("unexpected characters after the string value of {key:?}")]
     TrailingText { key: String },
     #[error("invalid number {excerpt:?}")]
     InvalidNumber { excerpt: String },

@@ -88,7 +88,7 @@ mod tests {
             ("", "applies to nothing"),
             ("[[message]]\ntopik = 1", "line 2: unknown field `topik`"),
             ("extends = 'tasmotta'", "tasmota"),
-            ("[[message]]\ntopic = ['a/{b}']\nchannel = '{c}'", "{c} is no part"),
+            ("[[message]]\ntopic = ['a/{b}']\nchannel = '{c}'", "{c} is not a part"),
             ("[[message]]\n[[field]]\npath = ['t']\nscale = 0", "[[field]] 1: `scale`"),
             ("[[message]]\n[[example]]\ntopic = 'a'\npayload = '1'\nexpect = ['a 2']", "gives [\"a 1\"]"),
         ] {

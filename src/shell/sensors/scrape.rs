@@ -237,6 +237,6 @@ mod tests {
         let mut reported = Vec::new();
         let mut plain = ScrapeSource { ca_file: "ca.pem".into(), ..good };
         plain.meet(None, Path::new(""), &mut |key, why| reported.push(format!("{key} {why}")));
-        assert_eq!(reported, ["ca_file belongs to a url that begins with https://"]);
+        assert_eq!(reported, ["ca_file requires a url that begins with https://"]);
     }
 }

@@ -83,7 +83,7 @@ pub(super) async fn submit(send: &SendConfig, to: &str, mail: &Mail) -> Result<(
 pub(super) enum SetupError {
     #[error("{text:?} is not an e-mail address: {error}")]
     InvalidMailbox { text: String, error: lettre::address::AddressError },
-    #[error("the server is no address")]
+    #[error("the server is not a valid address")]
     InvalidServer,
     #[error(transparent)]
     Message(#[from] lettre::error::Error),

@@ -98,14 +98,14 @@ impl WebSettings<'_> {
                 "holds a user or a password, which would be shown to others; write user and password_file".to_owned()
             }
             Ok(url) if matches!(url.scheme(), "http" | "https") && url.has_host() => return None,
-            _ => format!("is no address; write {example}"),
+            _ => format!("is not a valid address; write {example}"),
         };
         Some(("url", why))
     }
 
     pub(super) fn login(&self) -> Finding {
         let (key, why) = match [self.user, self.password_file, self.token_file].map(|text| !text.is_empty()) {
-            [true, _, true] | [_, true, true] => ("token_file", "stands beside a user or a password; write one login"),
+            [true, _, true] | [_, true, true] => ("token_file", "conflicts with a user or a password; write one login"),
             [true, false, _] => ("password_file", "is missing; name the file that holds the user's password"),
             [false, true, _] => ("user", "is missing; password_file requires it"),
             _ => return None,
@@ -121,7 +121,7 @@ pub(super) fn find_files(url: &str, files: [&mut String; 3], folder: &Path, add:
         ["ca_file", "password_file", "token_file"].into_iter().zip(files).filter(|(_, text)| !text.is_empty())
     {
         let found = paths::of_source(text, folder).and_then(|path| match key {
-            "ca_file" if !has_tls => Err("belongs to a url that begins with https://".to_owned()),
+            "ca_file" if !has_tls => Err("requires a url that begins with https://".to_owned()),
             "ca_file" => ca_file::read(&path).map_err(|error| error.to_string()).map(|_| path),
             _ if path.is_file() => Ok(path),
             _ => Err(format!("names {}, and there is no such file", path.display())),

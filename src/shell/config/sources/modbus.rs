@@ -216,7 +216,7 @@ impl ModbusSource {
         match self {
             _ if is_rtu && self.unit == 0 => Some(("unit", "is 0, which no device answers in RTU".to_owned())),
             _ if self.serial.is_empty() => server(&self.server).err().map(|error| ("server", error.to_string())),
-            _ if !self.server.is_empty() => Some(("serial", "stands beside server; write one of them".to_owned())),
+            _ if !self.server.is_empty() => Some(("serial", "conflicts with server; write one of them".to_owned())),
             Self { baud: 0, .. } => Some(("baud", "is 0; write the speed of the line, for instance 9600".to_owned())),
             Self { stop_bits: 1 | 2, .. } => None,
             Self { stop_bits, .. } => Some(("stop_bits", format!("is {stop_bits}; write 1 or 2"))),

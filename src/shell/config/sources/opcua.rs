@@ -144,7 +144,7 @@ fn is_node(text: &str) -> bool {
 pub enum AddressError {
     #[error("is missing; write the address of the server")]
     Missing,
-    #[error("is no address; write HOST or {SCHEME}HOST:{PORT}/PATH")]
+    #[error("is not a valid address; write HOST or {SCHEME}HOST:{PORT}/PATH")]
     Malformed,
     #[error("holds a user or a password; write them into user and a file that password_file names")]
     HasCredentials,

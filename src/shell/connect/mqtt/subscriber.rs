@@ -146,7 +146,7 @@ async fn receive(
             Err(error) => return chain(&error),
         };
         if deliver.send(incoming).await.is_err() {
-            return "nobody listens any more".to_owned();
+            return "the receiving task has stopped".to_owned();
         }
     }
 }

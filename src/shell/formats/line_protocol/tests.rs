@@ -76,7 +76,7 @@ fn a_bad_line_is_reported_and_others_are_accepted() {
         ("m,a=1,a=2 v=1", "duplicate tag"),
         (",a=1 v=1", "missing measurement"),
         ("m v=\"open", "unbalanced quotes"),
-        ("m v=\"a\"b", "something follows"),
+        ("m v=\"a\"b", "unexpected characters"),
     ] {
         let (found, refused) = read(&format!("good v=1\n{line}\ngood v=2"));
         assert_eq!((found.len(), refused.len()), (2, 1), "{line}: {refused:?}");

@@ -15,7 +15,7 @@ pub(super) type Captures<'a> = Vec<(&'a str, String)>;
 /// Why a pattern of paths or topics is invalid.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PatternError {
-    #[error("{text:?} is no pattern: {reason}")]
+    #[error("{text:?} is not a valid pattern: {reason}")]
     Glob { text: String, reason: &'static str },
     #[error("{text:?} has more than three parts of any length")]
     TooManyWildcards { text: String },

@@ -146,7 +146,7 @@ pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Resu
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
         let leader = leader_of(&api.node.view().await?, &region);
-        let leader = leader.ok_or_else(|| Failure::not_found(format!("nobody is known to lead a region {region}")))?;
+        let leader = leader.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
         return Err(redirect(&api, leader).await?);
     }
     commands::run(&api, Command::SeeAlarm { number }, TIMEOUT).await

@@ -117,8 +117,7 @@ pub(super) async fn payload(
 ) -> Result<Response, Failure> {
     let Query(PayloadQuery { here }) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let chain = chain(&node, &store)?;
-    let number: u64 =
-        number.parse().map_err(|_| Failure::bad_request(format!("{number:?} is no number of a block")))?;
+    let number: u64 = number.parse().map_err(|_| Failure::bad_request(format!("{number:?} is not a block number")))?;
     let mut holders = holders(&api, &chain, here).await?;
     holders.retain(|holder| holder.number >= number);
     if holders.is_empty() || number == 0 {

@@ -103,7 +103,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
         b"identity" | b"" => return Ok(body),
         b"gzip" => {}
         _ => {
-            let why = "the body may be packed by gzip, and by nothing else";
+            let why = "the body may only be compressed with gzip";
             return Err(Failure::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "bad_request", why));
         }
     }
@@ -118,7 +118,7 @@ fn unpacked(budget: &Budget, headers: &HeaderMap, body: Bytes) -> Result<Bytes, 
                 return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", why));
             }
             Ok(length) => text.push(&part[..length])?,
-            Err(error) => return Err(Failure::bad_request(format!("the body is no whole gzip: {error}"))),
+            Err(error) => return Err(Failure::bad_request(format!("the body is not valid gzip: {error}"))),
         }
     }
 }

@@ -77,7 +77,7 @@ async fn good_lines_of_a_bad_body_are_kept_and_the_bad_ones_named() {
         ("?db=home", "nonsense", "identity", 400, "unable to parse 'nonsense': missing fields"),
         ("", "a v=1", "identity", 400, "database is required"),
         ("?db=home&precision=d", "a v=1", "identity", 400, "invalid precision"),
-        ("?db=home", "a v=1", "gzip", 400, "no whole gzip"),
+        ("?db=home", "a v=1", "gzip", 400, "not valid gzip"),
         ("?db=home", "a v=1", "br", 415, "gzip"),
         ("?db=home", "", "identity", 204, ""),
     ] {

@@ -70,7 +70,7 @@ impl ChartCache {
             let fill = async move {
                 let _filling = filling;
                 if let Err(why) = past.fill(&api, window, (from, to), rooms).await {
-                    tracing::debug!(?why, "no line of the past");
+                    tracing::debug!(?why, "no history for the chart");
                 }
             };
             // The task runs to completion even if no request waits for it.
