@@ -135,13 +135,14 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
 #[test]
 fn history_survives_several_removals_in_a_row() {
     let c = Cluster::of(5);
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
     for n in 1..=5 {
-        c.ok(&["put", "temp", &n.to_string(), "--node", &format!("gw-{n}"), "--ack", "disk"]);
+        c.ok(&["put", "level", &n.to_string(), "--node", &format!("gw-{n}"), "--ack", "disk"]);
     }
     for gateway in ["gw-5", "gw-4", "gw-3", "gw-2"] {
         c.ok(&["remove", gateway]);
     }
-    let mut stored = values(&c.json(&["get", "temp", "--since", "1h", "--node", "gw-1"]));
+    let mut stored = values(&c.json(&["get", "level", "--since", "1h", "--node", "gw-1"]));
     stored.sort_by(f64::total_cmp);
     assert_eq!(stored, [1.0, 2.0, 3.0, 4.0, 5.0]);
 }
