@@ -35,7 +35,7 @@ impl Client {
     /// A client that tries a region's gateways in order: the one that returned `status`, then the live ones.
     pub fn of_region(&self, status: &Status, region: &str) -> Self {
         let mut in_region: Vec<_> = status.nodes.iter().filter(|node| node.region == region).collect();
-        in_region.sort_by_key(|node| (node.liveness != "alive", node.id != status.answered_by));
+        in_region.sort_by_key(|node| (!node.is_alive(), node.id != status.answered_by));
         self.with_addrs(in_region.into_iter().flat_map(|node| self.of_gateway(status, node).target.addrs).collect())
     }
 

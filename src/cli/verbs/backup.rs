@@ -178,7 +178,7 @@ async fn write_other_regions(
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let mut absent: BTreeSet<&String> =
-        status.nodes.iter().filter(|node| node.liveness != "left").map(|node| &node.region).collect();
+        status.nodes.iter().filter(|node| !node.has_left()).map(|node| &node.region).collect();
     absent.retain(|id| status.regions.iter().all(|region| region.id != **id));
     missing.extend(absent.into_iter().map(|id| format!("region {id}, which has not joined")));
     let mut blocks = 0;

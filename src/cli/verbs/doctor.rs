@@ -96,7 +96,7 @@ fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
 
 /// Warnings about who may administer, files that all users can read, and tokens of removed gateways.
 async fn access(client: &Client, status: &Status) -> Vec<Finding> {
-    let alive: Vec<_> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
+    let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
     let answers = client.ask_each::<AccessState>(status, &alive, "/v1/access", TIMEOUT).await;
     let states = || alive.iter().zip(&answers).filter_map(|(node, state)| Some((&node.id, state.as_ref().ok()?)));
     let open = states().filter(|(_, state)| state.local_admin).map(|(id, _)| id.clone());

@@ -140,7 +140,7 @@ async fn past(
     let mut pages = Pages::new(client, pattern, &PastArgs { every, ..args.past.clone() }, since);
     while let Some(page) = pages.next().await? {
         for row in page.rows.iter().filter(|row| selection.includes(&row.region, &row.node, &row.channel)) {
-            let value = if row.count.is_some() || row.quality == "good" { row.value } else { None };
+            let value = if row.count.is_some() || row.is_good() { row.value } else { None };
             add_point(lines, &row.node, &row.channel, &row.unit, value, &row.time);
         }
     }

@@ -149,7 +149,7 @@ fn too_old(keyless: &BTreeSet<String>) -> CliError {
 
 /// Who has used the API of any gateway without a token: the address, and how long ago.
 async fn callers(client: &Client, status: &Status) -> BTreeMap<String, u64> {
-    let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
+    let alive = status.nodes.iter().filter(|node| node.is_alive());
     let answers = client.ask_each::<AccessState>(status, &alive.collect::<Vec<_>>(), "/v1/access", TIMEOUT).await;
     let mut all: BTreeMap<String, u64> = BTreeMap::new();
     for caller in answers.into_iter().flatten().flat_map(|state| state.callers) {
@@ -196,7 +196,7 @@ async fn admin(client: &Client, status: &Status, now: &AccessState, admin_closed
 /// Waits until all gateways that are alive are in this state, and names those that are not.
 async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&AccessState) -> bool + Sync) {
     let condition = &condition;
-    let alive = status.nodes.iter().filter(|node| node.liveness == "alive");
+    let alive = status.nodes.iter().filter(|node| node.is_alive());
     let mut missing: BTreeMap<&str, Client> = alive.map(|node| (&*node.id, client.of_gateway(status, node))).collect();
     let deadline = tokio::time::Instant::now() + PROPAGATION_TIMEOUT;
     while !missing.is_empty() && tokio::time::Instant::now() < deadline {

@@ -94,7 +94,7 @@ async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool
     let (client, status) =
         theirs.as_ref().filter(|theirs| theirs.forwards).map_or((client, status), |theirs| (&region_client, theirs));
     let nodes: Vec<&NodeStatus> =
-        status.nodes.iter().filter(|node| node.region == region && node.liveness != "left").collect();
+        status.nodes.iter().filter(|node| node.region == region && !node.has_left()).collect();
     let mut gateways = Vec::new();
     let mut silent = Vec::new();
     for (node, answer) in nodes.iter().zip(client.ask_each::<Sources>(status, &nodes, "/v1/sensors", TIMEOUT).await) {

@@ -127,8 +127,8 @@ async fn list(cx: &Context, client: &Client) -> Result<(), CliError> {
     let mut listed: Tokens = client.get("/v1/tokens", TIMEOUT).await?;
     if listed.tokens.iter().any(|row| row.uses_left.is_none()) {
         let status = status::ask(client).await?;
-        let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness != "left");
-        let (alive, mut silent): (Vec<_>, Vec<_>) = others.partition(|node| node.liveness == "alive");
+        let others = status.nodes.iter().filter(|node| node.id != status.answered_by && !node.has_left());
+        let (alive, mut silent): (Vec<_>, Vec<_>) = others.partition(|node| node.is_alive());
         let mut last = BTreeMap::new();
         for (node, answer) in
             alive.iter().zip(client.ask_each::<Tokens>(&status, &alive, "/v1/tokens", USES_TIMEOUT).await)

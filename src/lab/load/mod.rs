@@ -293,12 +293,12 @@ async fn job(cx: &Context, args: &LoadArgs) -> Result<(Status, Job), CliError> {
     let client = cx.client()?;
     let status: Status = client.get("/v1/status", STATUS_TIMEOUT).await?;
     // Proxying through another gateway would add that hop to the measurement.
-    let alive: Vec<_> = status.nodes.iter().filter(|node| node.liveness == "alive").collect();
+    let alive: Vec<_> = status.nodes.iter().filter(|node| node.is_alive()).collect();
     let probes: Vec<_> = alive.iter().map(|node| client.direct_addr(&status, node)).collect();
     let addrs: Vec<Option<String>> = stream::iter(probes).buffered(PROBES_AT_ONCE).collect().await;
     let apis: BTreeMap<&str, &str> =
         alive.iter().zip(&addrs).filter_map(|(node, addr)| Some((node.id.as_str(), addr.as_deref()?))).collect();
-    let unwatched = status.nodes.iter().filter(|node| node.liveness != "left" && !apis.contains_key(node.id.as_str()));
+    let unwatched = status.nodes.iter().filter(|node| !node.has_left() && !apis.contains_key(node.id.as_str()));
     let unwatched = unwatched.map(|node| node.id.clone()).collect();
     let mut targets = Vec::new();
     for name in &args.targets {

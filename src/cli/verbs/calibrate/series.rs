@@ -63,7 +63,7 @@ impl Period {
         let mut are_good = None;
         while let Some(page) = pages.next().await? {
             for row in page.rows {
-                *are_good.get_or_insert(true) &= row.quality == "good" && row.value.is_some();
+                *are_good.get_or_insert(true) &= row.is_good() && row.value.is_some();
                 take(row);
             }
         }
@@ -89,7 +89,7 @@ struct Sum {
 impl Spans {
     fn take(&mut self, period: &Period, row: HistoryRow, first_only: bool) {
         let drifts = row.count.is_none() && row.note.as_deref().is_some_and(|note| note.starts_with("drift:"));
-        let usable = if row.quality == "good" || drifts { row.value } else { None };
+        let usable = if row.is_good() || drifts { row.value } else { None };
         let (Some(value), Ok(time)) = (usable, row.time.parse::<Timestamp>()) else {
             return;
         };

@@ -27,7 +27,7 @@ struct Unreplicated {
 /// Returns at once if the gateway is offline or alone in its region, since waiting would save nothing.
 pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
     let Ok(status) = client.get::<Status>("/v1/status", REQUEST_TIMEOUT).await else { return Ok(()) };
-    let alive = || status.nodes.iter().filter(|node| node.liveness == "alive");
+    let alive = || status.nodes.iter().filter(|node| node.is_alive());
     let Some(node) = alive().find(|node| node.id == id) else { return Ok(()) };
     let remaining: Vec<_> = alive().filter(|other| other.region == node.region && other.id != id).collect();
     if remaining.is_empty() {

@@ -133,7 +133,7 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
 
 /// Gateways of a region that run.
 fn alive_in(status: &Status, region: &str) -> Vec<String> {
-    let in_region = status.nodes.iter().filter(|node| node.region == region && node.liveness == "alive");
+    let in_region = status.nodes.iter().filter(|node| node.region == region && node.is_alive());
     in_region.map(|node| node.id.clone()).collect()
 }
 

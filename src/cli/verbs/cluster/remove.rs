@@ -118,7 +118,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     let region = region_of(id);
     let is_local = region == region_of(&status.answered_by);
     let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
-    let is_alive = status.nodes.iter().any(|node| node.id == id && node.liveness == "alive");
+    let is_alive = status.nodes.iter().any(|node| node.id == id && node.is_alive());
     // The others may need its ack to commit its removal from the voters.
     if let Some(region) = region
         && has_majority

@@ -35,7 +35,7 @@ pub(super) async fn run(
     while let Some(page) = pages.next().await? {
         for row in page.rows.iter().filter(|row| selection.includes(&row.region, &row.node, &row.channel)) {
             match (row.time.parse(), row.value) {
-                (Ok(time), Some(value)) if row.count.is_some() || row.quality == "good" => {
+                (Ok(time), Some(value)) if row.count.is_some() || row.is_good() => {
                     columns.entry(heading(row)).or_default().insert(time, value);
                 }
                 _ => omitted += 1,

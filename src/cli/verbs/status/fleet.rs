@@ -48,11 +48,11 @@ pub(super) fn traffic(uplink: &UplinkStatus) -> String {
 const OK: &str = "ok";
 
 fn nodes_of<'a>(status: &'a Status, region: &'a RegionStatus) -> impl Iterator<Item = &'a NodeStatus> {
-    status.nodes.iter().filter(|node| node.region == region.id && node.liveness != "left")
+    status.nodes.iter().filter(|node| node.region == region.id && !node.has_left())
 }
 
 fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> String {
-    let offline = nodes.iter().filter(|node| node.liveness != "alive").count();
+    let offline = nodes.iter().filter(|node| !node.is_alive()).count();
     let is_named = |word: &str| word == region.id || nodes.iter().any(|node| node.id == word);
     match () {
         () if region.closed => "closed".to_owned(),

@@ -80,7 +80,7 @@ pub async fn ask(client: &Client) -> Result<Status, CliError> {
 
 async fn ask_at(client: &Client, path: &str) -> Result<Status, CliError> {
     let mut status: Status = client.get(path, TIMEOUT).await?;
-    let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.liveness == "alive");
+    let others = status.nodes.iter().filter(|node| node.id != status.answered_by && node.is_alive());
     // No requests are sent over a metered link.
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let is_metered = |id: &String| status.regions.iter().any(|region| region.id == *id && region.uplink.is_some());
@@ -116,7 +116,7 @@ fn clear_stale_leader(status: &mut Status) {
     let leads =
         |node: &NodeStatus| if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
     // One that is alive and did not answer in time may well lead.
-    let silent = |node: &NodeStatus| node.own.role.is_none() && node.liveness == "alive";
+    let silent = |node: &NodeStatus| node.own.role.is_none() && node.is_alive();
     if !status.nodes.iter().any(|node| node.id == leader && (leads(node) || silent(node))) {
         let subject = if hierarchical { "the regions have" } else { "the cluster has" };
         status.reasons.push(format!("{subject} no leader since {leader} stopped leading; a new one is being elected"));

@@ -153,7 +153,7 @@ fn tree(status: &Status, wide: bool) -> String {
             let _ = writeln!(text, "  uplink{hub}: {}", fleet::traffic(uplink));
         }
         let all: Vec<&NodeStatus> = status.nodes.iter().filter(|node| node.region == region.id).collect();
-        let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || node.liveness != "alive";
+        let notable = |node: &NodeStatus| Some(&node.id) == region.leader.as_ref() || !node.is_alive();
         let listed: Vec<&NodeStatus> =
             all.iter().filter(|node| wide || all.len() <= LISTED || notable(node)).copied().collect();
         table(status, listed.iter().copied(), wide).lines().for_each(|line| {

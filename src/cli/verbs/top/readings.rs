@@ -109,7 +109,7 @@ impl Readings {
                 Sort::Name => Ordering::Equal,
                 Sort::Value => value(b).total_cmp(&value(a)),
                 Sort::Age => b.age_ms(now_us).cmp(&a.age_ms(now_us)),
-                Sort::Quality => (a.row.quality == "good").cmp(&(b.row.quality == "good")),
+                Sort::Quality => a.row.is_good().cmp(&b.row.is_good()),
             };
             first.then_with(by_name)
         });

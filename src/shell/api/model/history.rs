@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use sensorctl_core::ledger::document::Chain;
 use sensorctl_core::message::history::HistoryReturn;
+use sensorctl_core::reading::Quality;
 use sensorctl_core::series::Header;
 
 /// Response to `GET /v1/history`: the readings of a time range, in time order.
@@ -134,4 +135,10 @@ pub struct BlockHeaders {
     pub blocks: Vec<Header>,
     /// Ask again with this as `after` for more; null if that is all.
     pub next: Option<u64>,
+}
+
+impl HistoryRow {
+    pub fn is_good(&self) -> bool {
+        self.quality == Quality::Good.as_str()
+    }
 }

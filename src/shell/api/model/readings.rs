@@ -1,6 +1,7 @@
 //! Latest readings, and the answers to writes.
 
 use schemars::JsonSchema;
+use sensorctl_core::reading::Quality;
 use serde::{Deserialize, Serialize};
 
 /// `GET /v1/readings`.
@@ -110,4 +111,10 @@ pub struct RefusedLines {
     pub to: Option<u64>,
     /// The reason for the refusal.
     pub error: String,
+}
+
+impl ReadingRow {
+    pub fn is_good(&self) -> bool {
+        self.quality == Quality::Good.as_str()
+    }
 }

@@ -1,6 +1,7 @@
 //! The state of the cluster, its gateways and their disks.
 
 use schemars::JsonSchema;
+use sensorctl_core::view::Liveness;
 use serde::{Deserialize, Serialize};
 
 use crate::api::model::sources::FaultRow;
@@ -213,4 +214,14 @@ pub struct RegionStatus {
     /// True if it is closed for a season.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+}
+
+impl NodeStatus {
+    pub fn is_alive(&self) -> bool {
+        self.liveness == Liveness::Alive.as_str()
+    }
+
+    pub fn has_left(&self) -> bool {
+        self.liveness == Liveness::Left.as_str()
+    }
 }

@@ -92,6 +92,6 @@ pub async fn running(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
 /// Number of live gateways. For other regions a gateway may know only the count that their leader reports.
 fn alive_in(status: &Status) -> u64 {
     let agreed = |id: &str| status.regions.iter().any(|region| region.id == id);
-    let others = status.nodes.iter().filter(|node| node.liveness == "alive" && !agreed(&node.region)).count() as u64;
+    let others = status.nodes.iter().filter(|node| node.is_alive() && !agreed(&node.region)).count() as u64;
     status.regions.iter().map(|region| region.alive).sum::<u64>() + others
 }
