@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn the_circle_is_cut_where_nobody_points() {
+    fn the_circle_is_cut_at_the_widest_gap() {
         assert_eq!(straight(&[350.0, 10.0, 5.0]), [350.0, 370.0, 365.0]);
         assert_eq!(straight(&[10.0, 20.0]), [10.0, 20.0]);
         assert_eq!(straight(&[-10.0, 730.0]), [350.0, 370.0]);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_is_written_as_the_sensors_write_it() {
+    fn angles_are_wrapped_to_the_sensors_range() {
         let back = |angles: &[f64], value: f64| {
             let cut = Cut::of(angles.iter().copied(), 360.0);
             value + cut.back(value)

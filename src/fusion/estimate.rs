@@ -16,7 +16,7 @@ use crate::operation::Operation;
 use crate::partial::{Member, Partial, Rejected, Sensor, Sketch, Sorted, Terms, rejected, sort};
 use crate::robust::Datum;
 use crate::small::{self, Agreement};
-use crate::sureness::{Prior, Weighed, said};
+use crate::uncertainty::{Prior, WeightedValues, priors};
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
@@ -196,8 +196,8 @@ pub fn explain(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> 
     };
     let sorted = sort(members, terms, at);
     let (estimate, parts) = exact(subject, &sorted, terms, at);
-    let told = contributions(&sorted, &parts);
-    (estimate, told)
+    let explained = contributions(&sorted, &parts);
+    (estimate, explained)
 }
 
 fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> (Estimate, Vec<Part<'a>>) {
@@ -302,7 +302,7 @@ fn weighted_average<'a>(
     let cut = turn.map(|turn| Cut::of(voters.iter().map(|(_, value)| *value), turn));
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
     let fresh: Vec<(&Member, f64)> = voters.iter().map(|(member, value)| (*member, straight(*value))).collect();
-    let priors = said(&fresh, terms, at);
+    let priors = priors(&fresh, terms, at);
     let sigmas = small::sigma_range(&priors, terms, estimate.subject.unit.as_deref());
     let has_small_rules = terms.edition >= Edition::SMALL_GROUPS;
     let agreement = if has_small_rules {
@@ -311,7 +311,7 @@ fn weighted_average<'a>(
         Agreement::Usual
     };
     let mut budget = budget(fresh.len() as u64, terms);
-    let Some((weighed, location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
+    let Some((weighted, location)) = weigh_and_locate(&priors, agreement, budget, sigmas) else {
         if let (true, [(member, value)]) = (has_small_rules, voters) {
             let sigma = member.shared_sigma.filter(|sigma| *sigma > 0.0 || terms.edition < Edition::QUANTITY_LIMITS);
             estimate.take(*value, sigma, &member.sensor, 1);
@@ -330,7 +330,7 @@ fn weighted_average<'a>(
         let sigma = if agreement == Agreement::Contradiction { small::known_sigma(prior) } else { d.sigma };
         (Interval::around(d.value, terms.coverage * sigma), 1)
     };
-    let intervals: Vec<(Interval, u64)> = weighed.data.iter().zip(&priors).map(claim).collect();
+    let intervals: Vec<(Interval, u64)> = weighted.data.iter().zip(&priors).map(claim).collect();
     let part = |(i, d): (usize, &Datum)| Part {
         member: fresh[i].0,
         sigma: Some(d.sigma),
@@ -338,18 +338,18 @@ fn weighted_average<'a>(
         off: Some(d.value - location.value),
         reason: (!location.part[i]).then_some(OUTLIER),
     };
-    let parts: Vec<Part<'a>> = weighed.data.iter().enumerate().map(part).collect();
+    let parts: Vec<Part<'a>> = weighted.data.iter().enumerate().map(part).collect();
     let out = parts.iter().filter(|part| part.reason.is_some());
     estimate.rejected.extend(out.map(|part| Rejected { off: part.off, ..rejected(part.member, OUTLIER.to_owned()) }));
     estimate.used = location.part.iter().filter(|part| **part).count() as u64;
     let agreed = if agreement != Agreement::Contradiction { terms.method.apply(&intervals, budget) } else { None };
-    estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    estimate.conclude(&location, &weighted, &intervals, agreed, budget);
     if let Some(shared) = shared_sigma(&parts) {
         estimate.widen(shared, terms);
         let is_known = |part: &Part<'_>| part.reason.is_some() || part.member.shared_sigma.is_some();
         estimate.shared_sigma = parts.iter().all(is_known).then_some(shared);
     }
-    estimate.bend(cut, &location, &weighed);
+    estimate.wrap_angle(cut, &location, &weighted);
     parts
 }
 
@@ -367,22 +367,22 @@ fn weigh_and_locate(
     agreement: Agreement,
     budget: u64,
     sigmas: Option<[f64; 2]>,
-) -> Option<(Weighed, Location)> {
+) -> Option<(WeightedValues, Location)> {
     let weigh = |priors: &[Prior]| small::weigh_within(priors, sigmas);
     let Agreement::Outlier(outlier) = agreement else {
-        let weighed = weigh(priors);
-        return locate(&weighed, budget).map(|location| (weighed, location));
+        let weighted = weigh(priors);
+        return locate(&weighted, budget).map(|location| (weighted, location));
     };
     let mut pair = priors.to_vec();
     let far = pair.remove(outlier);
-    let mut weighed = weigh(&pair);
-    let mut location = locate(&weighed, 0)?;
-    let sigma = far.sigma.unwrap_or(weighed.data[0].sigma.max(weighed.data[1].sigma));
-    weighed.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
-    weighed.part.insert(outlier, false);
+    let mut weighted = weigh(&pair);
+    let mut location = locate(&weighted, 0)?;
+    let sigma = far.sigma.unwrap_or(weighted.data[0].sigma.max(weighted.data[1].sigma));
+    weighted.data.insert(outlier, Datum { value: far.value, sigma, count: 1 });
+    weighted.part.insert(outlier, false);
     location.part.insert(outlier, false);
     location.weights.insert(outlier, 0.0);
-    Some((weighed, location))
+    Some((weighted, location))
 }
 
 fn sketched(subject: Subject, partial: &Partial, terms: &Terms, at: Wall) -> Estimate {
@@ -415,10 +415,10 @@ pub fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Estimate {
         }
         Kind::Counter | Kind::Sum => {}
     }
-    let told = estimate.rejected.len() as u64;
+    let explained = estimate.rejected.len() as u64;
     estimate.unnamed = match estimate.kind {
-        Kind::Amount | Kind::Direction => (estimate.n - estimate.used).saturating_sub(told),
-        Kind::State | Kind::Alarm | Kind::Counter | Kind::Sum => sketch.faulty.saturating_sub(told),
+        Kind::Amount | Kind::Direction => (estimate.n - estimate.used).saturating_sub(explained),
+        Kind::State | Kind::Alarm | Kind::Counter | Kind::Sum => sketch.faulty.saturating_sub(explained),
     };
     estimate
 }
@@ -434,8 +434,8 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     let data: Vec<Datum> =
         cells.iter().map(|cell| Datum { value: cell.middle(), sigma: cell.sigma, count: cell.count }).collect();
     let budget = budget(sketch.grid.n(), terms);
-    let weighed = Weighed { part: vec![true; data.len()], data, student: None };
-    let Some(mut location) = locate(&weighed, budget) else { return };
+    let weighted = WeightedValues { part: vec![true; data.len()], data, student: None };
+    let Some(mut location) = locate(&weighted, budget) else { return };
     // Every value moves by half a cell at most, and so do medians; the deviations that make the gate and the weights by
     // twice that.
     let approximate = 2.0 * sketch.grid.error();
@@ -453,7 +453,7 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     } else {
         terms.method.apply(&intervals, budget)
     };
-    let used = weighed.data.iter().zip(&location.part).filter(|(_, part)| **part);
+    let used = weighted.data.iter().zip(&location.part).filter(|(_, part)| **part);
     estimate.used = used.map(|(d, _)| d.count).sum();
     let outliers = estimate.n - sketch.faulty - estimate.used;
     let straight = |value: f64| cut.map_or(value, |cut| cut.straight(value));
@@ -466,12 +466,12 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     });
     estimate.rejected.extend(listed);
     estimate.rejected.sort_by(|a, b| (&a.node, &a.channel).cmp(&(&b.node, &b.channel)));
-    estimate.conclude(&location, &weighed, &intervals, agreed, budget);
+    estimate.conclude(&location, &weighted, &intervals, agreed, budget);
     if let Some(shared) = sketch.shared_sigma {
         estimate.widen(shared, terms);
         estimate.shared_sigma = Some(shared);
     }
-    estimate.bend(cut, &location, &weighed);
+    estimate.wrap_angle(cut, &location, &weighted);
 }
 
 pub(super) fn data_of(grid: &Grid) -> Vec<Datum> {
@@ -522,12 +522,12 @@ impl Estimate {
     fn conclude(
         &mut self,
         location: &Location,
-        weighed: &Weighed,
+        weighted: &WeightedValues,
         all: &[(Interval, u64)],
         agreed: Option<Interval>,
         budget: u64,
     ) {
-        let out: u64 = weighed.data.iter().zip(&location.part).filter(|(_, part)| !**part).map(|(d, _)| d.count).sum();
+        let out: u64 = weighted.data.iter().zip(&location.part).filter(|(_, part)| !**part).map(|(d, _)| d.count).sum();
         self.value = Some(location.value);
         self.inflation = location.inflation;
         if let Some(agreed) = agreed
@@ -556,11 +556,11 @@ impl Estimate {
 
     /// Converts an estimate on the unrolled circle back to an angle. There is no mean if some sensors point the
     /// opposite way, and no distance exceeds half a turn.
-    fn bend(&mut self, cut: Option<Cut>, location: &Location, weighed: &Weighed) {
+    fn wrap_angle(&mut self, cut: Option<Cut>, location: &Location, weighted: &WeightedValues) {
         let (Some(cut), Some(value), Some(sigma), Some(interval)) = (cut, self.value, self.sigma, self.interval) else {
             return;
         };
-        let used = weighed.data.iter().zip(&location.part).filter(|(_, part)| **part).map(|(d, _)| d.value);
+        let used = weighted.data.iter().zip(&location.part).filter(|(_, part)| **part).map(|(d, _)| d.value);
         let (low, high) = used.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
         if high - low >= cut.half() {
             self.status = Status::Inconsistent;
@@ -602,7 +602,7 @@ impl Estimate {
 
 fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
     let total: f64 = parts.iter().map(|part| part.weight).sum();
-    let told = |part: &Part<'_>| Contribution {
+    let explained = |part: &Part<'_>| Contribution {
         sensor: part.member.sensor.clone(),
         value: part.member.value,
         sigma: part.sigma.or(part.member.sigma),
@@ -611,7 +611,7 @@ fn contributions(sorted: &Sorted<'_>, parts: &[Part<'_>]) -> Vec<Contribution> {
         residual: part.off.zip(part.sigma).map(|(off, sigma)| off / sigma),
         reason: part.reason.map(str::to_owned),
     };
-    let mut found: Vec<Contribution> = parts.iter().map(told).collect();
+    let mut found: Vec<Contribution> = parts.iter().map(explained).collect();
     let stale = sorted.stale.iter().map(|member| (*member, "stale".to_owned()));
     let copies = sorted.copies.iter().map(|member| (*member, COPY.to_owned()));
     let faulty = sorted.faulty.iter().map(|(member, reason)| (*member, reason.clone()));

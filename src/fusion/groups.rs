@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_machine_says_of_itself_is_fused_only_if_a_rule_says_so() {
+    fn machine_metrics_are_fused_only_by_rule() {
         let mut groups = by_rules(&[rule("racks", "**/fan1")]);
         let own = Reading { machine: true, ..reading(40.0, "°C") };
         take(&mut groups, "eu", "a", "temp/cpu", &own);
@@ -567,12 +567,12 @@ mod tests {
             let places = groups.of(sensor).iter();
             places.map(|(key, region)| (key.quantity.clone(), key.rule.clone(), region.to_string())).collect::<Vec<_>>()
         };
-        let place = |quantity: &str, rule: Option<&str>, region: &str| {
+        let group_ref = |quantity: &str, rule: Option<&str>, region: &str| {
             (quantity.to_owned(), rule.map(str::to_owned), region.to_owned())
         };
         let (a, b) = (sensor("a", "hall/temp"), sensor("b", "temp"));
-        assert_eq!(in_groups(&groups, &a), [place("hall/temp", None, "eu"), place("temp", Some("hall"), "eu")]);
-        assert_eq!(in_groups(&groups, &b), [place("temp", None, "us")]);
+        assert_eq!(in_groups(&groups, &a), [group_ref("hall/temp", None, "eu"), group_ref("temp", Some("hall"), "eu")]);
+        assert_eq!(in_groups(&groups, &b), [group_ref("temp", None, "us")]);
         assert!(in_groups(&groups, &sensor("b", "hall/temp")).is_empty());
         groups.remove(&a);
         assert!(in_groups(&groups, &a).is_empty());

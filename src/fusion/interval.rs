@@ -105,13 +105,13 @@ pub fn fault_tolerant(intervals: &[(Interval, u64)], f: u64) -> Option<Interval>
 /// As [`fault_tolerant`], from the largest lower ends, descending, and the smallest upper ends, ascending; `None` also
 /// if these are fewer than `f + 1`.
 pub fn between(lowers: &[(f64, u64)], uppers: &[(f64, u64)], f: u64) -> Option<Interval> {
-    let lo = place(lowers, f)?;
-    let hi = place(uppers, f)?;
+    let lo = nth_weighted(lowers, f)?;
+    let hi = nth_weighted(uppers, f)?;
     (lo <= hi).then_some(Interval { lo, hi })
 }
 
 /// The element at index `at` of a list in which each item is repeated `count` times.
-fn place(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
+fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
     let mut before = 0;
     sorted.iter().find_map(|(value, count)| {
         before += count;

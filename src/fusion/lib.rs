@@ -5,7 +5,7 @@
 //! agreed upon is the same to the bit wherever it is computed again.
 //!
 //! Reading order: [`interval`] intervals that tolerate F faults of n, [`robust`] robust location and scale,
-//! [`sureness`] each sensor's uncertainty, [`location`] a group's location, [`small`] groups of two and three,
+//! [`uncertainty`] each sensor's uncertainty, [`location`] a group's location, [`small`] groups of two and three,
 //! [`circle`] angles, [`partial`] mergeable state, [`estimate`] the result, [`units`] and [`kind`] what a reading
 //! measures, [`params`], [`template`] and [`places`] grouping, [`calibration`] sensor corrections, [`derived`] values
 //! computed from estimates, [`groups`] incremental updates,
@@ -17,7 +17,7 @@ mod operation;
 mod group_key;
 pub mod interval;
 pub mod robust;
-mod sureness;
+mod uncertainty;
 mod location;
 mod members;
 mod small;

@@ -2,7 +2,7 @@
 
 use crate::robust;
 use crate::robust::{Datum, HUBER_C};
-use crate::sureness::Weighed;
+use crate::uncertainty::WeightedValues;
 
 /// What [`locate`] found.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,9 +44,9 @@ impl Gate {
 /// Standard deviation of the median of many normal values over that of their mean.
 const MEDIAN_TO_MEAN: f64 = 1.2533;
 /// From so many sensors on their scatter tells more about them than what they claim.
-const MANY: u64 = 10;
+const LARGE_GROUP: u64 = 10;
 /// Huber's constant for many sensors: places that differ have longer tails than noise has.
-const MANY_C: f64 = 0.85;
+const LARGE_GROUP_C: f64 = 0.85;
 /// The scale of many sensors is at least this share of what they claim. Rounded values that are mostly equal have none.
 const SCALE_MIN: f64 = 0.7;
 
@@ -58,19 +58,19 @@ const SCALE_MIN: f64 = 0.7;
 /// - The rest is averaged by weight, from six sensors on after Huber. No sensor gets more than the median weight.
 /// - The uncertainty grows where the sensors disagree by more than chance explains, and by what hidden faulty ones among
 ///   them may do.
-pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
-    let all = &weighed.data;
-    let (part, gate, scale) = match weighed.student {
+pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Location> {
+    let all = &weighted.data;
+    let (part, gate, scale) = match weighted.student {
         Some(_) => {
-            let retained = retained_data(all, &weighed.part);
+            let retained = retained_data(all, &weighted.part);
             let (gate, scale) = gate(&retained, robust::number(all))?;
-            (weighed.part.clone(), gate, scale)
+            (weighted.part.clone(), gate, scale)
         }
-        None => sift(all)?,
+        None => reject_outliers(all)?,
     };
     let mut rest = retained_data(all, &part);
     let used = robust::number(&rest);
-    if used < 2 && weighed.student.is_some() {
+    if used < 2 && weighted.student.is_some() {
         return None;
     }
     if used > 2 {
@@ -81,8 +81,8 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     let scale = scale.max(SCALE_MIN);
     let huber = match used {
         0..6 => None,
-        6..MANY => Some((weighed.student.map_or(scale.max(1.0), |student| 1.0 / student), HUBER_C)),
-        _ => Some((scale, MANY_C)),
+        6..LARGE_GROUP => Some((weighted.student.map_or(scale.max(1.0), |student| 1.0 / student), HUBER_C)),
+        _ => Some((scale, LARGE_GROUP_C)),
     };
     let value = match huber {
         Some((scale, bend)) => robust::huber(&rest, gate.middle, scale, bend).0,
@@ -97,14 +97,14 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
     });
     let each = part.iter().map(|part| part.then(|| each.next()).flatten().unwrap_or(0.0)).collect();
     let found = Location { value, sigma: 0.0, inflation: 1.0, part, weights: each, gate };
-    if weighed.student.is_some() || used < 2 {
+    if weighted.student.is_some() || used < 2 {
         return Some(Location { sigma: (1.0 / weights).sqrt(), ..found });
     }
     let chi2 = chi_squared(&rest, value) / (used - 1) as f64;
     let chance = robust::chance(used - 1);
     let by_disagreement = chi2.sqrt() * robust::student(used - 1) * (chi2 / chance).min(1.0);
     let by_claim = by_disagreement.max(1.0) * by_disagreement.max(1.0) / weights;
-    let known = if used < MANY { by_claim } else { sandwich(&rest, value, scale).max(1.0 / weights) };
+    let known = if used < LARGE_GROUP { by_claim } else { sandwich(&rest, value, scale).max(1.0 / weights) };
     let left = tolerated.saturating_sub(robust::number(all) - used);
     let variance = known + hidden(used, left, chi2 - 1.0 - 0.3 * (chance - 1.0), scale) * used as f64 / weights;
     // In any case, the true value lies within some sensor's claimed range.
@@ -114,7 +114,7 @@ pub(super) fn locate(weighed: &Weighed, tolerated: u64) -> Option<Location> {
 
 /// Removes outliers until none is left. Returns the inclusion flags, the last gate, and the scatter relative to the
 /// stated uncertainties.
-fn sift(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
+fn reject_outliers(all: &[Datum]) -> Option<(Vec<bool>, Gate, f64)> {
     let mut part = vec![true; all.len()];
     loop {
         let rest = retained_data(all, &part);
@@ -153,7 +153,7 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
     };
     // Where places differ, the ends are far out, and mostly right.
     let decimals = 7.0 * (scale - 1.0).max(0.0);
-    let times = if n < MANY { healthy } else { (healthy + decimals).min(healthy.max(5.0)) };
+    let times = if n < LARGE_GROUP { healthy } else { (healthy + decimals).min(healthy.max(5.0)) };
     Some((Gate { middle, middle_sigma, times: times * scale.max(1.0) }, scale))
 }
 
@@ -170,9 +170,9 @@ fn sandwich(data: &[Datum], center: f64, scale: f64) -> f64 {
     let mut within = 0.0;
     for d in data {
         let residual = (d.value - center) / (scale * d.sigma);
-        let bent = residual.clamp(-MANY_C, MANY_C) * scale / d.sigma;
+        let bent = residual.clamp(-LARGE_GROUP_C, LARGE_GROUP_C) * scale / d.sigma;
         pull += d.count as f64 * bent * bent;
-        if residual.abs() <= MANY_C {
+        if residual.abs() <= LARGE_GROUP_C {
             within += d.count as f64 / (d.sigma * d.sigma);
         }
     }

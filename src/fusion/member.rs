@@ -112,11 +112,11 @@ impl Member {
 
     /// Whether it has a value under a statistical mark.
     pub(super) fn is_only_marked(&self) -> bool {
-        self.value.is_some() && self.is_sound() && self.fault.as_deref().is_some_and(is_statistical_mark)
+        self.value.is_some() && self.is_computable() && self.fault.as_deref().is_some_and(is_statistical_mark)
     }
 
     /// Whether its numbers are small enough to compute with.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_computable(&self) -> bool {
         let numbers = [self.value, self.sigma, Some(self.spread), self.shared_sigma, self.stated_sigma];
         numbers.into_iter().flatten().all(|number| number.abs() <= NUMBER_MAX)
     }

@@ -526,12 +526,12 @@ impl Rules {
 
     /// The rule that makes the group of this name.
     pub fn rule_of(&self, group: &str) -> Option<&GroupRule> {
-        self.params.groups.get(self.place_of(group)?)
+        self.params.groups.get(self.index_of(group)?)
     }
 
     /// The label of the group with this name, if its rule has one.
     pub fn label_of(&self, group: &str) -> Option<String> {
-        let at = self.place_of(group)?;
+        let at = self.index_of(group)?;
         let label = self.params.groups[at].label.as_ref()?;
         let Some(name) = &self.groups[at].name else { return Some(label.clone()) };
         let values = name.fit(group)?;
@@ -540,7 +540,7 @@ impl Rules {
         Some(if filled == *label { format!("{label} {}", values.join(" ")) } else { filled })
     }
 
-    fn place_of(&self, group: &str) -> Option<usize> {
+    fn index_of(&self, group: &str) -> Option<usize> {
         let made =
             || self.groups.iter().position(|compiled| compiled.name.as_ref().is_some_and(|n| n.fit(group).is_some()));
         self.by_name.get(group).copied().or_else(made)
@@ -734,7 +734,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_that_nothing_can_match_is_doubted() {
+    fn a_rule_that_cannot_match_gives_a_warning() {
         let doubts = |channel: &str, unit: &str| {
             let rule = GroupRule { channels: vec![channel.into()], unit: Some(unit.into()), ..hall() };
             Rules::new(FusionParams { groups: vec![rule], ..FusionParams::default() })

@@ -15,7 +15,7 @@ use crate::grid::Grid;
 use crate::interval::Interval;
 pub use crate::member::{Member, NUMBER_MAX, Sensor, Terms};
 use crate::robust::{Datum, Moments};
-use crate::sureness;
+use crate::uncertainty;
 use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::time::Wall;
@@ -323,11 +323,11 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
             continue;
         }
         // A detector that its gateway suspects may still be the only one that detects the smoke.
-        let heard = |fault: &&String| !(terms.measure.is_alarm() && member.value.is_some() && *fault != "range");
-        match (member.fault.as_ref().filter(heard), member.value) {
+        let excludes = |fault: &&String| !(terms.measure.is_alarm() && member.value.is_some() && *fault != "range");
+        match (member.fault.as_ref().filter(excludes), member.value) {
             (Some(fault), _) => sorted.faulty.push((member, fault.clone())),
             (None, None) => sorted.faulty.push((member, "failed".to_owned())),
-            (None, Some(value)) if member.is_sound() => sorted.fresh.push((member, value)),
+            (None, Some(value)) if member.is_computable() => sorted.fresh.push((member, value)),
             (None, Some(_)) => sorted.faulty.push((member, "range".to_owned())),
         }
     }
@@ -347,7 +347,7 @@ impl Sorted<'_> {
     /// Takes back the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks a
     /// reading when it arrives, and cannot know then that the others will jump too.
     fn keep_shared_jump(&mut self) {
-        let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_sound();
+        let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_computable();
         let jumped = self.faulty.iter().filter(|(member, reason)| is_jump(member, reason));
         let jumped: Vec<(&Member, f64)> = jumped.filter_map(|(member, _)| Some((*member, member.value?))).collect();
         // A device received by several gateways counts as one jump.
@@ -391,10 +391,10 @@ impl Sorted<'_> {
             let device = member.device.as_ref().and_then(|device| newest.get(device));
             device.is_some_and(|(_, sensor)| *sensor != member.sensor)
         };
-        let heard = self.fresh.iter().map(|(member, _)| *member);
+        let fresh = self.fresh.iter().map(|(member, _)| *member);
         // If one gateway receives a device, it is not a fault that another does not.
-        let unheard = self.faulty.iter().map(|(member, _)| *member);
-        self.copies.extend(heard.chain(unheard).filter(|member| is_copy(member)));
+        let faulty = self.faulty.iter().map(|(member, _)| *member);
+        self.copies.extend(fresh.chain(faulty).filter(|member| is_copy(member)));
         self.fresh.retain(|(member, _)| !is_copy(member));
         self.faulty.retain(|(member, _)| !is_copy(member));
     }
@@ -403,8 +403,8 @@ impl Sorted<'_> {
 /// The fresh members with the uncertainty that each is taken to have.
 pub(super) fn voters<'a>(sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
     match terms.edition {
-        Edition::FIRST => sureness::first::voters(&sorted.fresh, terms, at),
-        _ => sureness::voters(&sorted.fresh, terms, at),
+        Edition::FIRST => uncertainty::first::voters(&sorted.fresh, terms, at),
+        _ => uncertainty::voters(&sorted.fresh, terms, at),
     }
 }
 
@@ -507,6 +507,8 @@ fn keep_smallest(values: &mut Vec<f64>, order: impl Fn(&f64, &f64) -> std::cmp::
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::interval::Method;
+    use crate::kind::{Kind, Measure};
 
     const TERMS: Terms = Terms {
         edition: Edition::NEWEST,
@@ -536,7 +538,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_of_somebody_else_is_refused_where_it_breaks_its_bounds() {
+    fn a_share_of_a_peer_is_refused_where_it_breaks_its_bounds() {
         assert_eq!((members(EXACT_MAX).check(), sketch(|_| ()).check()), (Ok(()), Ok(())));
         assert!(members(EXACT_MAX + 1).check().unwrap_err().contains("more sensors"));
         let pair = |a, b| Share { taken: NOW, content: Content::Members(vec![member(a), member(b)]) }.check();
@@ -628,12 +630,12 @@ mod tests {
 
     #[test]
     fn a_device_that_several_gateways_hear_has_one_vote_and_the_freshest_counts() {
-        let heard = |i: usize, ago_ms: u64| {
+        let received = |i: usize, ago_ms: u64| {
             let time = Wall::from_millis(NOW.as_millis() - ago_ms);
             Member { device: Some("a4:c1".into()), time, ..member(i) }
         };
-        let deaf = Member { value: None, fault: Some("failed".into()), ..heard(4, 0) };
-        let all = [heard(1, 900), heard(2, 100), heard(3, 500), deaf, member(5)];
+        let deaf = Member { value: None, fault: Some("failed".into()), ..received(4, 0) };
+        let all = [received(1, 900), received(2, 100), received(3, 500), deaf, member(5)];
         let sorted = sort(&all, &TERMS, NOW);
         let names = |members: Vec<&Member>| members.iter().map(|m| m.sensor.node.to_string()).collect::<Vec<_>>();
         assert_eq!(names(sorted.fresh.iter().map(|(member, _)| *member).collect()), ["gw-0002", "gw-0005"]);

@@ -69,7 +69,7 @@ pub fn places<'a>(
             None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
             None => {
                 let name = synonyms::in_group(&rule.channels, quantity(channel), reading.quantity.as_deref());
-                (name, synonyms::usual(name).unwrap_or(channel.as_str()))
+                (name, synonyms::canonical(name).unwrap_or(channel.as_str()))
             }
         };
         let group = GroupRef {

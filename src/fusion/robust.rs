@@ -111,26 +111,26 @@ pub fn number(data: &[Datum]) -> u64 {
 ///
 /// Source: Student, The probable error of a mean, Biometrika 6 (1908).
 pub fn student(freedom: u64) -> f64 {
-    const TWICE: [f64; 30] = [
+    const STUDENT_TWO_SIGMA: [f64; 30] = [
         13.968, 4.527, 3.307, 2.869, 2.649, 2.517, 2.429, 2.366, 2.320, 2.284, 2.255, 2.231, 2.212, 2.195, 2.181,
         2.169, 2.158, 2.149, 2.140, 2.133, 2.126, 2.120, 2.115, 2.110, 2.105, 2.101, 2.097, 2.093, 2.090, 2.087,
     ];
     match freedom {
         0 => 1.0,
-        1..=30 => TWICE[freedom as usize - 1] / 2.0,
+        1..=30 => STUDENT_TWO_SIGMA[freedom as usize - 1] / 2.0,
         more => 1.0 + 1.31 / more as f64,
     }
 }
 
 /// Chi-squared over its degrees of freedom that chance exceeds in 3% of cases.
 pub fn chance(freedom: u64) -> f64 {
-    const CHANCE: [f64; 30] = [
+    const CHANCE_RATIOS: [f64; 30] = [
         4.709, 3.507, 2.982, 2.678, 2.475, 2.328, 2.216, 2.126, 2.053, 1.992, 1.940, 1.895, 1.856, 1.821, 1.790, 1.762,
         1.737, 1.714, 1.693, 1.673, 1.655, 1.639, 1.623, 1.609, 1.595, 1.583, 1.571, 1.559, 1.549, 1.539,
     ];
     match freedom {
         0 => 1.0,
-        1..=30 => CHANCE[freedom as usize - 1],
+        1..=30 => CHANCE_RATIOS[freedom as usize - 1],
         more => 1.0 + 2.7 / (more as f64).sqrt() + 1.5 / more as f64,
     }
 }

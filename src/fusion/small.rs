@@ -6,7 +6,7 @@
 use crate::edition::Edition;
 use crate::partial::Terms;
 use crate::robust::median_of;
-use crate::sureness::{Prior, Weighed, weigh};
+use crate::uncertainty::{Prior, WeightedValues, weigh};
 use crate::units;
 use crate::units::Conversion;
 
@@ -42,7 +42,7 @@ const BY_UNIT: [(&str, f64, f64); 21] = [
     ("m", 0.1, 0.3),
 ];
 /// The same for all other quantities.
-const OTHERWISE: (f64, f64) = (10.0, 0.5);
+const DEFAULT_LIMITS: (f64, f64) = (10.0, 0.5);
 /// The third of three is an outlier if it is beyond the limit, and so many times as far away as the two are apart.
 const FAR: f64 = 3.0;
 /// Where the quantity has no fixed limit, it is also one at this ratio, if it is off by a tenth of their value.
@@ -65,7 +65,7 @@ pub(super) fn compare(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Ag
         return Agreement::Usual;
     }
     let fixed = fixed_limit(terms, unit);
-    let (absolute, relative) = limit(terms, unit).unwrap_or(OTHERWISE);
+    let (absolute, relative) = limit(terms, unit).unwrap_or(DEFAULT_LIMITS);
     let contradict = |a: &Prior, b: &Prior| {
         let limit = absolute.max(relative * a.value.abs().max(b.value.abs()));
         (a.value - b.value).abs() > limit.max(terms.coverage * (known_sigma(a) + known_sigma(b)))
@@ -113,19 +113,19 @@ pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -
 }
 
 /// Gives the sensors that state no uncertainty one within a [`sigma_range`]. Two may always have that of their distance.
-pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> Weighed {
+pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> WeightedValues {
     let Some([least, greatest]) = range else { return weigh(priors) };
     let priors: Vec<Prior> = priors.iter().map(|prior| Prior { least: prior.least.max(least), ..*prior }).collect();
-    let mut weighed = weigh(&priors);
+    let mut weighted = weigh(&priors);
     if let [a, b] = priors[..]
         && a.sigma.or(b.sigma).is_none()
     {
         let greatest = greatest.max((a.value - b.value).abs());
-        for (datum, prior) in weighed.data.iter_mut().zip([a, b]) {
+        for (datum, prior) in weighted.data.iter_mut().zip([a, b]) {
             datum.sigma = datum.sigma.min(greatest.max(prior.least) * prior.aged);
         }
     }
-    weighed
+    weighted
 }
 
 /// The absolute and the relative limit of a quantity, if it has its own.

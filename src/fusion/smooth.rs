@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn one_leap_is_not_followed_and_a_lasting_one_is() {
+    fn one_jump_is_not_followed_and_a_lasting_one_is() {
         let mut smoother = Smoother::new(0.01);
         (0..50).for_each(|i| {
             smoother.update(at(i), 20.0, 0.1);
@@ -97,7 +97,7 @@ mod tests {
     /// Sigma 10 twice, four seconds apart, of a value that wanders by 0.5 in one: what was known has a variance of 101
     /// by then, and what is measured of 100.
     #[test]
-    fn what_was_known_and_what_is_measured_are_weighed_by_their_variances() {
+    fn prior_and_measurement_are_weighted_by_variance() {
         let mut smoother = Smoother::new(0.5);
         assert_eq!(smoother.update(at(0), 20.0, 10.0), (20.0, 10.0, true));
         let variance = 101.0 * 100.0 / 201.0;
@@ -126,14 +126,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_leaves_it_less_sure_and_only_three_in_a_row_begin_it_anew() {
+    fn gated_values_raise_the_variance_and_three_in_a_row_reset_the_filter() {
         let mut smoother = Smoother::new(0.1);
         smoother.update(at(0), 20.0, 1.0);
         let refused = smoother.update(at(100), -80.0, 1.0);
         assert!(!refused.2 && refused.0 == 20.0 && (refused.1 - 2f64.sqrt()).abs() < 1e-9, "{refused:?}");
-        let said = [-80.0, 20.0, -80.0, -80.0].map(|value| smoother.update(at(100), value, 1.0));
+        let outputs = [-80.0, 20.0, -80.0, -80.0].map(|value| smoother.update(at(100), value, 1.0));
         assert_eq!(
-            said.map(|(value, _, taken)| (value, taken)),
+            outputs.map(|(value, _, taken)| (value, taken)),
             [false, true, false, false].map(|taken| (20.0, taken))
         );
         assert_eq!(smoother.update(at(100), -80.0, 1.0), (-80.0, 1.0, false));

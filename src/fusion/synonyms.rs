@@ -10,7 +10,7 @@ const SYNONYMS: &[&[&str]] = &[
 ];
 
 /// The usual name of a quantity that has several.
-pub(super) fn usual(name: &str) -> Option<&'static str> {
+pub(super) fn canonical(name: &str) -> Option<&'static str> {
     SYNONYMS.iter().find(|names| names.iter().any(|other| other.eq_ignore_ascii_case(name))).map(|names| names[0])
 }
 
@@ -21,7 +21,7 @@ pub(super) fn are_synonyms(one: &str, other: &str) -> bool {
 }
 
 fn is_same_quantity(one: &str, other: &str) -> bool {
-    usual(one).is_some_and(|one| Some(one) == usual(other))
+    canonical(one).is_some_and(|one| Some(one) == canonical(other))
 }
 
 /// What a group with these patterns calls the quantity of a channel that ends in `last`. `stated` is that of its reading.

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_template_says_why() {
+    fn an_invalid_template_gives_the_reason() {
         assert_eq!(Template::parse("lobby/*"), None);
         let why = |text: &str| Template::parse(text).unwrap().unwrap_err();
         assert!(why("{room/temp").contains("without }") && why("room}/temp").contains("without {"));

@@ -272,7 +272,7 @@ pub fn find(text: &str) -> Option<Unit> {
         units.ok().filter(|units| units.len() == 1).map(|units| units[0])
     };
     let plain = plain(text);
-    let exact = among(&SPELLINGS[0], &plain).or_else(|| seldom(text));
+    let exact = among(&SPELLINGS[0], &plain).or_else(|| rare_unit(text));
     exact.or_else(|| among(&SPELLINGS[1], &plain.to_lowercase()))
 }
 
@@ -296,7 +296,7 @@ pub fn common<'a>(texts: impl Iterator<Item = (&'a str, u64)> + Clone) -> Option
 }
 
 /// A unit that sensors seldom have: the table of edition 1 is longer.
-fn seldom(text: &str) -> Option<Unit> {
+fn rare_unit(text: &str) -> Option<Unit> {
     let (dimension, name, base) = first::find(text)?;
     let measures = match dimension {
         "thermodynamic_temperature" => TEMPERATURE,
@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_convert_names_both() {
+    fn a_failed_conversion_names_both_units() {
         let why = |from: Option<&str>, to: &str| Conversion::between(from, to).unwrap_err().to_string();
         assert_eq!(why(Some("hPa"), "°C"), "hPa does not convert to °C");
         assert_eq!(why(Some("bananas"), "°C"), "bananas does not convert to °C");

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sees_is_no_letter_and_what_is_no_letter_is_not_spelled() {
+    fn invisible_characters_and_non_letters_are_not_encoded() {
         let unseen = ['\u{200B}', '\u{202E}', '\u{FEFF}', '\u{A0}', '\u{3000}', '\u{AD}', '\u{FE0F}', '\u{85}'];
         assert!(!unseen.into_iter().any(is_letter));
         assert_eq!(spelled("a\u{202E}b"), "a\u{202E}b");

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_in_a_second_life_takes_all_for_issued() {
+    fn a_reset_after_a_restart_treats_all_earlier_stamps_as_issued() {
         let mut clock = Clock::recover(Hlc::new(at(90_000), 0));
         let bound = Hlc::new(at(15_000), u16::MAX);
         clock.reset(at(5000), bound);
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_issued_early_and_late_says_nothing_of_the_time_between() {
+    fn gaps_between_issued_runs_stay_unissued() {
         let (mut clock, _) = issued_at(&[90_000]);
         let bound = |millis: u64| Hlc::new(at(millis), u16::MAX);
         clock.reset(at(1000), bound(11_000));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Timers may fire this late before the node counts as lagging: a short burst of work ends sooner than a pause would.
-const PUNCTUAL: Duration = Duration::from_millis(20);
+const TOLERANCE: Duration = Duration::from_millis(20);
 /// Inverse weight of one timer in the moving average.
 const WEIGHT: u32 = 4;
 
@@ -24,7 +24,7 @@ impl Lateness {
     }
 
     fn behind(&self) -> Duration {
-        self.mean.saturating_sub(PUNCTUAL)
+        self.mean.saturating_sub(TOLERANCE)
     }
 }
 
@@ -33,19 +33,19 @@ mod tests {
     use super::*;
 
     /// The lag reported after each of these timers, in milliseconds.
-    fn told<const N: usize>(late: [u64; N]) -> [Option<u128>; N] {
+    fn lags<const N: usize>(late: [u64; N]) -> [Option<u128>; N] {
         let mut lateness = Lateness::default();
         late.map(|late| lateness.note(Duration::from_millis(late)).map(|by| by.as_millis()))
     }
 
     #[test]
     fn one_stall_or_short_bursts_do_not_put_a_node_behind() {
-        assert_eq!(told([2, 900, 1, 2]), [None; 4]);
-        assert_eq!(told([18; 20]), [None; 20]);
+        assert_eq!(lags([2, 900, 1, 2]), [None; 4]);
+        assert_eq!(lags([18; 20]), [None; 20]);
     }
 
     #[test]
     fn a_node_is_behind_while_its_alarms_are_late_on_average() {
-        assert_eq!(told([160, 160, 0, 0, 0, 0]), [None, Some(20), Some(10), Some(2), Some(0), None]);
+        assert_eq!(lags([160, 160, 0, 0, 0, 0]), [None, Some(20), Some(10), Some(2), Some(0), None]);
     }
 }

@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_hundreds_on_a_machine_takes_as_many_times_longer() {
+    fn timeouts_scale_with_the_nodes_per_machine() {
         let usual = LivenessParams::default();
         assert_eq!(LivenessParams::of_crowd(2 * CROWD - 1), usual);
         let many = LivenessParams::of_crowd(9 * CROWD);

@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_it_takes_follows_from_how_much_there_is_to_do() {
+    fn duration_follows_the_size_of_the_work() {
         let body = |bytes: usize| Body::of_text(&vec![b'a'; bytes]);
         let (small, large, hash, origin) = (body(1_000), body(1_000_000), Hash::of(b""), NodeId::new("n").unwrap());
         let checked = |body: &Body| Work::Body { hash, from: Source::Packed(body.packed().to_vec()) };

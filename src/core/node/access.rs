@@ -66,7 +66,7 @@ impl Node {
     }
 
     /// True if writes to this node would reach no other: it was removed, or all reachable peers reject its key.
-    pub(super) fn is_shut_out(&self) -> bool {
+    pub(super) fn is_excluded(&self) -> bool {
         self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
     }
 

@@ -37,7 +37,7 @@ impl Node {
             GroupId::Top => self.on_top_message(cx, &sender, message),
             GroupId::Region(_) => {
                 if let Some(group) = self.region.group_mut() {
-                    hear(cx, group, &mut self.archive, message);
+                    deliver_to_group(cx, group, &mut self.archive, message);
                 }
             }
         }
@@ -46,12 +46,12 @@ impl Node {
     #[inline(never)]
     pub(super) fn on_group_fact(&mut self, cx: &mut Cx<'_>, fact: consensus::Fact) {
         match fact {
-            consensus::Fact::Send { to, message } => self.send_wanted(cx, &to, message),
+            consensus::Fact::Send { to, message } => self.send_or_dial(cx, &to, message),
             consensus::Fact::Ask { to, message } => {
-                to.iter().for_each(|to| self.send_wanted(cx, to, message.clone()));
+                to.iter().for_each(|to| self.send_or_dial(cx, to, message.clone()));
             }
             consensus::Fact::Fetch { content, hash, from } => {
-                let from = self.within_reach(cx, from);
+                let from = self.linked_or_any_peer(cx, from);
                 let current = self.region.group().map(Group::newest);
                 self.archive.fetch(cx, content, hash, current, from);
             }
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// Sends a message of the group. If there is no link, as to a node that is about to become a voter, makes one.
-    fn send_wanted(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: AgreementMessage) {
+    fn send_or_dial(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: AgreementMessage) {
         let message = self.archive.shortened(&self.me.node, to, message.into());
         if self.sessions.link_of(to).is_none() {
             self.replication.want_link(cx.now.mono, to);
@@ -91,7 +91,7 @@ impl Node {
             archive::Fact::Arrived { content, hash, from } => {
                 if content == Content::Document {
                     self.on_maybe_genesis(cx, hash);
-                    self.go_on_proposed(cx, hash);
+                    self.resume_proposal(cx, hash);
                 }
                 if let Some(group) = self.region.group_mut() {
                     group.on_content(cx, &mut self.archive, &from);
@@ -99,7 +99,7 @@ impl Node {
                 if let Some(hierarchy) = &mut self.hierarchy {
                     hierarchy.group_mut(cx, self.region.lead()).on_content(cx, &mut self.archive, &from);
                 }
-                self.go_on_seeking(cx, &from);
+                self.resume_group_joins(cx, &from);
                 let records = self.archive.fill_gaps(cx, &from);
                 if !records.is_empty() {
                     cx.write(records);
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// A document has come. Hands the group the proposal that waited for it, if there is one.
-    fn go_on_proposed(&mut self, cx: &mut Cx<'_>, hash: Hash) {
+    fn resume_proposal(&mut self, cx: &mut Cx<'_>, hash: Hash) {
         let Some(propose) = self.archive.take_proposal(hash) else { return };
         let lead = self.region.lead();
         let group = match &propose.group {
@@ -141,7 +141,7 @@ impl Node {
     }
 
     /// Returns the node if there is a link to it, otherwise any peer: everybody holds committed documents.
-    pub(super) fn within_reach(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
+    pub(super) fn linked_or_any_peer(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
         if self.any_link_of(&node).is_some() {
             node
         } else {
@@ -178,7 +178,7 @@ impl Node {
                 let is_sound = body.is_ok();
                 self.archive.on_body_made(cx, hash, body, &self.sessions.peers());
                 if is_sound {
-                    self.on_body_at_hand(cx, hash);
+                    self.on_body_available(cx, hash);
                 }
             }
             Done::Compared { base, hash, difference } => self.archive.on_compared(base, hash, difference),
@@ -198,7 +198,7 @@ impl Node {
     }
 
     /// A body is available. Writes may wait for it, if it is that of the newest checkpoint.
-    fn on_body_at_hand(&mut self, cx: &mut Cx<'_>, hash: Hash) {
+    fn on_body_available(&mut self, cx: &mut Cx<'_>, hash: Hash) {
         if let Some(document) = self.region.committed_with(&self.archive, hash) {
             self.find_own_writes(cx, &document);
         }
@@ -222,12 +222,12 @@ impl Node {
         self.pin_voters();
         self.find_own_writes(cx, document);
         self.answer_voting(cx);
-        self.grow_with(cx, document);
+        self.join_top_if_created(cx, document);
         self.replication.republish_self(cx, self.region.part());
         self.rule_state.use_rules_of(topology!(self), document);
         self.tick_alarms(cx);
         if self.is_leader() {
-            self.keep_pace();
+            self.schedule_next_checkpoint();
             let region = self.params.region.clone();
             let header = document.header();
             let taken_at = header.taken_at.time;
@@ -248,7 +248,7 @@ impl Node {
             records.extend(self.archive.on_global(document, &self.params.region));
         }
         let below = self.newest_below(group, position.index);
-        let from = self.within_reach(cx, document.header().proposer.clone());
+        let from = self.linked_or_any_peer(cx, document.header().proposer.clone());
         if *group != GroupId::Top || self.follows_top() {
             self.archive.note_gap(cx, group, document, below, &from);
             self.ledger_top.insert(group.clone(), position);
@@ -274,7 +274,7 @@ impl Node {
         self.publish_leader(cx);
         if !self.is_leader() {
             self.answer_voting(cx);
-            return self.clients.give_up_growing(cx);
+            return self.clients.abort_growing(cx);
         }
         self.pin_voters();
     }
@@ -307,7 +307,7 @@ impl Node {
 }
 
 /// Hands a message to a group. A proposal waits until its document is complete.
-pub(super) fn hear(cx: &mut Cx<'_>, group: &mut Group, archive: &mut Archive, message: AgreementMessage) {
+pub(super) fn deliver_to_group(cx: &mut Cx<'_>, group: &mut Group, archive: &mut Archive, message: AgreementMessage) {
     let wants_whole = archive.wants_whole(&message).cloned();
     if let Some(message) = archive.completed(cx, message) {
         group.on_message(cx, archive, &message);

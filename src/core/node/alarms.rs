@@ -53,7 +53,7 @@ impl Node {
         // Observers learn of a leader only from its checkpoints.
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
         let is_degraded =
-            self.alerting.stops_heartbeat() || reports_of_living(self.topology()).any(|report| report.degraded);
+            self.alerting.stops_heartbeat() || reports_of_live_members(self.topology()).any(|report| report.degraded);
         has_leader && !is_degraded && !self.has_undelivered_alarm(now)
     }
 
@@ -66,7 +66,7 @@ impl Node {
     /// Whether a firing alarm of any region cannot reach one of its receivers.
     pub(super) fn has_undelivered_alarm(&self, now: Wall) -> bool {
         self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
-            || reports_of_living(self.topology())
+            || reports_of_live_members(self.topology())
                 .filter_map(|report| report.flaws)
                 .any(|warnings| !warnings.undelivered.is_empty())
     }
@@ -108,7 +108,7 @@ impl Node {
     }
 
     /// Acknowledges an alarm. Returns false if none fires with this number.
-    pub(super) fn see_alarm(&mut self, cx: &mut Cx<'_>, number: u64) -> bool {
+    pub(super) fn acknowledge_alarm(&mut self, cx: &mut Cx<'_>, number: u64) -> bool {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) == Some(true)
     }
 
@@ -274,7 +274,7 @@ fn leadership(topology: Topology<'_>) -> Leadership<'_> {
     }
 }
 
-fn reports_of_living(topology: Topology<'_>) -> impl Iterator<Item = RulesReport> {
+fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = RulesReport> {
     topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
 }
 

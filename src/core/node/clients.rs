@@ -10,12 +10,12 @@ use crate::event::{RefusedCommand, Reply};
 use crate::hlc::Hlc;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
 use crate::message::gossip::Confirm;
-use crate::node::replication::{Stamped, TakenBack};
+use crate::node::replication::{Retracted, Stamped};
 use crate::time::Mono;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
 /// as one from the future, confirms only when it is asked.
-const CONFIRM_AGAIN: Duration = Duration::from_secs(2);
+const CONFIRM_RETRY: Duration = Duration::from_secs(2);
 
 /// Requests that wait for the disk, for peers or for a committed document.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ struct Voting {
     request: RequestId,
     node: NodeId,
     /// False if the node is to vote no more.
-    may: bool,
+    may_vote: bool,
     /// The accepted document at the time of the request. Only later ones reflect the change.
     after: Index,
 }
@@ -118,13 +118,13 @@ impl Clients {
         self.disk.push(DiskAck { write, request, reply });
     }
 
-    /// Holds back the answer to a write until [`on_secured`](Self::on_secured).
+    /// Holds back the answer to a write until [`on_history_durable`](Self::on_history_durable).
     pub fn await_history(&mut self, request: RequestId) {
         self.history.insert(request, None);
     }
 
     /// The readings of a write are safe in the history, or will not be.
-    pub fn on_secured(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
+    pub fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
         let held = self.history.remove(&request).flatten();
         let Err(why) = outcome else { return held.map_or((), |held| reply(cx, request, held)) };
         let before = self.len();
@@ -148,7 +148,7 @@ impl Clients {
     /// Answers as soon as `wanted` peers have confirmed all entries of a write.
     pub fn await_peers(&mut self, now: Mono, request: RequestId, wanted: u32, stamps: Stamped) {
         self.peers.insert(request, PeersAck { wanted: wanted as usize, stamps, confirmed: BTreeMap::new() });
-        self.confirm_due = self.confirm_due.min(now + CONFIRM_AGAIN);
+        self.confirm_due = self.confirm_due.min(now + CONFIRM_RETRY);
     }
 
     /// Answers as soon as a committed checkpoint contains a write.
@@ -157,8 +157,8 @@ impl Clients {
     }
 
     /// Answers as soon as a committed document after the index `after` says that `node` may vote, or that it does not.
-    pub fn await_voting(&mut self, request: RequestId, node: NodeId, may: bool, after: Index) {
-        self.voting.push(Voting { request, node, may, after });
+    pub fn await_voting(&mut self, request: RequestId, node: NodeId, may_vote: bool, after: Index) {
+        self.voting.push(Voting { request, node, may_vote, after });
     }
 
     /// Answers as soon as the top has committed the change.
@@ -187,12 +187,12 @@ impl Clients {
     }
 
     /// The channels that all peers are to be asked again to confirm, if that is due.
-    pub fn confirm_again(&mut self, now: Mono) -> BTreeSet<Channel> {
+    pub fn retry_confirmation(&mut self, now: Mono) -> BTreeSet<Channel> {
         if self.confirm_due > now {
             return BTreeSet::new();
         }
         let channels = self.unconfirmed();
-        self.confirm_due = if channels.is_empty() { Mono::NEVER } else { now + CONFIRM_AGAIN };
+        self.confirm_due = if channels.is_empty() { Mono::NEVER } else { now + CONFIRM_RETRY };
         channels
     }
 
@@ -237,7 +237,7 @@ impl Clients {
 
     /// Fails the writes whose entries were retracted. These get new, lower stamps, so the old ones will never be
     /// confirmed. The same applies to entries that they had replaced.
-    pub fn on_taken_back(&mut self, cx: &mut Cx<'_>, taken: &TakenBack) {
+    pub fn on_retracted(&mut self, cx: &mut Cx<'_>, taken: &Retracted) {
         let replaced = taken.channels();
         let is_beyond =
             |stamps: &Stamped| stamps.iter().any(|(channel, stamp)| *stamp > taken.bound || replaced.contains(channel));
@@ -257,7 +257,7 @@ impl Clients {
             committed.as_ref().is_some_and(|(index, document)| {
                 let votes =
                     || document.voters_in(group.id()).is_some_and(|voters| voters.of_node(&requested.node).is_some());
-                *index > requested.after && (requested.may || !votes())
+                *index > requested.after && (requested.may_vote || !votes())
             })
         };
         let done = self.voting.extract_if(.., |requested| is_done(requested)).collect::<Vec<_>>();
@@ -286,7 +286,7 @@ impl Clients {
     }
 
     /// Refuses the requests for a top level, since this node no longer leads. They have to go to the next leader.
-    pub fn give_up_growing(&mut self, cx: &mut Cx<'_>) {
+    pub fn abort_growing(&mut self, cx: &mut Cx<'_>) {
         self.growing.drain(..).for_each(|request| refuse(cx, request, RefusedCommand::Deposed));
     }
 

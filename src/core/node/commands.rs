@@ -47,7 +47,7 @@ impl Node {
             Command::Admit { newcomer, me } => self.on_admit(cx, request, &newcomer, me),
             Command::Grant { token, grant } => self.on_grant(cx, request, token, grant),
             Command::Revoke { about } => self.on_revoke(cx, request, about),
-            Command::SeeAlarm { number } => self.on_see_alarm(cx, request, number),
+            Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number),
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
             Command::SetDegraded { is_degraded } => self.on_degraded(cx, request, is_degraded),
             Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
@@ -69,15 +69,15 @@ impl Node {
         ack: Ack,
         published: fn(Readings) -> Readings,
     ) {
-        if let Some(why) = self.objection(&readings, ack) {
+        if let Some(why) = self.write_refusal(&readings, ack) {
             return refuse(cx, request, why);
         }
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
-        self.keep_readings(cx, &readings);
+        self.store_readings(cx, &readings);
         let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
             return refuse(cx, request, RefusedCommand::DiskBehind);
         };
-        self.secure_readings(cx, request, before, ack);
+        self.await_durable_readings(cx, request, before, ack);
         match ack {
             Ack::Memory | Ack::Peers(0) => reply(cx, request, put(&stamps)),
             Ack::Disk | Ack::Mirrored => {
@@ -92,8 +92,8 @@ impl Node {
         }
     }
 
-    fn objection(&self, readings: &[(Channel, Reading)], ack: Ack) -> Option<RefusedCommand> {
-        if self.is_shut_out() {
+    fn write_refusal(&self, readings: &[(Channel, Reading)], ack: Ack) -> Option<RefusedCommand> {
+        if self.is_excluded() {
             return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
         }
         if self.history.as_ref().is_some_and(History::refuses_writes) {
@@ -118,8 +118,8 @@ impl Node {
     }
 
     /// Asks all peers again to confirm entries that too few of them have confirmed, if that is due.
-    pub(super) fn confirm_again(&mut self, cx: &mut Cx<'_>) {
-        let channels = self.clients.confirm_again(cx.now.mono);
+    pub(super) fn retry_confirmation(&mut self, cx: &mut Cx<'_>) {
+        let channels = self.clients.retry_confirmation(cx.now.mono);
         if !channels.is_empty() {
             let links: Vec<LinkId> = self.sessions.peers().iter().filter_map(|p| self.sessions.link_of(p)).collect();
             links.into_iter().for_each(|link| self.replication.confirm_with(cx, link, &channels));
@@ -184,7 +184,7 @@ impl Node {
 
     /// Takes a node's vote away. A node without a vote will not get one.
     fn on_remove_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
-        let Some(after) = self.led_index(cx, request) else { return };
+        let Some(after) = self.index_or_redirect(cx, request) else { return };
         let voters = self.region.group().map(Group::voters);
         let voting = voters.as_ref().and_then(|voters| voters.of_node(&node)).cloned();
         if voting.is_some() && voters.is_some_and(|voters| voters.len() == 1) {
@@ -193,24 +193,24 @@ impl Node {
         let known = || Some(Voter { node: node.clone(), store: self.replication.info_of(&node)?.store });
         let Some(voter) = voting.or_else(known) else { return reply(cx, request, Reply::Done) };
         self.region.take_out(voter);
-        self.publish_who_votes(cx, request, node, false, after);
+        self.publish_voter_change(cx, request, node, false, after);
     }
 
     /// Lets a node vote again.
     fn on_allow_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
-        let Some(after) = self.led_index(cx, request) else { return };
+        let Some(after) = self.index_or_redirect(cx, request) else { return };
         if self.replication.info_of(&node).is_none() {
             return refuse(cx, request, RefusedCommand::UnknownNode(node));
         }
         if self.access.roster().outposts().any(|outpost| *outpost == node) {
             return refuse(cx, request, RefusedCommand::IsOutpost(node));
         }
-        self.region.ask_back(node.clone());
-        self.publish_who_votes(cx, request, node, true, after);
+        self.region.allow_voter(node.clone());
+        self.publish_voter_change(cx, request, node, true, after);
     }
 
     /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
-    fn led_index(&self, cx: &mut Cx<'_>, request: RequestId) -> Option<Index> {
+    fn index_or_redirect(&self, cx: &mut Cx<'_>, request: RequestId) -> Option<Index> {
         match self.region.group() {
             None => refuse(cx, request, self.not_joined()),
             Some(group) if !group.is_leader() => redirect(cx, request, self.region.leader().cloned()),
@@ -220,8 +220,15 @@ impl Node {
     }
 
     /// Makes a document soon that says which nodes may vote, and answers when it is committed.
-    fn publish_who_votes(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId, may: bool, after: Index) {
-        self.clients.await_voting(request, node, may, after);
+    fn publish_voter_change(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        node: NodeId,
+        may_vote: bool,
+        after: Index,
+    ) {
+        self.clients.await_voting(request, node, may_vote, after);
         self.plan_voters(cx);
         if let Some(group) = self.region.group_mut() {
             group.checkpoint_now(cx);
@@ -229,11 +236,11 @@ impl Node {
     }
 
     /// Acknowledges an alarm. The next document records that.
-    fn on_see_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
-        if self.led_index(cx, request).is_none() {
+    fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
+        if self.index_or_redirect(cx, request).is_none() {
             return;
         }
-        if self.see_alarm(cx, number) {
+        if self.acknowledge_alarm(cx, number) {
             reply(cx, request, Reply::Done)
         } else {
             refuse(cx, request, RefusedCommand::UnknownAlarm(number))
@@ -261,7 +268,7 @@ impl Node {
 
     /// Adds a region with these first voters. Their nodes must be known as nodes of that region.
     fn on_add_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId, nodes: &[NodeId]) {
-        if let Some(why) = region_objection(self.topology(), &region) {
+        if let Some(why) = region_refusal(self.topology(), &region) {
             return self.refuse_or_redirect_top(cx, request, why);
         }
         let mut voters = BTreeSet::new();
@@ -285,7 +292,7 @@ impl Node {
             return refuse(cx, request, RefusedCommand::NoVoters(region));
         };
         hierarchy.regions_mut().add(region.clone(), voters);
-        hierarchy.regions_mut().set_wish(region.clone(), is_metered);
+        hierarchy.regions_mut().set_wants_metering(region.clone(), is_metered);
         self.mark_region_if_outdated(&region, nodes);
         self.clients.await_region(request, region, RegionChange::Add);
         self.plan_regions(cx);
@@ -352,7 +359,7 @@ fn newest_of_each(readings: Readings) -> Readings {
     newest.items().iter().map(|(channel, reading)| ((*channel).clone(), (*reading).clone())).collect()
 }
 
-fn region_objection(topology: Topology<'_>, region: &RegionId) -> Option<RefusedCommand> {
+fn region_refusal(topology: Topology<'_>, region: &RegionId) -> Option<RefusedCommand> {
     let Some(hierarchy) = topology.hierarchy else { return Some(RefusedCommand::IsFlat) };
     if !topology.leads_top() {
         return Some(RefusedCommand::NoLeader);

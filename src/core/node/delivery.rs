@@ -9,7 +9,7 @@ use crate::system::{OutputProgress, SenderState};
 
 impl Node {
     /// Takes up the progress that was stored before this start.
-    pub(super) fn recall_deliveries(&mut self, own: &[KeyedEntry]) {
+    pub(super) fn restore_deliveries(&mut self, own: &[KeyedEntry]) {
         for keyed in own.iter().filter(|keyed| keyed.channel.as_str().starts_with(system::OUTPUT)) {
             if let Ok(output_progress) = keyed.value.read() {
                 self.deliveries.insert(keyed.channel.clone(), output_progress);

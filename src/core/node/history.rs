@@ -23,7 +23,7 @@ const GROUPED_MIN: usize = 4096;
 
 impl Node {
     /// Stores valid readings of our own sensors, including out-of-order ones.
-    pub(super) fn keep_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+    pub(super) fn store_readings(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         self.check_limits(cx, readings);
         let Some(history) = &mut self.history else { return };
         let valid = readings.iter().filter(|(channel, reading)| !channel.is_system() && reading.check().is_ok());
@@ -44,9 +44,9 @@ impl Node {
     }
 
     /// Stores readings from sources, which cannot be refused.
-    pub(super) fn keep_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
+    pub(super) fn store_sensed(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         if self.history.as_mut().is_some_and(|history| history.admit_sensed(cx.now.mono, readings.len())) {
-            self.keep_readings(cx, readings);
+            self.store_readings(cx, readings);
         } else {
             self.check_limits(cx, readings);
         }
@@ -67,7 +67,13 @@ impl Node {
 
     /// Defers the reply to a write until its readings, which follow the segment `after`, are as durable in the history
     /// as `ack` requires.
-    pub(super) fn secure_readings(&mut self, cx: &mut Cx<'_>, request: RequestId, after: TailPosition, ack: Ack) {
+    pub(super) fn await_durable_readings(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        after: TailPosition,
+        ack: Ack,
+    ) {
         let safety = match ack {
             Ack::Memory | Ack::Peers(0) => return,
             Ack::Disk => Safety { own_disk: true, copies: 0, medium: Medium::Disk },
@@ -98,7 +104,7 @@ impl Node {
             history.take_samples(cx, (self.me.node.clone(), channel), samples);
         }
         history.seal_soon(cx.now.mono);
-        self.secure_readings(cx, request, before, Ack::Mirrored);
+        self.await_durable_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
         // The new stamp tells all gateways that what they have computed from the past is outdated.
         self.publish_chains(cx);
@@ -138,7 +144,7 @@ impl Node {
                     None => self.replication.want_link(cx.now.mono, &to),
                 },
                 Fact::Grown => has_grown = true,
-                Fact::Secured { request, outcome } => self.clients.on_secured(cx, request, outcome),
+                Fact::Secured { request, outcome } => self.clients.on_history_durable(cx, request, outcome),
             }
         }
         if has_grown {
@@ -156,7 +162,7 @@ impl Node {
     }
 
     /// Recomputes the assignment of history replicas.
-    pub(super) fn choose_keepers(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn choose_replicas(&mut self, cx: &mut Cx<'_>) {
         let rules = self.fusion_rules().clone();
         let Some(history) = &mut self.history else { return };
         history.follow(rules, &self.params.region);

@@ -46,7 +46,7 @@ impl Node {
         }
         let is_of_hub = !self.topology().is_site(&peer.region);
         self.replication.on_hub_time(cx, peer.node, time, is_of_hub);
-        self.take_back_future(cx);
+        self.retract_future_entries(cx);
         self.share_hub_time(cx);
     }
 

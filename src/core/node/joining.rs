@@ -27,8 +27,8 @@ pub(super) struct Joining {
     /// Clusters that this node declined to join, with the `Standing` of the peer that offered each, and the reason.
     declined: VecMap<Hash, (Standing, String)>,
     /// Documents by which this node joins the top, and its region's group. They may still have to be fetched.
-    top_sought: Option<Hash>,
-    region_sought: Option<Hash>,
+    awaited_top: Option<Hash>,
+    awaited_region: Option<Hash>,
     group: Option<JoiningGroup>,
 }
 
@@ -60,11 +60,11 @@ impl Node {
         // A node that has moved to another region joins the group there by a global document.
         let own = self.region.id();
         for (group, hard) in hard.into_iter().filter(|(id, _)| *id == own || *id == GroupId::Top) {
-            self.take_up_group(cx, group, hard, documents);
+            self.start_group(cx, group, hard, documents);
         }
-        self.seek_region(cx);
+        self.join_region(cx);
         if let Some(document) = self.region.group().and_then(Group::committed).cloned() {
-            self.grow_with(cx, &document);
+            self.join_top_if_created(cx, &document);
         }
     }
 
@@ -73,7 +73,7 @@ impl Node {
         match fact {
             session::Fact::Up(peer) => self.on_peer_up(cx, peer),
             session::Fact::Down(peer) => self.on_peer_down(cx, &peer),
-            session::Fact::Shown { cluster, by, standing } => self.on_shown(cx, cluster, by, standing),
+            session::Fact::Shown { cluster, by, standing } => self.on_cluster_offered(cx, cluster, by, standing),
             session::Fact::Complete { voters } => {
                 if self.joining.cluster.is_none() && !replaces_founder(self.topology()) {
                     let genesis = Document::genesis(&self.params.cluster, voters);
@@ -87,7 +87,7 @@ impl Node {
         }
     }
 
-    fn on_shown(&mut self, cx: &mut Cx<'_>, cluster: Hash, by: LinkId, standing: Standing) {
+    fn on_cluster_offered(&mut self, cx: &mut Cx<'_>, cluster: Hash, by: LinkId, standing: Standing) {
         let is_declined = self.joining.declined.get(&cluster).is_some_and(|(seen, _)| standing <= *seen);
         if is_declined || matches!(self.joining.cluster, Some(JoiningCluster::Writing { .. })) {
             return;
@@ -111,7 +111,7 @@ impl Node {
             cx.notice(Notice::RefusedByPeer { link: LinkId(0), why });
             return;
         }
-        if let Some(why) = foreign(self.topology(), &document, standing) {
+        if let Some(why) = reason_to_decline(self.topology(), &document, standing) {
             self.joining.cluster = None;
             cx.notice(Notice::PeerRefused { link: LinkId(0), why: why.clone() });
             self.joining.declined.insert(hash, (standing, why));
@@ -146,7 +146,7 @@ impl Node {
         self.joining.cluster = None;
         let cluster = genesis.hash();
         for group in groups_of(self.topology(), &genesis) {
-            self.take_up_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
+            self.start_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
         }
         cx.notice(Notice::Joined { cluster, founded });
         self.replication.on_joined();
@@ -225,10 +225,11 @@ impl Node {
         }
     }
 
-    fn take_up_group(&mut self, cx: &mut Cx<'_>, id: GroupId, hard: HardState, documents: &[Document]) {
+    fn start_group(&mut self, cx: &mut Cx<'_>, id: GroupId, hard: HardState, documents: &[Document]) {
         let find = |hash| documents.iter().find(|document| document.hash() == hash).cloned();
         let accepted = find(hard.accepted.hash).expect("a store gives back the document it accepted");
-        let committed = hard.committed.map(|position| find(position.hash).expect("and the one it committed"));
+        let committed =
+            hard.committed.map(|position| find(position.hash).expect("a store returns the document it committed"));
         let me = self.me.clone();
         if id == GroupId::Top {
             let region = self.params.region.clone();
@@ -247,28 +248,28 @@ impl Node {
     }
 
     /// A committed document of the region may say that the cluster has got a top level. If so, joins it.
-    pub(super) fn grow_with(&mut self, cx: &mut Cx<'_>, document: &Document) {
+    pub(super) fn join_top_if_created(&mut self, cx: &mut Cx<'_>, document: &Document) {
         let origin = match document.header().top {
             Some(TopOrigin::Here) => document.hash(),
             Some(TopOrigin::At(hash)) => hash,
             None => return,
         };
         let from = document.header().proposer.clone();
-        self.seek_top(cx, origin, &from);
+        self.join_top(cx, origin, &from);
     }
 
     /// Joins the top by this document of its ledger, as soon as it is available.
-    pub(super) fn seek_top(&mut self, cx: &mut Cx<'_>, hash: Hash, from: &NodeId) {
+    pub(super) fn join_top(&mut self, cx: &mut Cx<'_>, hash: Hash, from: &NodeId) {
         if self.hierarchy.is_some() || self.sessions.cluster().is_none() {
             return;
         }
-        self.joining.top_sought = Some(hash);
-        self.go_on_seeking(cx, from);
+        self.joining.awaited_top = Some(hash);
+        self.resume_group_joins(cx, from);
     }
 
     /// Joins the group of our region, if the newest global document has the region: by the checkpoint that it names, or
     /// by the global document itself if it has just added the region.
-    pub(super) fn seek_region(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn join_region(&mut self, cx: &mut Cx<'_>) {
         let region = &self.params.region;
         if self.group().is_some() {
             return;
@@ -278,14 +279,14 @@ impl Node {
         if document.header().has_region(region) && document.epoch_of(region) == 0 {
             let known = document.header().regions.get(region).map(|at| at.hash);
             let from = document.header().proposer.clone();
-            self.joining.region_sought = Some(known.unwrap_or(document.hash()));
-            self.go_on_seeking(cx, &from);
+            self.joining.awaited_region = Some(known.unwrap_or(document.hash()));
+            self.resume_group_joins(cx, &from);
         }
     }
 
     /// Joins the top and the region's group if their documents are available. Otherwise fetches what is missing.
-    pub(super) fn go_on_seeking(&mut self, cx: &mut Cx<'_>, from: &NodeId) {
-        let groups = [(GroupId::Top, self.joining.top_sought), (self.region.id(), self.joining.region_sought)];
+    pub(super) fn resume_group_joins(&mut self, cx: &mut Cx<'_>, from: &NodeId) {
+        let groups = [(GroupId::Top, self.joining.awaited_top), (self.region.id(), self.joining.awaited_region)];
         for (group, sought) in groups {
             let exists = match group {
                 GroupId::Top => self.top().is_some(),
@@ -305,7 +306,7 @@ impl Node {
             };
             match (missing, document) {
                 (Some((content, hash)), _) => self.archive.fetch(cx, content, hash, None, from.clone()),
-                (None, Some(document)) => self.take_up_at(cx, group, document),
+                (None, Some(document)) => self.join_group_at(cx, group, document),
                 (None, None) => {}
             }
         }
@@ -313,7 +314,7 @@ impl Node {
 
     /// Writes to disk that this node joins a group by a document that others have committed. It takes the document with
     /// ballot 0, which is below every proposal, and so promises nothing.
-    fn take_up_at(&mut self, cx: &mut Cx<'_>, group: GroupId, document: Document) {
+    fn join_group_at(&mut self, cx: &mut Cx<'_>, group: GroupId, document: Document) {
         let Some(index) = document.index_in(&group) else { return };
         let position = Position { index, hash: document.hash() };
         let accepted = Accepted { ballot: index.epoch_term(), index, hash: position.hash };
@@ -329,17 +330,17 @@ impl Node {
     /// Joins the group of our region by the first document of its epoch.
     pub(super) fn join_epoch(&mut self, cx: &mut Cx<'_>, first: Document) {
         if self.joining.group.is_none() {
-            self.take_up_at(cx, self.region.id(), first);
+            self.join_group_at(cx, self.region.id(), first);
         }
     }
 
     /// Begins to take part in a group, once that is on disk.
-    pub(super) fn finish_taking_up(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn finish_group_join(&mut self, cx: &mut Cx<'_>) {
         let taken = self.joining.group.take_if(|joining| cx.writes.is_durable(joining.write));
         let Some(JoiningGroup { group, hard, document, .. }) = taken else { return };
         let from = document.header().proposer.clone();
         let committed = hard.committed;
-        self.take_up_group(cx, group.clone(), hard, std::slice::from_ref(&document));
+        self.start_group(cx, group.clone(), hard, std::slice::from_ref(&document));
         if (group != GroupId::Top || self.follows_top())
             && let Some(position) = committed
         {
@@ -347,8 +348,8 @@ impl Node {
             self.archive.note_gap(cx, &group, &document, None, &from);
             self.ledger_top.entry(group).or_insert(position);
         }
-        self.seek_region(cx);
-        self.go_on_seeking(cx, &from);
+        self.join_region(cx);
+        self.resume_group_joins(cx, &from);
     }
 }
 
@@ -368,7 +369,7 @@ fn groups_of(topology: Topology<'_>, genesis: &Document) -> Vec<GroupId> {
 /// Why this node declines a cluster of the right name: its configuration lists other initial voters, and no
 /// configured node belongs to the cluster (T7). A node that is not an initial voter joins the cluster of its
 /// bootstrap peers.
-fn foreign(topology: Topology<'_>, genesis: &Document, standing: Standing) -> Option<String> {
+fn reason_to_decline(topology: Topology<'_>, genesis: &Document, standing: Standing) -> Option<String> {
     let names = || topology.params.initial_voters.values().flatten();
     let theirs = &genesis.header().voters;
     let founds = names().any(|node| *node == topology.params.node);

@@ -58,7 +58,7 @@ impl Metering {
     /// The report to publish: when the peer of our uplink has changed, and periodically for its traffic.
     pub fn take_due_report(&mut self, topology: Topology<'_>, now: Mono) -> Option<UplinkReport> {
         let key = Key::new(topology.me.node.clone(), system::channel(system::UPLINK));
-        let published = topology.replica().get(&key).and_then(|entry| topology.hub_by(&key.origin, entry));
+        let published = topology.replica().get(&key).and_then(|entry| topology.reported_hub(&key.origin, entry));
         let report = self.own_report(topology, now);
         if published == report.hub && (report.hub.is_none() || now < self.report_due) {
             return None;
@@ -78,8 +78,9 @@ impl Metering {
     pub fn wants_uplink(&mut self, topology: Topology<'_>, now: Mono) -> bool {
         let me = &topology.me.node;
         let reports = topology.replica().of_channel(system::UPLINK).filter(|(node, _)| *node != me);
-        let mut others = reports
-            .filter(|(node, entry)| !topology.replication.is_remote(node) && topology.hub_by(node, entry).is_some());
+        let mut others = reports.filter(|(node, entry)| {
+            !topology.replication.is_remote(node) && topology.reported_hub(node, entry).is_some()
+        });
         let other = others.next().map(|(node, _)| node.clone());
         drop(others);
         // An outpost passes nothing on, so it dials only to find its region.

@@ -189,7 +189,7 @@ impl Node {
         let mut fx = Vec::new();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         node.replication.keeps_history = node.history.is_some();
-        node.recall_deliveries(&recovered.own);
+        node.restore_deliveries(&recovered.own);
         recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
         node.replication.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
@@ -208,8 +208,8 @@ impl Node {
         let mut writes = std::mem::take(&mut self.writes);
         let before = fx.len();
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
-        if self.replication.drop_what_lies_ahead(&mut cx) {
-            self.region.take_back_readings();
+        if self.replication.drop_future_entries(&mut cx) {
+            self.region.retract_readings();
         }
         self.dispatch(&mut cx, event);
         self.settle(&mut cx);
@@ -287,7 +287,7 @@ impl Node {
             Event::Told { letter, outcome } => self.on_notified(cx, &letter, &outcome),
             Event::Sensed { mut readings } => {
                 self.correct_times(cx, &mut readings);
-                self.keep_sensed(cx, &readings);
+                self.store_sensed(cx, &readings);
                 self.replication.on_sensed(cx, readings);
             }
             Event::Ailing { reasons } => self.replication.publish_health(cx, reasons),
@@ -342,7 +342,7 @@ impl Node {
 
     #[inline(never)]
     fn on_deadline(&mut self, cx: &mut Cx<'_>) {
-        self.replication.keep_time(cx);
+        self.replication.persist_watermark(cx);
         self.sessions.on_deadline(cx);
         self.access.on_deadline(cx.now.mono);
         if let Some(group) = self.region.group_mut() {
@@ -355,7 +355,7 @@ impl Node {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
         self.replication.on_deadline(cx, self.region.part());
-        self.confirm_again(cx);
+        self.retry_confirmation(cx);
         self.answer_probes(cx);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);
@@ -363,7 +363,7 @@ impl Node {
         let wants_members = self.history.as_ref().is_some_and(|history| history.wants_members(cx.now.mono));
         let is_plan_due = self.region.is_plan_due(cx.now.mono);
         if wants_members || is_plan_due {
-            self.choose_keepers(cx);
+            self.choose_replicas(cx);
         }
         if is_plan_due {
             if self.region.is_leader() {
@@ -377,7 +377,7 @@ impl Node {
             self.pin_voters();
             self.tick_alarms(cx);
             self.restart_leases.tick(cx, &self.region, &mut self.replication);
-            self.replication.recall_shared_tree(cx);
+            self.replication.restore_shared_tree(cx);
             self.shared_tree.share_foreign(cx, &self.region, &mut self.replication);
             self.replication.set_backbone(shared_tree::backbone(self.topology(), cx.now.mono));
             self.shared_tree.tick(cx, &self.region, &mut self.replication);
@@ -407,7 +407,7 @@ impl Node {
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.group_mut(cx, self.region.lead()).on_persisted(cx);
         }
-        self.finish_taking_up(cx);
+        self.finish_group_join(cx);
         self.access.on_persisted(cx);
         self.clients.on_persisted(cx);
     }
@@ -419,53 +419,53 @@ impl Node {
         match message {
             Message::Session(SessionMessage::Hello(hello)) => {
                 if is_in_use {
-                    self.replication.on_greeted_again(cx.now.mono, link);
+                    self.replication.on_repeated_hello(cx.now.mono, link);
                 }
                 self.on_hello(cx, link, hello);
             }
             Message::Session(SessionMessage::Error(error)) => {
                 self.sessions.on_error(cx, link, &error);
-                self.on_error_of_hub(cx, link, error.code);
+                self.on_hub_error(cx, link, error.code);
             }
             // A keepalive has no contents.
             Message::Session(SessionMessage::Keepalive(_)) => {
-                self.is_heard(cx, link, is_in_use, kind);
+                self.accept_message(cx, link, is_in_use, kind);
             }
             // A node that joins fetches the genesis over a link that is not in use yet.
             Message::Content(message) => {
-                if let Some(from) = self.speaker_on(cx, link, kind) {
+                if let Some(from) = self.greeted_peer(cx, link, kind) {
                     self.archive.on_message(cx, &from, message, &self.sessions.peers());
                 }
             }
-            Message::Gossip(mut message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Gossip(mut message) if self.accept_message(cx, link, is_in_use, kind) => {
                 if self.access.is_outpost_on(link) {
                     self.verify_entries(cx, link, &mut message);
                 }
                 self.probes.on_gossip(&message);
                 self.replication.on_message(cx, link, message);
             }
-            Message::Agreement(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Agreement(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_agreement_message(cx, link, message);
             }
-            Message::Relay(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Relay(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_relay_message(cx, link, message);
             }
-            Message::Access(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Access(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_access_message(cx, link, message);
             }
-            Message::History(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::History(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_history_message(cx, link, message);
             }
-            Message::Query(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Query(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_query_message(cx, link, message);
             }
-            Message::News(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::News(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_news_message(cx, link, message)
             }
-            Message::Uplink(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Uplink(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_uplink_message(cx, link, message);
             }
-            Message::Probe(message) if self.is_heard(cx, link, is_in_use, kind) => {
+            Message::Probe(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_probe_message(cx, link, message);
             }
             // These came on a link that is no longer in use. Repair brings what they contained.
@@ -482,7 +482,7 @@ impl Node {
     }
 
     /// The node at the other end of a link. Messages before its HELLO are refused.
-    fn speaker_on(&self, cx: &mut Cx<'_>, link: LinkId, kind: &str) -> Option<NodeId> {
+    fn greeted_peer(&self, cx: &mut Cx<'_>, link: LinkId, kind: &str) -> Option<NodeId> {
         let speaker = self.sessions.name_on(link).cloned();
         // Messages on a closing link are dropped silently.
         if speaker.is_none() && self.sessions.awaits_hello(link) {
@@ -492,12 +492,12 @@ impl Node {
     }
 
     /// True if messages on this link are handled, since it is in use. The message also shows that the peer is alive.
-    fn is_heard(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
-        let is_heard = self.speaker_on(cx, link, kind).is_some() && is_in_use;
-        if is_heard {
+    fn accept_message(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
+        let accept_message = self.greeted_peer(cx, link, kind).is_some() && is_in_use;
+        if accept_message {
             self.replication.on_frame(cx, link);
         }
-        is_heard
+        accept_message
     }
 
     fn on_leave(&mut self, cx: &mut Cx<'_>) {

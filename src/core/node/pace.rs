@@ -55,8 +55,8 @@ impl Node {
 
     /// A checkpoint of the region that this node leads is committed: schedules the next by the shortest interval that
     /// any gateway wants.
-    pub(super) fn keep_pace(&mut self) {
-        let members = self.replication.members_at_home().filter(|(_, info)| !info.left);
+    pub(super) fn schedule_next_checkpoint(&mut self) {
+        let members = self.replication.local_members().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
         // An older version takes a region for stale that is silent for long.
         let has_news = !self.quiet.awaits_change || !(self.topology().is_quiet() || self.replication.is_metered());

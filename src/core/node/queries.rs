@@ -107,7 +107,8 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
             .filter(is_usable)
             .or_else(|| topology.replication.parent_of(node).filter(is_usable))
     };
-    let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&topology.uplink_end(site.filter(|_| crosses)?)?));
+    let remote_site = if crosses { site } else { None };
+    let by_uplink = || uplink.filter(is_usable).or_else(|| towards(&topology.uplink_end(remote_site?)?));
     topology.sessions.link_of(to).filter(is_usable).or_else(by_uplink).or_else(|| towards(to)).or_else(|| {
         let peers = topology.sessions.peers();
         let is_in_region = |peer: &&NodeId| topology.replication.info_of(peer).map(|info| info.region) == region;
@@ -115,7 +116,7 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
         let their_leader = regions.zip(region.as_ref()).and_then(|(regions, region)| regions.leader(region));
         // A leader has links to all voters of its region, and the top-level leader to all regions.
         let waypoints = (their_leader.map(|claim| &claim.node).into_iter())
-            .chain(topology.region.leader().filter(|_| !crosses))
+            .chain(if crosses { None } else { topology.region.leader() })
             .chain(peers.iter().filter(is_in_region))
             .chain(regions.and_then(|regions| regions.top_leader()))
             .chain(topology.region.leader())

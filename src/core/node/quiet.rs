@@ -73,7 +73,7 @@ impl Node {
             self.quiet.claim = None;
             return;
         }
-        let members = self.replication.members_at_home().map(|(_, info)| info).filter(|info| !info.left);
+        let members = self.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
         let (quiet, metered) = members.fold((true, self.params.uplink.metered), |(quiet, metered), info| {
             (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
         });
@@ -145,7 +145,7 @@ impl Node {
         };
         match agreement {
             Some(AgreementMessage::CheckpointPropose(propose))
-                if propose.leader == self.me.node && passes_documents_on(self.topology()) =>
+                if propose.leader == self.me.node && forwards_documents(self.topology()) =>
             {
                 propose.document = "".into();
                 message
@@ -166,17 +166,17 @@ impl Node {
             .filter(|source| self.replication.is_remote(sender) && self.sessions.link_of(source).is_some());
         let source = source.unwrap_or(sender).clone();
         let base = top.newest().clone();
-        self.archive.fetch_passed_on(cx, propose.hash, &base, source, propose.leader.clone());
+        self.archive.fetch_forwarded(cx, propose.hash, &base, source, propose.leader.clone());
     }
 }
 
-fn passes_documents_on(topology: Topology<'_>) -> bool {
+fn forwards_documents(topology: Topology<'_>) -> bool {
     topology.is_quiet() && topology.top().is_some_and(|top| top.voters().regions().len() > MANY_REGIONS)
 }
 
 /// The leader of the region from which ours gets global documents, unless that is the top-level leader (H15).
 fn source(topology: Topology<'_>) -> Option<&NodeId> {
-    if !passes_documents_on(topology) {
+    if !forwards_documents(topology) {
         return None;
     }
     let hierarchy = topology.hierarchy?;

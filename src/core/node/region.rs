@@ -27,7 +27,7 @@ use crate::vec_map::VecMap;
 use crate::voters::Voters;
 use crate::work::{Made, Readings, Work};
 
-use naming::Named;
+use naming::ReferencedChains;
 
 /// How often a leader checks whether its voters should change.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,40 +41,40 @@ pub(super) struct Region {
     /// The newest claim to lead each region.
     claims: VecMap<RegionId, (Term, NodeId)>,
     /// Operator requests to this leader that no document reflects yet.
-    requested: VecMap<NodeId, Wish>,
+    requested: VecMap<NodeId, VoterRequest>,
     /// Nodes that never vote.
     non_voters: BTreeSet<NodeId>,
     plan_due: Mono,
-    making: Making,
+    pending_checkpoint: PendingCheckpoint,
     /// The rules with which it is made.
     rules: Option<DocumentRules>,
     /// The summary for other regions of the proposed checkpoint, until that is committed.
     summary: Option<Summary>,
     /// The chains of sealed readings that this node has named as the region's leader.
-    named: Named,
+    named: ReferencedChains,
     /// The region's voters, as this node last published them as its leader.
     published_voters: Option<BTreeSet<Voter>>,
 }
 
 /// What an operator wants of a node.
 #[derive(Clone, Debug)]
-enum Wish {
+enum VoterRequest {
     /// This voter is to vote no more.
-    Out(Voter),
+    Remove(Voter),
     /// The node may vote again.
-    Back,
+    Allow,
 }
 
 /// The checkpoint that is being made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Making {
+enum PendingCheckpoint {
     /// There is none.
     #[default]
     Nothing,
     /// It is made from the readings in the replica.
     Readings,
     /// Some of its readings were taken back since then, so it cannot be used.
-    TakenBack,
+    Retracted,
 }
 
 impl Region {
@@ -86,10 +86,10 @@ impl Region {
             requested: VecMap::new(),
             non_voters: BTreeSet::new(),
             plan_due: Mono::ZERO,
-            making: Making::default(),
+            pending_checkpoint: PendingCheckpoint::default(),
             rules: None,
             summary: None,
-            named: Named::default(),
+            named: ReferencedChains::default(),
             published_voters: None,
             params: Arc::clone(params),
             me: me.clone(),
@@ -195,12 +195,12 @@ impl Region {
 
     /// An operator removes a voter, or a node that could become one. The next document says so.
     pub fn take_out(&mut self, voter: Voter) {
-        self.requested.insert(voter.node.clone(), Wish::Out(voter));
+        self.requested.insert(voter.node.clone(), VoterRequest::Remove(voter));
     }
 
     /// An operator lets a removed node vote again. The next document says so.
-    pub fn ask_back(&mut self, node: NodeId) {
-        self.requested.insert(node, Wish::Back);
+    pub fn allow_voter(&mut self, node: NodeId) {
+        self.requested.insert(node, VoterRequest::Allow);
     }
 
     /// The voters that operators have removed, by the accepted document and by what was asked since. A node that is back
@@ -209,9 +209,9 @@ impl Region {
         let committed = self.group.as_ref().map(|group| group.accepted().header().removed.clone()).unwrap_or_default();
         let mut removed: BTreeSet<Voter> =
             committed.into_iter().filter(|voter| !self.requested.contains_key(&voter.node)).collect();
-        removed.extend(self.requested.values().filter_map(|wish| match wish {
-            Wish::Out(voter) => Some(voter.clone()),
-            Wish::Back => None,
+        removed.extend(self.requested.values().filter_map(|voter_request| match voter_request {
+            VoterRequest::Remove(voter) => Some(voter.clone()),
+            VoterRequest::Allow => None,
         }));
         removed.retain(|voter| replication.info_of(&voter.node).is_none_or(|info| info.store == voter.store));
         removed
@@ -221,7 +221,7 @@ impl Region {
     pub fn on_leadership_changed(&mut self, now: Mono) {
         let Some(group) = &self.group else { return };
         self.published_voters = None;
-        self.named = Named::default();
+        self.named = ReferencedChains::default();
         if !group.is_leader() {
             return self.requested.clear();
         }
@@ -246,7 +246,7 @@ impl Region {
         top: TopLevel,
         rules: DocumentRules,
     ) {
-        if self.making != Making::Nothing {
+        if self.pending_checkpoint != PendingCheckpoint::Nothing {
             return;
         }
         let stamp = replication.issue(cx);
@@ -266,15 +266,15 @@ impl Region {
             rules: self.params.estimates.then(|| (*rules.fusion).clone()),
             summarized: replication.has_other_regions(),
         };
-        self.making = Making::Readings;
+        self.pending_checkpoint = PendingCheckpoint::Readings;
         self.rules = Some(rules);
         cx.fx.push(Effect::Compute { work: Work::Checkpoint(Box::new(readings)) });
     }
 
     /// Some readings were taken back. A checkpoint that is being made may contain them and must not be used.
-    pub fn take_back_readings(&mut self) {
-        if self.making == Making::Readings {
-            self.making = Making::TakenBack;
+    pub fn retract_readings(&mut self) {
+        if self.pending_checkpoint == PendingCheckpoint::Readings {
+            self.pending_checkpoint = PendingCheckpoint::Retracted;
         }
     }
 
@@ -291,7 +291,7 @@ impl Region {
     ) -> bool {
         let rules = self.rules.take().and_then(|rules| rules.set);
         let removed = self.removed(replication);
-        let is_true = std::mem::take(&mut self.making) == Making::Readings;
+        let is_true = std::mem::take(&mut self.pending_checkpoint) == PendingCheckpoint::Readings;
         let (members, unwanted) = self.candidates(replication, cx.now.mono);
         let Some(group) = self.group.as_mut().filter(|group| group.is_settled()) else { return false };
         if group.accepted().hash() != made.parent || !is_true {

@@ -81,9 +81,7 @@ impl RegionReports {
         for (region, referenced) in &mut regions {
             let Some(received) = self.inbox.of(region) else { continue };
             let bound = received.next + (received.next * (STALE_AFTER - 1)).min(LATE_MAX);
-            referenced
-                .stale_ms
-                .take_if(|age| Duration::from_millis(*age) <= bound && topology.has_living_leader(region));
+            referenced.stale_ms.take_if(|age| Duration::from_millis(*age) <= bound && topology.has_live_leader(region));
             referenced.observers = received.observers;
         }
         regions
@@ -102,7 +100,7 @@ impl RegionReports {
         };
         let header = top.accepted().header();
         let gathered = top.leads_since().unwrap_or_default() + GATHER;
-        let is_awaited = |region| self.inbox.of(region).is_none() && topology.has_living_leader(region);
+        let is_awaited = |region| self.inbox.of(region).is_none() && topology.has_live_leader(region);
         if now < gathered && header.all_regions().any(|(region, _)| is_awaited(region)) {
             return Timing::By(gathered);
         }

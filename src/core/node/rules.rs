@@ -253,7 +253,7 @@ impl Node {
             file: self.rule_state.file.clone(),
             receivers: self.alerting.receiver_states(cx.now.mono),
             flaws: self.alerting.flaws().cloned(),
-            ringing: self.ringing_by_rule(),
+            ringing: self.firing_by_rule(),
             incidents: self.alerting.incidents_to_resume(),
             resumed: alarms::resumed_incidents(self.topology()),
             degraded: self.alerting.stops_heartbeat(),
@@ -270,13 +270,14 @@ impl Node {
         }
     }
 
-    fn ringing_by_rule(&self) -> BTreeMap<String, u64> {
+    fn firing_by_rule(&self) -> BTreeMap<String, u64> {
         let mut ringing = BTreeMap::new();
-        let alarms = self.alarms().filter(|_| self.is_leader()).into_iter().flat_map(|alarms| &alarms.alarms);
+        let alarms = if self.is_leader() { self.alarms() } else { None };
+        let alarms = alarms.into_iter().flat_map(|alarms| &alarms.alarms);
         for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
             *ringing.entry(alarm.rule.clone()).or_default() += 1;
         }
-        ringing.into_iter().take(rules_report::RINGING_MAX).collect()
+        ringing.into_iter().take(rules_report::FIRING_MAX).collect()
     }
 
     /// The rule reports of all gateways, not decoded.

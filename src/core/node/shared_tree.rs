@@ -41,7 +41,7 @@ const LONG_HOLD: Duration = Duration::from_secs(300);
 const SEVERE: Duration = Duration::from_secs(3);
 const TRIAL: Duration = Duration::from_secs(10);
 /// The load is over when entries have come this many times more rarely than at its beginning,
-const RARER: u64 = 3;
+const RATE_DROP_FACTOR: u64 = 3;
 /// for this long.
 const QUIET: Duration = Duration::from_secs(3);
 /// While the tree carries entries of other regions, the root writes this often. Only its entries prune links that have joined.
@@ -49,7 +49,7 @@ const REFRESH: Duration = Duration::from_secs(10);
 
 /// Tells from lateness and from the rate of entries whether the shared tree is needed.
 #[derive(Debug, Default)]
-struct Shortage {
+struct OverloadDetector {
     /// How far the node is behind, and when that was last added to `lateness`.
     behind: (Duration, Mono),
     /// Sum of that over the seconds. It halves in each second in which the node is punctual.
@@ -98,7 +98,7 @@ impl Rate {
     }
 }
 
-impl Shortage {
+impl OverloadDetector {
     /// Records the elapsed time and the counts so far. Returns entries per second.
     fn measure(&mut self, now: Mono, tree: SharedTreeState<'_>) -> u64 {
         let rate = self.entries.measure(now, tree.entries);
@@ -118,7 +118,7 @@ impl Shortage {
 
     /// Begins to use the tree.
     fn begin(&mut self, now: Mono, rate: u64, is_long: bool) {
-        let rate_min = (rate / RARER).max(*RATES.start());
+        let rate_min = (rate / RATE_DROP_FACTOR).max(*RATES.start());
         self.hold = Some(Hold { begun: now, is_long, behind_at: now, rate_min, loaded_at: now });
     }
 
@@ -153,20 +153,20 @@ impl Shortage {
 pub(super) struct SharedTree {
     me: NodeId,
     scope: Scope,
-    shortage: Shortage,
+    overload: OverloadDetector,
 }
 
 impl SharedTree {
     pub fn new(params: &Params) -> Self {
-        Self { me: params.node.clone(), scope: params.scope, shortage: Shortage::default() }
+        Self { me: params.node.clone(), scope: params.scope, overload: OverloadDetector::default() }
     }
 
     /// Records the node's scheduling lag.
     pub fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
         replication.on_behind(by);
         let tree = replication.shared_tree(cx.now.mono);
-        self.shortage.measure(cx.now.mono, tree);
-        self.shortage.behind.0 = by;
+        self.overload.measure(cx.now.mono, tree);
+        self.overload.behind.0 = by;
         if tree.root == Some(&self.me) {
             self.decide(cx, replication);
         }
@@ -186,9 +186,9 @@ impl SharedTree {
         let takes_over =
             first == Some(&self.me) && !tree.root.is_some_and(is_alive) && can_share_a_tree(replication, MEMBERS_MIN);
         let is_used = tree.is_used;
-        self.shortage.measure(now, tree);
-        self.shortage.hold = None;
-        self.shortage.due = Mono::ZERO;
+        self.overload.measure(now, tree);
+        self.overload.hold = None;
+        self.overload.due = Mono::ZERO;
         if takes_over {
             replication.publish_shared_tree(cx, is_used);
         }
@@ -208,9 +208,9 @@ impl SharedTree {
             && tree.root.is_some_and(is_alive);
         let voters = if shares { region.group().map(Group::voters) } else { None };
         replication.share_foreign(voters.iter().flat_map(|it| it.iter()).map(|voter| voter.node.clone()).collect());
-        let (passed_before, due) = self.shortage.refreshed;
+        let (passed_before, due) = self.overload.refreshed;
         if is_root && !is_used && passed != passed_before && due <= now {
-            self.shortage.refreshed = (passed, now + REFRESH);
+            self.overload.refreshed = (passed, now + REFRESH);
             replication.publish_shared_tree(cx, false);
         }
     }
@@ -219,18 +219,18 @@ impl SharedTree {
     fn decide(&mut self, cx: &mut Cx<'_>, replication: &mut Replication) {
         let now = cx.now.mono;
         let tree = replication.shared_tree(now);
-        let rate = self.shortage.measure(now, tree);
-        if tree.is_used && self.shortage.due == Mono::ZERO {
+        let rate = self.overload.measure(now, tree);
+        if tree.is_used && self.overload.due == Mono::ZERO {
             // It was in use before this node started again, or became the root.
-            self.shortage.begin(now, rate, true);
+            self.overload.begin(now, rate, true);
         }
-        let is_needed = self.shortage.is_needed(now, rate);
-        if is_needed && now < self.shortage.due {
+        let is_needed = self.overload.is_needed(now, rate);
+        if is_needed && now < self.overload.due {
             return;
         }
         if is_needed {
             // A little less, since this is called about once an interval.
-            self.shortage.due = now + INTERVAL * 3 / 4;
+            self.overload.due = now + INTERVAL * 3 / 4;
         }
         // A root that has started again does not know all members at first.
         let is_used = is_needed && can_share_a_tree(replication, if tree.is_used { 0 } else { MEMBERS_MIN });
@@ -257,7 +257,7 @@ pub(super) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
 
 /// True if the region has so many live gateways, and all of them pass marked entries on.
 fn can_share_a_tree(replication: &Replication, members_min: usize) -> bool {
-    let alive = replication.members_at_home().filter(|(node, info)| is_alive(replication, node, info));
+    let alive = replication.local_members().filter(|(node, info)| is_alive(replication, node, info));
     let supporting: Option<usize> = alive.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();
     supporting.is_some_and(|count| count >= members_min)
 }
@@ -276,12 +276,13 @@ mod tests {
 
     /// Seconds until a root that is a little late asks for the tree, with 100 readings a second and this many copies of each.
     fn seconds_until_needed(copies: u64) -> Option<u64> {
-        let mut shortage = Shortage { behind: (Duration::from_millis(30), Mono::ZERO), ..Shortage::default() };
+        let mut overload =
+            OverloadDetector { behind: (Duration::from_millis(30), Mono::ZERO), ..OverloadDetector::default() };
         (1..60).find(|second| {
             let (now, entries) = (Mono::ZERO + Duration::from_secs(*second), 100 * second);
             let tree = SharedTreeState { root: None, is_used: false, entries, copies: entries * copies, foreign: 0 };
-            let rate = shortage.measure(now, tree);
-            shortage.is_needed(now, rate)
+            let rate = overload.measure(now, tree);
+            overload.is_needed(now, rate)
         })
     }
 

@@ -168,15 +168,15 @@ impl Node {
     pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) {
         let counts = hub_time::counts_clock_of(self.topology(), &node);
         self.replication.on_clock_offset(cx, node, offset_ms, counts);
-        self.take_back_future(cx);
+        self.retract_future_entries(cx);
     }
 
     /// Republishes own entries whose stamps are ahead of the trusted clock.
-    pub(super) fn take_back_future(&mut self, cx: &mut Cx<'_>) {
-        if let Some(taken) = self.replication.take_back_future(cx) {
-            self.region.take_back_readings();
-            self.clients.on_taken_back(cx, &taken);
-            self.replication.publish_taken_back(cx, taken, self.region.part());
+    pub(super) fn retract_future_entries(&mut self, cx: &mut Cx<'_>) {
+        if let Some(taken) = self.replication.retract_future_entries(cx) {
+            self.region.retract_readings();
+            self.clients.on_retracted(cx, &taken);
+            self.replication.republish_retracted(cx, taken, self.region.part());
         }
     }
 

@@ -1,7 +1,7 @@
 mod alarms;
 mod alerting;
-mod beginning;
-mod beside;
+mod bootstrap;
+mod background;
 mod clock;
 mod closed;
 mod fleet;
@@ -9,18 +9,18 @@ mod foreign;
 mod forgetting;
 mod health;
 mod history;
-mod lasting;
+mod retention;
 mod metered;
 mod own;
 mod probes;
 mod queries;
 mod quiet;
-mod set_back;
+mod disk_rollback;
 mod pace;
 mod shared_tree;
 mod signed;
 mod top;
-mod turns;
+mod restart_leases;
 mod upgrade;
 mod voting;
 mod world;
@@ -155,13 +155,13 @@ fn a_wall_clock_that_is_set_while_neighbours_are_there_stamps_nothing_in_the_fut
         assert_eq!(shown, Some(-(ahead.as_millis() as i64)), "it tells by how much its own clock is wrong");
         world.replies.clear();
     }
-    let told: Vec<_> = world.notices.iter().filter(|(node, _)| node == "gw-2").map(|(_, notice)| notice).collect();
-    assert!(told.contains(&&Notice::ClockOff { offset_ms: -3_600_000 }), "{told:?}");
-    assert!(told.contains(&&Notice::ClockBack), "{told:?}");
+    let notices: Vec<_> = world.notices.iter().filter(|(node, _)| node == "gw-2").map(|(_, notice)| notice).collect();
+    assert!(notices.contains(&&Notice::ClockOff { offset_ms: -3_600_000 }), "{notices:?}");
+    assert!(notices.contains(&&Notice::ClockBack), "{notices:?}");
 }
 
 #[test]
-fn another_leader_goes_on_where_a_dead_one_stopped() {
+fn another_leader_continues_where_a_dead_one_stopped() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(2)) && w.leader().is_some());
     let (old, before) = (world.leader().unwrap(), world.committed("gw-1"));
@@ -185,7 +185,7 @@ fn a_linearizable_read_is_answered_by_the_leader_and_redirected_by_others() {
 }
 
 #[test]
-fn whoever_asked_a_leader_to_take_a_voter_out_is_answered_when_it_leads_no_more() {
+fn a_pending_voter_removal_is_answered_on_step_down() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)) && w.leader().is_some());
     let leader = world.leader().unwrap();
@@ -198,14 +198,14 @@ fn whoever_asked_a_leader_to_take_a_voter_out_is_answered_when_it_leads_no_more(
 }
 
 #[test]
-fn what_a_forgotten_node_said_is_gone_everywhere_and_said_anew_when_it_comes_back() {
+fn entries_of_a_forgotten_node_are_dropped_and_republished_on_return() {
     let mut world = World::new(&THREE);
     world.start("gw-0", &THREE, 4);
     let knows = |w: &World, node: &str| w.nodes[node].replica().of_origin(&name("gw-0")).next().is_some();
     world.run_until(SECONDS(20), |w| w.committed("gw-1").is_some() && THREE.iter().all(|node| knows(w, node)));
     world.kill("gw-0");
-    let life = |w: &World, node: &str| w.nodes[node].liveness_of(&name("gw-0"));
-    world.run_until(SECONDS(20), |w| life(w, "gw-1") == Some(Liveness::Dead));
+    let liveness = |w: &World, node: &str| w.nodes[node].liveness_of(&name("gw-0"));
+    world.run_until(SECONDS(20), |w| liveness(w, "gw-1") == Some(Liveness::Dead));
     let request = world.ask("gw-1", Command::Forget { node: name("gw-0") });
     world.run_until(SECONDS(5), |w| w.reply(request).is_some());
     assert_eq!(world.reply(request), Some(&Reply::Done));
@@ -219,11 +219,11 @@ fn what_a_forgotten_node_said_is_gone_everywhere_and_said_anew_when_it_comes_bac
     let forget = Key::new(name("gw-1"), crate::system::forget_channel(&name("gw-0")));
     world.run_until(SECONDS(20), |w| w.nodes["gw-9"].replica().get(&forget).is_some());
     assert!(knows(&world, "gw-9"));
-    assert_eq!(life(&world, "gw-9"), Some(Liveness::Alive));
+    assert_eq!(liveness(&world, "gw-9"), Some(Liveness::Alive));
 }
 
 #[test]
-fn a_write_is_confirmed_by_peers_whose_first_word_was_lost() {
+fn a_write_is_confirmed_by_peers_whose_first_message_was_lost() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     world.tamper =
@@ -236,7 +236,7 @@ fn a_write_is_confirmed_by_peers_whose_first_word_was_lost() {
 }
 
 #[test]
-fn nothing_is_said_on_a_link_before_hello_even_to_a_peer_that_was_first() {
+fn hello_is_always_the_first_message_on_a_link() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let main = RegionId::new("main").unwrap();
@@ -322,8 +322,8 @@ fn an_entry_that_its_origin_lost_in_a_crash_comes_back_to_it() {
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let key = Key::new(name("gw-1"), Channel::new("@suspect/gw-3").unwrap());
     let stamp = Hlc::new(world.now.wall, 0);
-    let doubt = crate::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
-    let lost = Entry { value: Value::of(&doubt), stamp, scope: Scope::Global };
+    let suspicion = crate::system::Suspicion { of: Hlc::new(world.now.wall, 0), refused: false };
+    let lost = Entry { value: Value::of(&suspicion), stamp, scope: Scope::Global };
     for node in ["gw-2", "gw-3"] {
         let admitted = world
             .nodes
@@ -377,8 +377,8 @@ fn older(names: &'static [&str]) -> Box<Tamper> {
     })
 }
 
-/// Messages said since the checkpoint of this index was first proposed, until the leader has committed it.
-fn said_of_one_checkpoint(world: &mut World) -> Vec<Message> {
+/// Messages sent from the first proposal of this checkpoint until the leader commits it.
+fn messages_of_one_checkpoint(world: &mut World) -> Vec<Message> {
     let leader = world.leader().unwrap();
     let next = world.committed(&leader).unwrap().next();
     world.said.clear();
@@ -389,7 +389,7 @@ fn said_of_one_checkpoint(world: &mut World) -> Vec<Message> {
 }
 
 #[test]
-fn voters_are_told_what_differs_and_an_older_release_the_whole_at_once() {
+fn voters_get_a_diff_and_older_releases_the_full_document() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(2))));
     let proposals = |said: Vec<Message>| {
@@ -401,16 +401,16 @@ fn voters_are_told_what_differs_and_an_older_release_the_whole_at_once() {
         });
         whole.collect::<Vec<bool>>()
     };
-    assert_eq!(proposals(said_of_one_checkpoint(&mut world)), [false, false]);
+    assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
     world.tamper = older(&THREE);
-    let told = proposals(said_of_one_checkpoint(&mut world));
+    let told = proposals(messages_of_one_checkpoint(&mut world));
     assert_eq!(told.iter().filter(|whole| **whole).count(), 2, "{told:?}");
     world.tamper = Box::new(|_, _, message| Some(message));
-    assert_eq!(proposals(said_of_one_checkpoint(&mut world)), [false, false]);
+    assert_eq!(proposals(messages_of_one_checkpoint(&mut world)), [false, false]);
 }
 
 #[test]
-fn an_observer_is_sent_what_differs_and_the_whole_if_that_does_not_fit() {
+fn an_observer_is_sent_the_difference_and_the_whole_if_that_does_not_fit() {
     let mut world = World::new(&THREE);
     world.start("gw-4", &THREE, 4);
     world.run_until(SECONDS(30), |w| w.committed("gw-4") >= Some(Index(3)));
@@ -495,7 +495,7 @@ fn what_a_node_has_forgotten_does_not_come_back_with_it() {
 }
 
 #[test]
-fn who_speaks_in_anothers_name_or_of_another_region_is_not_heard() {
+fn messages_with_a_wrong_sender_or_region_are_ignored() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| {
         w.leader().is_some() && THREE.iter().all(|node| w.committed(node) >= Some(Index(1)))
@@ -533,7 +533,7 @@ fn which_bodies_are_kept_is_on_disk() {
 }
 
 #[test]
-fn an_observer_sends_whoever_wants_the_leader_to_the_one_that_claimed_to_lead_last() {
+fn an_observer_redirects_to_the_latest_claimed_leader() {
     let mut world = World::new(&THREE);
     world.start("gw-4", &THREE, 4);
     let follows = |w: &World| {
@@ -571,7 +571,7 @@ fn a_leader_says_how_many_observers_of_its_region_live() {
 }
 
 #[test]
-fn whoever_asked_a_leader_to_grow_the_cluster_is_answered_when_it_leads_no_more() {
+fn a_pending_grow_request_is_answered_on_step_down() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)) && w.leader().is_some());
     let leader = world.leader().unwrap();
@@ -584,7 +584,7 @@ fn whoever_asked_a_leader_to_grow_the_cluster_is_answered_when_it_leads_no_more(
 }
 
 #[test]
-fn a_leader_that_stood_still_goes_on_planning() {
+fn a_leader_that_stood_still_continues_planning() {
     let mut world = World::new(&["gw-1"]);
     world.run_until(SECONDS(20), |w| w.nodes["gw-1"].is_leader());
     world.now.mono = world.now.mono + SECONDS(5);
@@ -595,7 +595,7 @@ fn a_leader_that_stood_still_goes_on_planning() {
 }
 
 #[test]
-fn what_a_node_holds_is_shown_and_counted() {
+fn the_view_counts_stored_state() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
     let readings = ["t", "u"].map(|channel| (Channel::new(channel).unwrap(), Reading::new(1.0, world.now.wall)));
@@ -608,7 +608,7 @@ fn what_a_node_holds_is_shown_and_counted() {
 }
 
 #[test]
-fn a_node_shows_itself_alive_and_others_as_it_takes_them() {
+fn the_view_shows_the_liveness_of_self_and_peers() {
     let mut world = World::new(&THREE);
     let shown = |w: &World| -> Vec<Liveness> {
         w.nodes["gw-1"].view(w.now).members.iter().map(|member| member.liveness).collect()

@@ -10,7 +10,7 @@ use crate::ledger::document::Document;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
 use crate::node::Node;
-use crate::node::agreement::hear;
+use crate::node::agreement::deliver_to_group;
 use crate::node::clients::{refuse, reply};
 use crate::node::compat;
 use crate::state::entry::Value;
@@ -23,11 +23,11 @@ impl Node {
     pub(super) fn on_top_message(&mut self, cx: &mut Cx<'_>, sender: &Voter, message: AgreementMessage) {
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.asked_directly(&sender.node, &message);
-        self.hear_top(cx, &sender.node, message);
+        self.deliver_to_top(cx, &sender.node, message);
     }
 
     /// Hands a message to the top group. `sender` is its relay or its author.
-    fn hear_top(&mut self, cx: &mut Cx<'_>, sender: &NodeId, message: AgreementMessage) {
+    fn deliver_to_top(&mut self, cx: &mut Cx<'_>, sender: &NodeId, message: AgreementMessage) {
         let Some(term) = self.top().map(|top| top.hard().term) else { return };
         let is_of_leader = match &message {
             AgreementMessage::Heartbeat(heartbeat) => heartbeat.term >= term,
@@ -44,7 +44,7 @@ impl Node {
         }
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
-        hear(cx, top, &mut self.archive, message);
+        deliver_to_group(cx, top, &mut self.archive, message);
         if is_of_leader {
             self.quiet.is_leader_deposed = false;
             self.tick_top(cx);
@@ -59,7 +59,7 @@ impl Node {
             RelayMessage::Relay(relay) => {
                 let reaches = |node: &NodeId| self.sessions.link_of(node).is_some();
                 match hierarchy.on_relay(cx.now.mono, &sender, &relay, &reaches) {
-                    Some(Carried::Agreement(message)) => self.hear_top(cx, &sender.node, *message),
+                    Some(Carried::Agreement(message)) => self.deliver_to_top(cx, &sender.node, *message),
                     Some(Carried::Content(message)) => {
                         self.archive.on_message(cx, &relay.asker, *message, &self.sessions.peers());
                     }
@@ -69,7 +69,7 @@ impl Node {
             RelayMessage::RelayAnswer(answer) => {
                 for answer in hierarchy.on_relay_answer(cx.now.mono, &sender, answer) {
                     match answer {
-                        Carried::Agreement(message) => self.hear_top(cx, &sender.node, *message),
+                        Carried::Agreement(message) => self.deliver_to_top(cx, &sender.node, *message),
                         Carried::Content(message) => {
                             self.archive.on_relayed_answer(cx, *message, &self.sessions.peers())
                         }
@@ -132,7 +132,7 @@ impl Node {
         self.publish_top(cx);
         self.follow_epochs(cx);
         self.answer_regions(cx);
-        self.seek_region(cx);
+        self.join_region(cx);
         self.rule_state.note_rules(document);
         self.tick_rules(cx);
     }
@@ -186,7 +186,7 @@ impl Node {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
             // versions do not start on a store that has such a one without its body.
             if *index > Index(0) {
-                self.seek_top(cx, *hash, from);
+                self.join_top(cx, *hash, from);
             }
             return;
         }
@@ -250,7 +250,7 @@ impl Node {
             .filter_map(|(key, entry)| Some((key.origin.clone(), system::understand(key.channel, &entry.value).ok()?)))
             .collect();
         for (origin, system_value) in announced {
-            let from = self.within_reach(cx, origin.clone());
+            let from = self.linked_or_any_peer(cx, origin.clone());
             self.on_region_entry(cx, &from, &origin, &system_value);
         }
         self.tick_metering(cx);

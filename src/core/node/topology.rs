@@ -109,7 +109,7 @@ impl<'a> Topology<'a> {
         self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
     }
 
-    pub(super) fn has_living_leader(&self, region: &RegionId) -> bool {
+    pub(super) fn has_live_leader(&self, region: &RegionId) -> bool {
         let leader = self.hierarchy.and_then(|hierarchy| hierarchy.regions().leader(region));
         let is_alive = |node| matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect));
         leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
@@ -169,7 +169,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The hub that a live gateway has a link to, by its report.
-    pub(super) fn hub_by(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
+    pub(super) fn reported_hub(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
         let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
         if !is_alive {
             return None;
@@ -187,7 +187,7 @@ impl<'a> Topology<'a> {
         };
         let uplink = |(node, entry): (&NodeId, &Entry)| {
             let report = entry.value.read().ok()?;
-            if !self.hub_by(node, entry).is_some_and(is_alive) {
+            if !self.reported_hub(node, entry).is_some_and(is_alive) {
                 return None;
             }
             let region = self.replication.info_of(node)?.region;

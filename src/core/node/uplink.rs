@@ -27,7 +27,7 @@ impl Node {
     }
 
     /// A peer has refused a message. A hub that knows no uplinks is of no use as one.
-    pub(super) fn on_error_of_hub(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
+    pub(super) fn on_hub_error(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
         if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
             self.metering.on_hub_outdated();
             self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
@@ -65,7 +65,7 @@ impl Node {
 
     /// Lets the hub keep our history while we are alone in the region (M6).
     fn choose_host(&mut self, cx: &mut Cx<'_>) {
-        let is_alone = self.replication.members_at_home().all(|(node, info)| *node == self.me.node || info.left);
+        let is_alone = self.replication.local_members().all(|(node, info)| *node == self.me.node || info.left);
         let host = if is_alone {
             self.topology().own_uplink().and_then(|link| self.sessions.name_on(link)).cloned()
         } else {

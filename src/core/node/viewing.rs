@@ -92,7 +92,7 @@ impl Node {
             term: self.topology().top_claim().map_or(group.hard().term, |claim| claim.term),
             leader: self.topology().top_leader().filter(|node| !self.topology().is_down(node)),
             voters: group.voters().iter().cloned().collect(),
-            checkpoint: self.outlined().map_or_else(
+            checkpoint: self.newest_outline().map_or_else(
                 || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
                 |(position, outline)| {
                     Some(CheckpointView { position, taken_at: outline.taken_at, counts: outline.counts })
@@ -102,7 +102,7 @@ impl Node {
     }
 
     /// The newest global checkpoint in short, if this node has not fetched it and will not (H16).
-    fn outlined(&self) -> Option<(Position, &Outline)> {
+    fn newest_outline(&self) -> Option<(Position, &Outline)> {
         if self.follows_top() {
             return None;
         }
@@ -132,7 +132,7 @@ impl Node {
         let Some(hierarchy) = &self.hierarchy else { return vec![own] };
         let header = hierarchy.group().newest().header();
         let announced = hierarchy.regions();
-        let outline = self.outlined().map(|(_, outline)| outline);
+        let outline = self.newest_outline().map(|(_, outline)| outline);
         let global = if outline.is_none() { hierarchy.group().committed() } else { None };
         let mut uplinks = self.topology().uplinks();
         if let Some((_, report)) = uplinks.values_mut().find(|(holder, _)| *holder == self.me.node) {
@@ -259,7 +259,7 @@ fn member_views(topology: Topology<'_>, now: Now, members: Vec<(&NodeId, NodeInf
                 last_heard: topology.sessions.heard(node).map(|last_seen| now.mono.since(last_seen)),
                 clock_offset_ms: topology.replication.clock_offset_of(now, node),
                 holds: topology.group().and_then(|group| group.holds(node)),
-                ails: topology.replication.ailments_of(node),
+                ails: topology.replication.problems_of(node),
             }
         })
         .collect()

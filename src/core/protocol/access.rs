@@ -48,12 +48,12 @@ pub struct Access {
     /// Roster lines received while the cluster is open and this node is not yet among them.
     offered: Roster,
     /// Own changes that are not on disk yet, with the request that waits for them.
-    unsaid: Vec<Unsaid>,
+    pending: Vec<PendingChanges>,
     facts: Vec<Fact>,
 }
 
 #[derive(Debug)]
-struct Unsaid {
+struct PendingChanges {
     write: PersistSeq,
     changes: Vec<Change>,
     request: RequestId,
@@ -89,7 +89,7 @@ impl Access {
             old: BTreeSet::new(),
             old_due: Mono::NEVER,
             offered: Roster::default(),
-            unsaid: Vec::new(),
+            pending: Vec::new(),
             revoked: Vec::new(),
             facts: Vec::new(),
         }
@@ -197,7 +197,7 @@ impl Access {
             self.facts.push(Fact::Closed);
         }
         match message.fingerprint {
-            Some(theirs) if theirs != self.roster.fingerprint() => self.whole(),
+            Some(theirs) if theirs != self.roster.fingerprint() => self.full_roster(),
             _ => Vec::new(),
         }
     }
@@ -245,14 +245,14 @@ impl Access {
         }
         let changes = self.take(cx, changes);
         let write = self.write(cx, &changes);
-        self.unsaid.push(Unsaid { write, changes, request, reply });
+        self.pending.push(PendingChanges { write, changes, request, reply });
         Ok(())
     }
 
     /// Publishes the changes that are now durable.
     pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
-        let done = self.unsaid.extract_if(.., |unsaid| cx.writes.is_durable(unsaid.write)).collect::<Vec<_>>();
-        for Unsaid { changes, request, reply, .. } in done {
+        let done = self.pending.extract_if(.., |pending| cx.writes.is_durable(pending.write)).collect::<Vec<_>>();
+        for PendingChanges { changes, request, reply, .. } in done {
             if !changes.is_empty() {
                 self.publish(cx, changes, None);
             }
@@ -311,23 +311,23 @@ impl Access {
         if changes.iter().any(|(_, line)| matches!(line.grant, Grant::Closed(_))) {
             self.facts.extend(self.old.iter().map(|link| Fact::Replace { link: *link }));
         }
-        for lines in portions(changes) {
+        for lines in chunks(changes) {
             self.facts.push(Fact::Tell { message: RosterMessage { hub_time: None, fingerprint: None, lines }, except });
         }
     }
 
-    fn whole(&self) -> Vec<AccessMessage> {
-        let unsaid: BTreeSet<&Hash> = self.unsaid.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
-        let lines = self.roster.lines().filter(|(about, _)| !unsaid.contains(about));
+    fn full_roster(&self) -> Vec<AccessMessage> {
+        let pending: BTreeSet<&Hash> = self.pending.iter().flat_map(|u| &u.changes).map(|(about, _)| about).collect();
+        let lines = self.roster.lines().filter(|(about, _)| !pending.contains(about));
         let lines = lines.map(|(about, line)| (*about, line.clone())).collect();
         let message = |lines| AccessMessage::Roster(RosterMessage { hub_time: None, fingerprint: None, lines });
-        portions(lines).into_iter().map(message).collect()
+        chunks(lines).into_iter().map(message).collect()
     }
 }
 
 /// Splits lines into messages. The line that specifies what is closed goes first: without it, the others imply that
 /// everything is.
-fn portions(mut lines: Vec<Change>) -> Vec<Vec<Change>> {
+fn chunks(mut lines: Vec<Change>) -> Vec<Vec<Change>> {
     lines.sort_by_key(|(_, line)| !matches!(line.grant, Grant::Closed(_)));
     let mut all: Vec<Vec<Change>> = Vec::new();
     let mut room = 0;

@@ -26,9 +26,9 @@ const KELVINS_MIN: f64 = 3.0;
 const THERMOMETER_GAINS: std::ops::RangeInclusive<f64> = 0.5..=2.0;
 const KELVINS_OFF_MAX: f64 = 10.0;
 /// A gain must bring the residuals down to this part of those of an offset.
-const GAIN_PAYS: f64 = 0.9;
+const GAIN_RESIDUAL_RATIO: f64 = 0.9;
 /// Errors that sensors do not show in the time of a fit make their later scatter so many times as large.
-const LATER: f64 = 2.0;
+const SCATTER_INFLATION: f64 = 2.0;
 
 /// Values of some sensors at the same times, in order of time and all in one unit.
 #[derive(Clone, Copy, Debug)]
@@ -133,7 +133,7 @@ pub fn fit(table: &Table<'_>) -> Fit {
     // One sensor has no scatter against its peers, nor have coarse ones that never differed: they keep their sigma.
     let complete = |line: &Line| Fitted {
         record: Record {
-            scatter: Some(LATER * scatter(line).max(least)).filter(|scatter| *scatter > rounding),
+            scatter: Some(SCATTER_INFLATION * scatter(line).max(least)).filter(|scatter| *scatter > rounding),
             shared_sigma,
             ..line.record
         },
@@ -180,7 +180,7 @@ impl Table<'_> {
         let kelvin = self.unit.and_then(units::find).and_then(|unit| unit.kelvin());
         if self.turn.is_none() && has_range(&pairs, KELVINS_MIN * kelvin.unwrap_or(0.0)) {
             let with_gain = line(Model::Gain);
-            let pays = rms(&with_gain.residual) < rms(&best.residual).map(|residual| GAIN_PAYS * residual);
+            let pays = rms(&with_gain.residual) < rms(&best.residual).map(|residual| GAIN_RESIDUAL_RATIO * residual);
             if pays && is_better_than_none(&with_gain) {
                 best = with_gain;
             }
@@ -188,12 +188,12 @@ impl Table<'_> {
         if !is_better_than_none(&best) {
             best = line(Model::Unchanged);
         }
-        let is_sound = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
+        let is_computable = best.record.gain > 0.0 && (best.errors.raw + best.errors.corrected).is_finite();
         let is_elsewhere = kelvin.is_some_and(|kelvin| {
             !THERMOMETER_GAINS.contains(&best.record.gain)
                 || best.errors.raw > KELVINS_OFF_MAX * kelvin && !is_correlated(&pairs)
         });
-        if !is_sound || is_elsewhere {
+        if !is_computable || is_elsewhere {
             return Err(Unfit::Unrelated);
         }
         changed_for(&all, &pairs, &best.record).map_or(Ok(best), |count| Err(Unfit::Changed(count)))
@@ -235,7 +235,7 @@ impl Table<'_> {
             Model::Offset => (line.means().1, 1.0),
             Model::Gain => (line.at(0.0), 1.0 + line.slope()),
         };
-        let range = self.turn.is_none().then(|| ends(pairs.iter().map(|pair| pair.raw)));
+        let range = self.turn.is_none().then(|| min_max(pairs.iter().map(|pair| pair.raw)));
         Record { offset, gain, scatter: None, shared_sigma: None, range }
     }
 
@@ -310,6 +310,6 @@ fn average(values: impl Iterator<Item = f64>) -> Option<f64> {
     (count > 0).then(|| sum / f64::from(count))
 }
 
-fn ends(values: impl Iterator<Item = f64>) -> [f64; 2] {
+fn min_max(values: impl Iterator<Item = f64>) -> [f64; 2] {
     values.fold([f64::INFINITY, f64::NEG_INFINITY], |[low, high], value| [low.min(value), high.max(value)])
 }

@@ -66,7 +66,7 @@ impl Record {
     pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
         let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
         let scale = |sigma: f64| self.gain.abs() * sigma;
-        let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.grown(sigma, raw, edition));
+        let at_value = |sigma: f64| member.value.map_or(sigma, |raw| self.sigma_at(sigma, raw, edition));
         Member {
             value,
             stated_sigma: keeps_stated.then(|| member.sigma.map_or(0.0, scale).min(f64::MAX)),
@@ -78,7 +78,7 @@ impl Record {
     }
 
     /// An uncertainty at a raw value: that of a fitted line grows with the distance from the middle of its data.
-    fn grown(&self, sigma: f64, raw: f64, edition: Edition) -> f64 {
+    fn sigma_at(&self, sigma: f64, raw: f64, edition: Edition) -> f64 {
         let Some([low, high]) = self.range else { return sigma };
         let is_offset = self.gain == 1.0 && edition >= Edition::DATED_RECORDS;
         let gain_error = if is_offset { OWN_GAIN_ERROR_MAX } else { GAIN_ERROR_MAX };

@@ -17,7 +17,7 @@ const RANGE_TO_NOISE: f64 = 10.0;
 /// A sensor follows targets that vary if their correlation is at least this.
 const CORRELATION_MIN: f64 = 0.3;
 /// So many pairs in a row are a lasting change.
-const LASTING: usize = 3;
+const SUSTAINED_PAIRS: usize = 3;
 
 /// A raw value, and what would have to be added to it.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ pub(super) fn changed_for(all: &[Pair], retained: &[Pair], record: &Record) -> O
     let last_kept = retained.last()?.row;
     let is_harmed = |pair: &Pair| off(pair) > limit && residual(pair).abs() > pair.correction.abs() + limit;
     let count = all.iter().rev().take_while(|pair| pair.row > last_kept || is_harmed(pair)).count();
-    (count >= LASTING).then_some(count)
+    (count >= SUSTAINED_PAIRS).then_some(count)
 }
 
 pub(super) fn moments(pairs: impl Iterator<Item = (f64, f64)>) -> Moments {

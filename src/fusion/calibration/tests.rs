@@ -52,7 +52,7 @@ fn the_errors_of_a_record_replace_the_stated_ones_and_grow_outside_its_range() {
 }
 
 #[test]
-fn a_record_that_cannot_be_is_refused() {
+fn a_record_that_is_invalid_is_refused() {
     let why = |record: Record| rules(vec![record.to_rule("a".into())]).unwrap_err();
     assert!(why(Record { gain: 0.0, ..PLAIN }).starts_with("gain must be"));
     assert!(why(Record { offset: f64::NAN, ..PLAIN }).starts_with("offset must be"));

@@ -74,7 +74,7 @@ fn a_difference_is_in_the_unit_of_its_first_input_and_needs_exactly_two() {
 }
 
 #[test]
-fn an_extreme_is_no_surer_than_an_input_that_may_be_beyond_it() {
+fn an_extreme_is_no_more_certain_than_an_input_that_may_be_beyond_it() {
     let readings = [("a/temp", 4.0, 0.1, "°C"), ("b/temp", 5.0, 1.5, "°C"), ("c/temp", 20.0, 0.2, "°C")];
     assert_near(&derived(Operation::Maximum, &["*/temp"], &readings), 20.0, 0.2);
     let least = derived(Operation::Minimum, &["*/temp"], &readings);

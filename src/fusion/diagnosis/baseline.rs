@@ -19,11 +19,11 @@ pub const SIGMAS: f64 = 3.0;
 /// The limit is at least so many times the scatter of the sensor's distance.
 const SCATTERS: f64 = 4.0;
 /// A sensor that is beyond the limit is back within this part of it.
-const BACK: f64 = 0.7;
+const RECOVERY_RATIO: f64 = 0.7;
 /// A change is a step if it varies by less than this part of its size.
 const FLAT: f64 = 0.3;
 /// A sensor follows its peers if its distance varies by less than this part of what their level does.
-const FOLLOWS: f64 = 0.5;
+const TRACKING_RATIO: f64 = 0.5;
 
 /// What is known of a sensor beforehand.
 #[derive(Clone, Copy, Debug)]
@@ -106,11 +106,11 @@ impl Tracker {
     pub fn baseline(&self, turn: Option<f64>) -> Baseline {
         let Self { distance, limit, drifts_since, .. } = *self;
         let level_varies = turn.map_or(self.learned.deviations().0, |turn| turn / 8.0);
-        let follows = self.learned.count() >= AVERAGES && self.scatter() < FOLLOWS * level_varies;
+        let follows = self.learned.count() >= AVERAGES && self.scatter() < TRACKING_RATIO * level_varies;
         Baseline {
             offset: self.offset(),
             distance,
-            limit: if self.drifts() { BACK * limit } else { limit },
+            limit: if self.drifts() { RECOVERY_RATIO * limit } else { limit },
             levels: self.levels(),
             is_complete: self.is_complete(),
             following: follows.then(|| self.scatter()),
@@ -180,7 +180,7 @@ impl Tracker {
 
     fn count_beyond(&mut self, passed: f64, level: f64, tolerance: &Tolerance) {
         let off = self.distance - self.offset();
-        let limit = if off * self.beyond > 0.0 { BACK * self.limit } else { self.limit };
+        let limit = if off * self.beyond > 0.0 { RECOVERY_RATIO * self.limit } else { self.limit };
         // Differences between places, and errors of gain, may vanish in another season.
         let may_vanish = tolerance.spread > 0.0 || self.outside(level) > self.learned.deviations().0;
         let has_passed_them = self.distance * self.offset().signum() < -limit;

@@ -62,7 +62,8 @@ pub struct Scores {
     /// Meaningless for an inactive fault.
     since: [Wall; Fault::ALL.len()],
     /// A bit for each active fault.
-    standing: u8,
+    #[serde(rename = "standing")]
+    active: u8,
 }
 
 impl Scores {
@@ -72,7 +73,7 @@ impl Scores {
     }
 
     /// The wanted active fault, with its score and start. A statistical fault never hides another.
-    pub fn standing(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
+    pub fn active(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
         let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
         let fault = stands
             .max_by(|a, b| b.is_statistical().cmp(&a.is_statistical()).then(self.of(*a).total_cmp(&self.of(*b))))?;
@@ -81,7 +82,7 @@ impl Scores {
 
     /// Whether a fault is active.
     pub fn stands(&self, fault: Fault) -> bool {
-        self.standing & (1 << fault as u8) != 0
+        self.active & (1 << fault as u8) != 0
     }
 
     /// Moves a score towards 1 or 0.
@@ -95,9 +96,9 @@ impl Scores {
         self.scores[fault as usize] = score as f32;
         if score >= CONDEMNED && !self.stands(fault) {
             self.since[fault as usize] = at;
-            self.standing |= 1 << fault as u8;
+            self.active |= 1 << fault as u8;
         } else if score < ABSOLVED {
-            self.standing &= !(1 << fault as u8);
+            self.active &= !(1 << fault as u8);
         }
     }
 }

@@ -23,11 +23,11 @@ const ABSOLUTE_ZERO: f64 = -273.15;
 /// A sensor that was within this part of such a number may well reach it.
 const NEAR: f64 = 0.05;
 
-/// Why `value` is impossible, if it is. `believed` is the last accepted value, if any.
-pub fn judge(value: f64, nature: Nature, believed: Option<f64>) -> Option<Impossible> {
+/// Why `value` is impossible, if it is. `last_accepted` is the last accepted value, if any.
+pub fn judge(value: f64, nature: Nature, last_accepted: Option<f64>) -> Option<Impossible> {
     let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
-    let jumped = believed.is_some_and(far);
-    if (jumped || believed.is_none())
+    let jumped = last_accepted.is_some_and(far);
+    if (jumped || last_accepted.is_none())
         && let Some(who) = nothing_measured(value, nature, jumped)
     {
         return Some(Impossible::NothingMeasured(who));

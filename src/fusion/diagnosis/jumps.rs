@@ -19,11 +19,11 @@ pub struct Jumps {
     /// The level before the last accepted jump.
     other: f64,
     /// The last suspect value.
-    doubted: f64,
+    suspect_value: f64,
     /// Number of consecutive suspect readings.
-    doubts: u8,
+    suspect_count: u8,
     /// Readings since the last accepted jump.
-    stayed: u8,
+    since_jump: u8,
     /// Fraction of jumps that returned immediately.
     spikes: f32,
 }
@@ -42,7 +42,15 @@ pub enum Step {
 impl Jumps {
     /// Starts from a sensor's first reading.
     pub fn new(value: f64) -> Self {
-        Self { level: value, slope: 0.0, other: value, doubted: value, doubts: 0, stayed: CONFIRMED, spikes: 0.6 }
+        Self {
+            level: value,
+            slope: 0.0,
+            other: value,
+            suspect_value: value,
+            suspect_count: 0,
+            since_jump: CONFIRMED,
+            spikes: 0.6,
+        }
     }
 
     /// The last accepted value.
@@ -51,19 +59,26 @@ impl Jumps {
     }
 
     /// Whether this value was just flagged as suspect.
-    pub fn doubts(&self, value: f64) -> bool {
-        self.doubts > 0 && value == self.doubted
+    pub fn is_suspect(&self, value: f64) -> bool {
+        self.suspect_count > 0 && value == self.suspect_value
     }
 
     /// The size of the last jump, if it is suspect.
     pub fn suspect_by(&self) -> Option<f64> {
-        (self.doubts > 0).then_some(self.doubted - self.level)
+        (self.suspect_count > 0).then_some(self.suspect_value - self.level)
     }
 
     /// Accepts the suspect value as the new level.
-    pub fn believe(&mut self) {
-        if self.doubts > 0 {
-            *self = Self { level: self.doubted, other: self.level, slope: 0.0, doubts: 0, stayed: CONFIRMED, ..*self };
+    pub fn accept_level(&mut self) {
+        if self.suspect_count > 0 {
+            *self = Self {
+                level: self.suspect_value,
+                other: self.level,
+                slope: 0.0,
+                suspect_count: 0,
+                since_jump: CONFIRMED,
+                ..*self
+            };
         }
     }
 
@@ -78,43 +93,43 @@ impl Jumps {
             value >= from + ahead.min(0.0) - typical && value <= from + ahead.max(0.0) + typical
         };
         if foretold(self.level, self.slope) || passed.turns > LONG_SILENCE {
-            let back = std::mem::take(&mut self.doubts);
+            let back = std::mem::take(&mut self.suspect_count);
             if back > 0 {
                 self.learn(true);
             }
-            self.stay();
+            self.count_steady();
             self.slope = if back > 0 { 0.0 } else { (value - self.level) / passed.turns };
             self.level = value;
             return (Step::Usual, back);
         }
         let known = near(value, self.other) && self.other != self.level;
-        let again = self.doubts > 0 && foretold(self.doubted, self.doubted - self.level);
+        let again = self.suspect_count > 0 && foretold(self.suspect_value, self.suspect_value - self.level);
         // If a sensor's jumps are mostly spikes, a new jump is suspect even if it goes to a known level.
-        let known_well = known && (self.spikes < 0.5 || self.stayed < CONFIRMED);
-        let believed = again || known_well || self.doubts + 1 >= CONFIRMED;
-        if !believed {
-            self.doubts += 1;
-            self.doubted = value;
+        let known_well = known && (self.spikes < 0.5 || self.since_jump < CONFIRMED);
+        let last_accepted = again || known_well || self.suspect_count + 1 >= CONFIRMED;
+        if !last_accepted {
+            self.suspect_count += 1;
+            self.suspect_value = value;
             return (Step::Suspect, 0);
         }
         // Back from a level that lasted only one or two readings.
-        let back = if known && self.stayed < CONFIRMED { self.stayed } else { 0 };
+        let back = if known && self.since_jump < CONFIRMED { self.since_jump } else { 0 };
         if back > 0 {
             self.learn(true);
         }
         self.other = self.level;
-        self.slope = if again { value - self.doubted } else { 0.0 };
+        self.slope = if again { value - self.suspect_value } else { 0.0 };
         self.level = value;
-        self.stayed = if back > 0 { CONFIRMED } else { 1 + self.doubts };
-        self.doubts = 0;
+        self.since_jump = if back > 0 { CONFIRMED } else { 1 + self.suspect_count };
+        self.suspect_count = 0;
         (Step::Switched, back)
     }
 
     /// A reading more at the same level.
-    fn stay(&mut self) {
-        if self.stayed < CONFIRMED {
-            self.stayed += 1;
-            if self.stayed == CONFIRMED {
+    fn count_steady(&mut self) {
+        if self.since_jump < CONFIRMED {
+            self.since_jump += 1;
+            if self.since_jump == CONFIRMED {
                 self.learn(false);
             }
         }

@@ -114,7 +114,7 @@ pub struct Verdict {
 }
 
 /// Number of warm-up readings.
-const WARM: u8 = 20;
+const WARM_UP: u8 = 20;
 /// Readings over which the present noise, and the share of jumps that are spikes, are averaged.
 const RECENT: f32 = 4.0;
 /// Readings over which the score of a fault, and the time between two readings, are averaged.
@@ -249,7 +249,7 @@ impl Diagnosis {
         if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis || may_be_constant {
             self.runs.forget_peers();
         }
-        self.learn_beside(comparison.value, comparison.peers, comparison.baseline, limits);
+        self.compare_with_peers(comparison.value, comparison.peers, comparison.baseline, limits);
     }
 
     /// Its baseline, once it has been compared with peers.
@@ -267,13 +267,13 @@ impl Diagnosis {
     /// Whether this is the last reading's value, and suspect.
     #[doc(hidden)]
     pub fn is_suspect(&self, value: Option<f64>) -> bool {
-        value.is_some_and(|value| self.jumps.doubts(value))
+        value.is_some_and(|value| self.jumps.is_suspect(value))
     }
 
     /// Accepts the last reading, since the peers have jumped too. Returns the fault that remains active.
     #[doc(hidden)]
     pub fn share_jump(&mut self) -> Option<Verdict> {
-        self.jumps.believe();
+        self.jumps.accept_level();
         self.scatter.jump(self.jumps.level());
         self.mark()
     }
@@ -328,7 +328,7 @@ impl Diagnosis {
     }
 
     fn verdict(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<Verdict> {
-        let (fault, score, since) = self.scores.standing(is_wanted)?;
+        let (fault, score, since) = self.scores.active(is_wanted)?;
         Some(Verdict { fault, score, since, why: Words(self.reason(fault), self.unit.as_deref()).to_string() })
     }
 
@@ -349,8 +349,8 @@ impl Diagnosis {
         if let Some(max) = limits.max.filter(|max| value > *max) {
             return Some(Reason::TooHigh { value, max });
         }
-        let believed = (self.seen > 0).then(|| self.jumps.level());
-        impossible::judge(value, self.nature, believed).map(|why| Reason::Impossible { value, why })
+        let last_accepted = (self.seen > 0).then(|| self.jumps.level());
+        impossible::judge(value, self.nature, last_accepted).map(|why| Reason::Impossible { value, why })
     }
 
     /// Learns from a possible reading, and returns why it is suspect, if so. Ignores out-of-order and duplicate
@@ -361,8 +361,8 @@ impl Diagnosis {
             return None;
         }
         let Some(passed) = self.pace.next(observation.time, observation.arrived, observation.value == self.last) else {
-            let jumped = Reason::Leapt { from: self.jumps.level(), to: observation.value };
-            return self.jumps.doubts(observation.value).then_some(jumped);
+            let jumped = Reason::Jumped { from: self.jumps.level(), to: observation.value };
+            return self.jumps.is_suspect(observation.value).then_some(jumped);
         };
         self.seen = self.seen.saturating_add(1);
         let at = observation.arrived;
@@ -372,7 +372,7 @@ impl Diagnosis {
         let is_suspect = self.nature.is_smooth() && self.learn_jump(at, value, self.claimed(limits), &passed);
         self.learn_repeat(at, last, value);
         if is_suspect {
-            return Some(Reason::Leapt { from, to: value });
+            return Some(Reason::Jumped { from, to: value });
         }
         self.least = self.least.min(value as f32);
         self.greatest = self.greatest.max(value as f32);
@@ -381,7 +381,7 @@ impl Diagnosis {
             && let Some(peers) = peers
         {
             let baseline = self.track(value, peers, limits);
-            self.learn_beside(value, peers, baseline, limits);
+            self.compare_with_peers(value, peers, baseline, limits);
         }
         None
     }
@@ -410,7 +410,7 @@ impl Diagnosis {
     /// Steps and runs.
     fn learn_repeat(&mut self, at: Wall, last: f64, value: f64) {
         if value == last {
-            self.runs.go_on();
+            self.runs.extend_run();
         } else {
             self.steps.next(last, value);
             self.runs.end(at);
@@ -439,7 +439,7 @@ impl Diagnosis {
     }
 
     /// Detects the faults that need peers: stuck and drift.
-    fn learn_beside(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
+    fn compare_with_peers(&mut self, value: f64, peers: Peers, baseline: Baseline, limits: &Limits) {
         if matches!(self.nature, Nature::Jumps { .. }) {
             return;
         }
@@ -451,7 +451,7 @@ impl Diagnosis {
             let off = shortest(value - peers.value - baseline.offset, turn).abs();
             let stated = limits.sigma.unwrap_or(0.0) + limits.spread;
             let enough = (SIGMAS * scatter.max(peers.sigma)).max(2.0 * stated) + 1.5 * step;
-            self.runs.was_away |= off > enough && self.runs.moved().abs() > enough / 2.0;
+            self.runs.left_baseline |= off > enough && self.runs.moved().abs() > enough / 2.0;
         }
         self.runs.is_stuck |= self.is_stuck(peers, step, limits);
         if self.runs.is_stuck {
@@ -465,7 +465,7 @@ impl Diagnosis {
         let step = self.steps.likely(value);
         let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);
         let baseline = match (self.scatter.usual(), smallest > 0.0) {
-            _ if self.seen <= u32::from(WARM) => f64::INFINITY,
+            _ if self.seen <= u32::from(WARM_UP) => f64::INFINITY,
             (None, false) => f64::INFINITY,
             (noise, _) => (JUMP_NOISE * noise.unwrap_or(0.0)).max(smallest).max(SIGMAS * step),
         };
@@ -501,7 +501,7 @@ impl Diagnosis {
         });
         let averages =
             self.last_seen.millis_after(self.runs.since()) as f64 * f64::from(AVERAGES) / limits.drift_after_ms as f64;
-        let has_left = self.runs.was_away && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
+        let has_left = self.runs.left_baseline && averages >= 2.0 && self.runs.is_longer(2.0, 1.5);
         let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
         let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
         if self.nature.ordinary_sigma().is_none() {

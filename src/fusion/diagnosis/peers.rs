@@ -306,7 +306,7 @@ impl Voter {
         let lasting = [Fault::Drift, Fault::Stuck, Fault::Noise, Fault::Battery];
         let mark = lasting.into_iter().find(|fault| member.fault.as_deref() == Some(fault.as_str()));
         let is_fresh = at.millis_after(member.time) <= member.ttl_ms.unwrap_or(rules.params().ttl_ms) as i64;
-        if !is_fresh || !member.is_sound() || mark.is_none() && member.fault.is_some() {
+        if !is_fresh || !member.is_computable() || mark.is_none() && member.fault.is_some() {
             return None;
         }
         let Sensor { node, channel } = &member.sensor;

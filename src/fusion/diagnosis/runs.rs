@@ -73,7 +73,8 @@ pub struct Runs {
     /// The farthest that they have moved since.
     moved: f32,
     /// Whether the sensor has been away from its baseline during the run.
-    pub was_away: bool,
+    #[serde(rename = "was_away")]
+    pub left_baseline: bool,
     /// Whether the run is a fault. It stays one for as long as it lasts: the peers may come back to the value.
     pub is_stuck: bool,
 }
@@ -81,7 +82,7 @@ pub struct Runs {
 impl Runs {
     /// Starts from a sensor's first reading.
     pub fn new(at: Wall) -> Self {
-        Self { length: 1, since: at, longest: 1.0, peers: None, moved: 0.0, was_away: false, is_stuck: false }
+        Self { length: 1, since: at, longest: 1.0, peers: None, moved: 0.0, left_baseline: false, is_stuck: false }
     }
 
     /// Since when the value is unchanged.
@@ -95,7 +96,7 @@ impl Runs {
     }
 
     /// The same value again.
-    pub fn go_on(&mut self) {
+    pub fn extend_run(&mut self) {
         self.length = self.length.saturating_add(1);
     }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::diagnosis::baseline::SIGMAS;
-use crate::diagnosis::{RECENT, WARM};
+use crate::diagnosis::{RECENT, WARM_UP};
 
 /// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
 pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
@@ -20,13 +20,14 @@ pub struct Scatter {
     recent: [f64; 2],
     now: f64,
     usual: f64,
-    taught: u8,
+    #[serde(rename = "taught")]
+    sample_count: u8,
 }
 
 impl Scatter {
     /// Starts from a sensor's first reading.
     pub fn new(value: f64) -> Self {
-        Self { recent: [value; 2], now: 0.0, usual: 0.0, taught: 0 }
+        Self { recent: [value; 2], now: 0.0, usual: 0.0, sample_count: 0 }
     }
 
     /// The noise of the last readings, as a standard deviation.
@@ -36,7 +37,7 @@ impl Scatter {
 
     /// The usual noise, once it is known.
     pub fn usual(&self) -> Option<f64> {
-        (self.taught >= WARM).then_some(self.usual)
+        (self.sample_count >= WARM_UP).then_some(self.usual)
     }
 
     /// Goes on from another level: a jump is no noise.
@@ -54,8 +55,9 @@ impl Scatter {
         let noisy = limit.is_some_and(|limit| self.now > limit);
         // A load that is off, or a dark room, teaches nothing about noise.
         if !noisy && rough > 0.0 {
-            self.taught = self.taught.saturating_add(1);
-            self.usual += (rough - self.usual) / if self.taught > WARM { BASELINE_MEMORY } else { f64::from(RECENT) };
+            self.sample_count = self.sample_count.saturating_add(1);
+            self.usual +=
+                (rough - self.usual) / if self.sample_count > WARM_UP { BASELINE_MEMORY } else { f64::from(RECENT) };
         }
         noisy
     }

@@ -30,15 +30,15 @@ impl TestSensor {
         Self { channel, kind: Kind::Amount, unit, limits: LIMITS, second: 0, diagnosis: None }
     }
 
-    /// A thermometer that has said 20 °C for a while, give or take a tenth.
+    /// A thermometer that has read 20 °C for a while, give or take a tenth.
     fn warm(limits: Limits) -> Self {
-        let mut told = Self { limits, ..Self::new("room/temp", "°C") };
-        (0..60).for_each(|i| assert_eq!(told.says(20.0 + 0.1 * f64::from(i % 2)), None));
-        told
+        let mut sensor = Self { limits, ..Self::new("room/temp", "°C") };
+        (0..60).for_each(|i| assert_eq!(sensor.measures(20.0 + 0.1 * f64::from(i % 2)), None));
+        sensor
     }
 
     /// What is wrong with this reading, by name.
-    fn says(&mut self, value: f64) -> Option<Fault> {
+    fn measures(&mut self, value: f64) -> Option<Fault> {
         Some(self.judged(value, None)?.fault)
     }
 
@@ -49,9 +49,9 @@ impl TestSensor {
 
     fn judged_at(&mut self, value: f64, time: Wall, peers: Option<Peers>) -> Option<Verdict> {
         let Self { channel, kind, unit, .. } = *self;
-        let heard = Observation { channel, kind, unit, value, time, arrived: at(self.second) };
-        let diagnosis = self.diagnosis.get_or_insert_with(|| Diagnosis::new(&heard));
-        diagnosis.observe(&heard, &self.limits, peers)
+        let observation = Observation { channel, kind, unit, value, time, arrived: at(self.second) };
+        let diagnosis = self.diagnosis.get_or_insert_with(|| Diagnosis::new(&observation));
+        diagnosis.observe(&observation, &self.limits, peers)
     }
 
     fn stands(&self) -> Option<Fault> {
@@ -60,7 +60,7 @@ impl TestSensor {
 }
 
 #[test]
-fn what_no_sensor_measures_is_refused_with_the_first_reading_and_with_a_later_one() {
+fn impossible_values_are_rejected_in_first_and_later_readings() {
     for (unit, channel, values) in [
         ("°C", "x", &[-273.16, -300.0, -127.0, 85.0, -251.0, -6999.0, -7999.0, -3276.8, -327.68, 3276.7][..]),
         ("°C", "x", &[65535.0, 32767.0, 655.35, -99.9, -999.0, -9999.0, 999.9, -888.88, 4294967295.0]),
@@ -74,16 +74,16 @@ fn what_no_sensor_measures_is_refused_with_the_first_reading_and_with_a_later_on
         ("W", "x", &[-2147483648.0, 4294967295.0]),
     ] {
         for value in values {
-            let mut told = TestSensor::new(channel, unit);
-            assert_eq!(told.says(*value), Some(Fault::Range), "{value} {unit} as the first reading");
+            let mut sensor = TestSensor::new(channel, unit);
+            assert_eq!(sensor.measures(*value), Some(Fault::Range), "{value} {unit} as the first reading");
             let usual = if unit == "K" { 294.0 } else { 21.0 };
-            assert_eq!(told.says(usual), None, "{value} {unit} was no value");
-            assert_eq!(told.says(usual), None);
-            assert_eq!(told.says(*value), Some(Fault::Range), "{value} {unit} later");
+            assert_eq!(sensor.measures(usual), None, "{value} {unit} was no value");
+            assert_eq!(sensor.measures(usual), None);
+            assert_eq!(sensor.measures(*value), Some(Fault::Range), "{value} {unit} later");
         }
     }
     let mut angle = TestSensor { kind: Kind::Direction, ..TestSensor::new("wind", "°") };
-    assert_eq!([360.0, 0.0, -180.0, 999.0].map(|value| angle.says(value).is_some()), [false, false, false, true]);
+    assert_eq!([360.0, 0.0, -180.0, 999.0].map(|value| angle.measures(value).is_some()), [false, false, false, true]);
 }
 
 #[test]
@@ -100,18 +100,18 @@ fn the_same_numbers_are_values_where_they_can_be() {
         ("", "x", &[85.0, 999.0, -127.0]),
     ] {
         for value in values {
-            assert_eq!(TestSensor::new(channel, unit).says(*value), None, "{value} {unit}");
+            assert_eq!(TestSensor::new(channel, unit).measures(*value), None, "{value} {unit}");
         }
     }
     let mut meter = TestSensor { kind: Kind::Counter, ..TestSensor::new("pulses", "") };
-    assert_eq!([65534.0, 65535.0, 65536.0, 0.0].map(|value| meter.says(value)), [None; 4]);
+    assert_eq!([65534.0, 65535.0, 65536.0, 0.0].map(|value| meter.measures(value)), [None; 4]);
 }
 
 #[test]
 fn a_boiler_that_was_near_85_degrees_reaches_them() {
     let mut boiler = TestSensor::new("boiler/temp", "°C");
     for value in [80.0, 83.0, 85.0, 86.5, 85.0] {
-        assert_eq!(boiler.says(value), None, "{value}");
+        assert_eq!(boiler.measures(value), None, "{value}");
     }
     let verdict = TestSensor::new("boiler/temp", "°C").judged(85.0, None).unwrap();
     assert_eq!(verdict.why, "85 °C means that nothing was measured: a DS18B20 that was just switched on");
@@ -120,124 +120,124 @@ fn a_boiler_that_was_near_85_degrees_reaches_them() {
 #[test]
 fn configured_limits_are_within_what_can_be() {
     let mut told = TestSensor::warm(Limits { min: Some(19.5), max: Some(20.5), ..LIMITS });
-    assert_eq!([19.5, 20.5, 19.49, 20.51].map(|value| told.says(value).is_some()), [false, false, true, true]);
+    assert_eq!([19.5, 20.5, 19.49, 20.51].map(|value| told.measures(value).is_some()), [false, false, true, true]);
     let why = [19.25, 60.0].map(|value| told.judged(value, None).unwrap().why);
     assert_eq!(why[0], "19.25 °C is below this sensor's minimum of 19.5 °C");
     assert_eq!(why[1], "60 °C is above this sensor's maximum of 20.5 °C");
 }
 
 #[test]
-fn a_leap_is_doubted_once_and_is_a_new_level_if_it_stays() {
-    let mut told = TestSensor::warm(LIMITS);
-    assert_eq!(told.judged(45.0, None).unwrap().why, "leapt from 20.1 °C to 45 °C");
-    assert_eq!([45.1, 45.0, 45.1].map(|value| told.says(value)), [None; 3], "it stays");
+fn a_jump_is_suspected_once_and_is_a_new_level_if_it_stays() {
+    let mut sensor = TestSensor::warm(LIMITS);
+    assert_eq!(sensor.judged(45.0, None).unwrap().why, "leapt from 20.1 °C to 45 °C");
+    assert_eq!([45.1, 45.0, 45.1].map(|value| sensor.measures(value)), [None; 3], "it stays");
     assert_eq!(
-        [20.0, 20.1, 20.0, 45.0, 45.1, 45.0, 20.0].map(|value| told.says(value)),
+        [20.0, 20.1, 20.0, 45.0, 45.1, 45.0, 20.0].map(|value| sensor.measures(value)),
         [None; 7],
         "both levels are known"
     );
-    assert_eq!(told.says(70.0), Some(Fault::Spike));
-    assert_eq!((told.says(20.0), told.stands()), (None, None), "once is no fault");
+    assert_eq!(sensor.measures(70.0), Some(Fault::Spike));
+    assert_eq!((sensor.measures(20.0), sensor.stands()), (None, None), "once is no fault");
 }
 
 #[test]
-fn a_steady_rise_is_doubted_once_at_most_and_its_end_too() {
-    let mut told = TestSensor::warm(LIMITS);
+fn a_steady_rise_is_suspected_once_at_most_and_its_end_too() {
+    let mut sensor = TestSensor::warm(LIMITS);
     let rise: Vec<f64> = (1..60).map(|i| 20.0 + 6.0 * f64::from(i)).collect();
-    let doubted = rise.iter().filter(|value| told.says(**value).is_some()).count();
+    let doubted = rise.iter().filter(|value| sensor.measures(**value).is_some()).count();
     assert!(doubted <= 1, "{doubted}");
-    let doubted = (0..60).filter(|i| told.says(374.0 + 0.1 * f64::from(i % 2)).is_some()).count();
+    let doubted = (0..60).filter(|i| sensor.measures(374.0 + 0.1 * f64::from(i % 2)).is_some()).count();
     assert!(doubted <= 1, "{doubted}");
 }
 
 #[test]
 fn spikes_are_a_fault_and_trust_is_earned_back() {
-    let mut told = TestSensor::warm(LIMITS);
+    let mut sensor = TestSensor::warm(LIMITS);
     (0..40).for_each(|i| {
-        told.says(if i % 4 == 3 { 35.0 } else { 20.0 });
+        sensor.measures(if i % 4 == 3 { 35.0 } else { 20.0 });
     });
-    assert_eq!(told.stands(), Some(Fault::Spike));
+    assert_eq!(sensor.stands(), Some(Fault::Spike));
     (0..100).for_each(|_| {
-        told.says(20.0);
+        sensor.measures(20.0);
     });
-    assert_eq!(told.stands(), None);
+    assert_eq!(sensor.stands(), None);
 }
 
 #[test]
 fn after_a_long_silence_any_value_may_follow() {
-    let mut told = TestSensor::warm(LIMITS);
-    told.second += 600;
-    assert_eq!(told.says(35.0), None);
+    let mut sensor = TestSensor::warm(LIMITS);
+    sensor.second += 600;
+    assert_eq!(sensor.measures(35.0), None);
 }
 
 #[test]
 fn another_unit_is_another_beginning_and_another_spelling_is_not() {
-    let mut told = TestSensor::warm(LIMITS);
-    told.unit = Some("°F");
-    assert_eq!([68.0, 69.8, 68.0].map(|value| told.says(value)), [None; 3]);
-    let mut told = TestSensor::warm(LIMITS);
-    told.unit = Some("C");
-    assert_eq!(told.says(45.0), Some(Fault::Spike), "it is known that 20 is usual");
+    let mut sensor = TestSensor::warm(LIMITS);
+    sensor.unit = Some("°F");
+    assert_eq!([68.0, 69.8, 68.0].map(|value| sensor.measures(value)), [None; 3]);
+    let mut sensor = TestSensor::warm(LIMITS);
+    sensor.unit = Some("C");
+    assert_eq!(sensor.measures(45.0), Some(Fault::Spike), "it is known that 20 is usual");
 }
 
 #[test]
-fn a_time_that_cannot_be_does_not_blind() {
+fn an_impossible_time_does_not_disable_detection() {
     for wrong in [Wall::from_millis(2_085_978_496_000), Wall::from_millis(12_345)] {
-        let mut told = TestSensor::warm(Limits { max: Some(60.0), ..LIMITS });
-        told.second += 1;
-        assert_eq!(told.judged_at(20.0, wrong, None), None);
-        assert_eq!([999.0, 45.0].map(|value| told.says(value)), [Some(Fault::Range), Some(Fault::Spike)]);
+        let mut sensor = TestSensor::warm(Limits { max: Some(60.0), ..LIMITS });
+        sensor.second += 1;
+        assert_eq!(sensor.judged_at(20.0, wrong, None), None);
+        assert_eq!([999.0, 45.0].map(|value| sensor.measures(value)), [Some(Fault::Range), Some(Fault::Spike)]);
         // A clock that was never set: everything is judged by when it arrives.
-        let mut told = TestSensor::new("room/temp", "°C");
-        let mut says = |value: f64, peers: f64| {
-            told.second += 60;
+        let mut sensor = TestSensor::new("room/temp", "°C");
+        let mut signal = |value: f64, peers: f64| {
+            sensor.second += 60;
             let peers = Some(Peers { value: peers, sigma: 0.1 });
-            told.judged_at(value, Wall::from_millis(wrong.as_millis() + told.second * 1000), peers)
+            sensor.judged_at(value, Wall::from_millis(wrong.as_millis() + sensor.second * 1000), peers)
         };
-        (0..60).for_each(|i| assert_eq!(says(20.0 + 0.1 * f64::from(i % 2), 20.0), None));
+        (0..60).for_each(|i| assert_eq!(signal(20.0 + 0.1 * f64::from(i % 2), 20.0), None));
         (0..200).for_each(|i| {
-            says(20.0, 20.0 + 0.02 * f64::from(i));
+            signal(20.0, 20.0 + 0.02 * f64::from(i));
         });
-        assert_eq!(told.stands(), Some(Fault::Stuck));
+        assert_eq!(sensor.stands(), Some(Fault::Stuck));
     }
 }
 
 #[test]
 fn a_clock_that_is_set_back_blinds_for_three_readings() {
-    let mut told = TestSensor::warm(LIMITS);
-    let said: Vec<bool> = (0..5)
+    let mut sensor = TestSensor::warm(LIMITS);
+    let verdicts: Vec<bool> = (0..5)
         .map(|i| {
-            told.second += 1;
-            let hour_ago = Wall::from_millis(at(told.second).as_millis() - HOUR);
-            told.judged_at(if i < 3 { 20.0 } else { if i == 3 { 45.0 } else { 0.0 } }, hour_ago, None).is_some()
+            sensor.second += 1;
+            let hour_ago = Wall::from_millis(at(sensor.second).as_millis() - HOUR);
+            sensor.judged_at(if i < 3 { 20.0 } else { if i == 3 { 45.0 } else { 0.0 } }, hour_ago, None).is_some()
         })
         .collect();
-    assert_eq!(said, [false, false, false, true, true]);
+    assert_eq!(verdicts, [false, false, false, true, true]);
 }
 
 #[test]
 fn a_reading_that_comes_late_or_twice_teaches_nothing() {
-    let mut told = TestSensor::warm(LIMITS);
-    assert_eq!(told.judged_at(45.0, at(3), None), None, "it is older than the last");
-    assert_eq!(told.judged_at(-127.0, at(3), None).map(|verdict| verdict.fault), Some(Fault::Range));
+    let mut sensor = TestSensor::warm(LIMITS);
+    assert_eq!(sensor.judged_at(45.0, at(3), None), None, "it is older than the last");
+    assert_eq!(sensor.judged_at(-127.0, at(3), None).map(|verdict| verdict.fault), Some(Fault::Range));
     let peers = |value: f64| Some(Peers { value, sigma: 0.1 });
-    let last = at(told.second);
-    (0..1000).for_each(|_| assert_eq!(told.judged_at(20.1, last, peers(30.0)), None));
-    assert_eq!(told.judged(20.1, peers(30.0)), None, "it was said once");
-    let jump = told.judged(45.0, None);
+    let last = at(sensor.second);
+    (0..1000).for_each(|_| assert_eq!(sensor.judged_at(20.1, last, peers(30.0)), None));
+    assert_eq!(sensor.judged(20.1, peers(30.0)), None, "it was said once");
+    let jump = sensor.judged(45.0, None);
     assert!(jump.is_some());
-    let again = told.judged_at(45.0, at(told.second), None);
+    let again = sensor.judged_at(45.0, at(sensor.second), None);
     assert_eq!(again.map(|verdict| verdict.why), jump.map(|verdict| verdict.why), "it was doubted, and still is");
 }
 
 #[test]
 fn the_step_is_the_smallest_difference_that_is_seen_again() {
     let step = |values: &[f64]| {
-        let mut told = TestSensor::new("x", "");
+        let mut sensor = TestSensor::new("x", "");
         values.iter().for_each(|value| {
-            told.says(*value);
+            sensor.measures(*value);
         });
-        told.diagnosis.unwrap().step()
+        sensor.diagnosis.unwrap().step()
     };
     assert_eq!(step(&[21.0, 21.5, 22.5, 22.0]), None, "twice may be chance");
     assert_eq!(step(&[21.0, 21.5, 22.5, 22.0, 22.0, 21.5]), Some(0.5));
@@ -248,20 +248,20 @@ fn the_step_is_the_smallest_difference_that_is_seen_again() {
 
 #[test]
 fn silence_and_a_low_battery_stand_until_they_are_over() {
-    let mut told = TestSensor::warm(LIMITS);
-    let diagnosis = told.diagnosis.as_mut().unwrap();
+    let mut sensor = TestSensor::warm(LIMITS);
+    let diagnosis = sensor.diagnosis.as_mut().unwrap();
     diagnosis.look(at(60 + 300), &LIMITS);
     assert_eq!(diagnosis.standing(), None);
     diagnosis.look(at(60 + 960), &LIMITS);
     let verdict = diagnosis.standing().unwrap();
     assert_eq!((verdict.fault, verdict.why.as_str()), (Fault::Silent, "has said nothing for 16 min"));
-    told.second += 960;
-    (0..30).for_each(|_| assert_eq!(told.says(20.0), None, "it speaks"));
-    assert_eq!(told.stands(), None, "trust is earned back");
-    (0..10).for_each(|_| told.diagnosis.as_mut().unwrap().note_battery(at(told.second), true));
-    assert_eq!(told.judged(20.0, None).unwrap().why, "its battery is low");
-    (0..30).for_each(|_| told.diagnosis.as_mut().unwrap().note_battery(at(told.second), false));
-    assert_eq!(told.stands(), None);
+    sensor.second += 960;
+    (0..30).for_each(|_| assert_eq!(sensor.measures(20.0), None, "it speaks"));
+    assert_eq!(sensor.stands(), None, "trust is earned back");
+    (0..10).for_each(|_| sensor.diagnosis.as_mut().unwrap().note_battery(at(sensor.second), true));
+    assert_eq!(sensor.judged(20.0, None).unwrap().why, "its battery is low");
+    (0..30).for_each(|_| sensor.diagnosis.as_mut().unwrap().note_battery(at(sensor.second), false));
+    assert_eq!(sensor.stands(), None);
 }
 
 #[test]
@@ -270,13 +270,13 @@ fn a_sensor_is_remembered_in_a_few_hundred_bytes() {
 }
 
 #[test]
-fn reasons_name_the_place_that_is_usual_and_fit_into_a_note() {
+fn reasons_name_the_baseline_and_fit_into_a_note() {
     let hours = 3_600_000.0;
-    let say = |distance: f64, offset: f64, hours_apart: f64| {
+    let explain = |distance: f64, offset: f64, hours_apart: f64| {
         Words(Reason::Apart { distance, offset, limit: 0.9, for_ms: hours_apart * hours }, Some("°C")).to_string()
     };
-    assert_eq!(say(3.42, 0.05, 5.0), "3.4 °C above the others for 5 h; 0.05 above is usual, give or take 0.9");
-    assert_eq!(say(-9.0, -7.0, 49.0), "9 °C below the others for 2 days; 7 below is usual, give or take 0.9");
+    assert_eq!(explain(3.42, 0.05, 5.0), "3.4 °C above the others for 5 h; 0.05 above is usual, give or take 0.9");
+    assert_eq!(explain(-9.0, -7.0, 49.0), "9 °C below the others for 2 days; 7 below is usual, give or take 0.9");
     let unit = "u".repeat(sensorctl_values::reading::UNIT_BYTES_MAX);
     for value in [f64::MAX, -9_876_543_210.123_456, 1.0 / 3.0, -1e-300] {
         for reason in [

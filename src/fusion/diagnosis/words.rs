@@ -11,7 +11,7 @@ pub enum Reason {
     TooLow { value: f64, min: f64 },
     TooHigh { value: f64, max: f64 },
     OftenOutOfRange,
-    Leapt { from: f64, to: f64 },
+    Jumped { from: f64, to: f64 },
     OftenJumps,
     Held { value: f64, for_ms: f64, moved: f64 },
     Scatters { now: f64, usual: f64 },
@@ -37,12 +37,12 @@ impl fmt::Display for Words<'_> {
             Reason::TooLow { value, min } => write!(f, "{} is below this sensor's minimum of {}", of(value), of(min)),
             Reason::TooHigh { value, max } => write!(f, "{} is above this sensor's maximum of {}", of(value), of(max)),
             Reason::OftenOutOfRange => write!(f, "too many of its last readings were impossible"),
-            Reason::Leapt { from, to } => write!(f, "leapt from {} to {}", of(from), of(to)),
+            Reason::Jumped { from, to } => write!(f, "leapt from {} to {}", of(from), of(to)),
             Reason::OftenJumps => write!(f, "leaps away and comes back, again and again"),
             Reason::Held { value, for_ms, moved } => {
-                let way = if moved > 0.0 { "rose" } else { "fell" };
+                let direction = if moved > 0.0 { "rose" } else { "fell" };
                 let moved = of(rounded(moved.abs()));
-                write!(f, "has said {} for {} while the others {way} by {moved}", of(value), Time(for_ms))
+                write!(f, "has said {} for {} while the others {direction} by {moved}", of(value), Time(for_ms))
             }
             Reason::Scatters { now, usual } => {
                 write!(f, "scatters by {}, {} is usual", of(rounded(now)), of(rounded(usual)))

@@ -7,7 +7,7 @@ use crate::estimate::{Estimate, OUTLIER, Part, Status, Subject, blank, budget, d
 use crate::interval::Interval;
 use crate::partial::{Member, Rejected, Sketch, Sorted, Terms, rejected};
 use crate::robust::{Datum, HUBER_C};
-use crate::sureness::first::voters;
+use crate::uncertainty::first::voters;
 use crate::{interval, robust};
 use sensorctl_values::time::Wall;
 

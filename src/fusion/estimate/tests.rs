@@ -137,14 +137,14 @@ fn coarse_steps_are_no_fault_and_no_certainty() {
 
 /// A step that its gateway has seen counts even where the reading states less.
 #[test]
-fn a_sensor_is_no_surer_than_its_step() {
+fn a_sensor_is_no_more_certain_than_its_step() {
     let coarse = vec![Member { step: Some(3.0), ..member(0, 20.0) }];
     let found = estimate(subject(), &of(coarse), &terms(), NOW);
     assert!((found.sigma.unwrap() - 3f64.sqrt()).abs() < 1e-9, "{found:?}");
 }
 
 #[test]
-fn two_camps_are_never_a_confident_answer() {
+fn two_disagreeing_clusters_give_no_confident_estimate() {
     let found = fuse(&[20.0, 20.1, 20.05, 30.0, 30.1, 30.05]);
     assert_eq!(found.status, Status::Inconsistent);
     assert!(found.sigma.unwrap() > 5.0 && found.interval.unwrap().holds(20.0) && found.interval.unwrap().holds(30.0));
@@ -265,7 +265,7 @@ fn beyond_the_bound_it_is_approximate_within_the_stated_error() {
     let regions = estimate(subject(), &parts, &terms(), NOW);
     assert_eq!(regions, heap);
     let data: Vec<Datum> = values.iter().map(|value| Datum { value: *value, sigma: 0.1, count: 1 }).collect();
-    let exact = locate(&Weighed { part: vec![true; data.len()], data, student: None }, 999).unwrap();
+    let exact = locate(&WeightedValues { part: vec![true; data.len()], data, student: None }, 999).unwrap();
     let error = heap.approximate.unwrap();
     assert!(error < 0.05 && (heap.value.unwrap() - exact.value).abs() <= error, "{heap:?} {exact:?}");
     assert_eq!((heap.n, heap.status, heap.tolerates), (3000, Status::Ok, 999));
@@ -381,7 +381,7 @@ fn a_precise_reference_among_cheap_sensors_is_heard_and_a_liar_that_claims_preci
 }
 
 #[test]
-fn picoamperes_are_as_sure_as_they_say() {
+fn tiny_values_keep_their_stated_uncertainty() {
     let terms = Rules::default().terms(None).of(Some(Kind::Amount), Some("A"));
     let pico = |i: usize, value: f64| Member { sigma: Some(1e-14), ..member(i, value) };
     let members = vec![pico(0, 1.00e-12), pico(1, 1.01e-12), pico(2, 0.99e-12)];
@@ -423,9 +423,9 @@ fn states_are_counted_counters_are_not_averaged_and_the_loudest_alarm_is_heard()
     assert_eq!(smoke.from.unwrap().node.as_str(), "gw-00002");
 }
 
-/// A gateway doubts a detector whose battery is low; that it smells smoke is told all the same.
+/// A detector with a low battery is suspect, but its smoke alarm still counts.
 #[test]
-fn a_doubted_alarm_is_still_one() {
+fn a_suspect_alarm_reading_still_counts() {
     let mut members: Vec<Member> = [0.0, 0.0, 1.0].iter().enumerate().map(|(i, value)| member(i, *value)).collect();
     members[2].fault = Some("battery".into());
     let terms = Rules::default().terms(None).of(Some(Kind::Alarm), None);
@@ -533,8 +533,8 @@ proptest! {
     ) {
         let members = values.iter().enumerate().map(|(i, (value, sigma))| Member { sigma: *sigma, ..member(i, *value) });
         let (found, parts) = explained(members.collect());
-        let weighed: f64 = parts.iter().map(|part| part.weight * part.value.unwrap()).sum();
-        prop_assert!(found.value.is_none_or(|value| (value - weighed).abs() < 1e-3), "{weighed}: {found:?}");
+        let weighted: f64 = parts.iter().map(|part| part.weight * part.value.unwrap()).sum();
+        prop_assert!(found.value.is_none_or(|value| (value - weighted).abs() < 1e-3), "{weighted}: {found:?}");
     }
 }
 

@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_nobody_can_have_counted_to_is_refused() {
+    fn an_implausibly_large_number_is_refused() {
         assert_eq!(serde_json::from_str::<Term>("9007199254740991").unwrap(), Term(COUNTED_MAX));
         for beyond in ["9007199254740992", "18446744073709551615"] {
             let error = serde_json::from_str::<Term>(beyond).unwrap_err().to_string();

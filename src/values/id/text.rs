@@ -11,10 +11,10 @@ const SHORT_MAX: usize = 23;
 
 /// A text that is cheap to clone. It is ordered and hashed as a `str` is.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Text(Held);
+pub(super) struct Text(Repr);
 
 #[derive(Clone, PartialEq, Eq)]
-enum Held {
+enum Repr {
     Short(Short),
     /// More than [`SHORT_MAX`] bytes.
     Long(Arc<str>),
@@ -39,14 +39,14 @@ impl From<&str> for Text {
     #[inline]
     fn from(text: &str) -> Self {
         if text.len() > SHORT_MAX {
-            return Self(Held::Long(text.into()));
+            return Self(Repr::Long(text.into()));
         }
         let mut words = [[0; 8]; 3];
         let bytes = words.as_flattened_mut();
         bytes[..text.len()].copy_from_slice(text.as_bytes());
         bytes[SHORT_MAX] = text.len() as u8 + 1;
         let [first, second, last] = words.map(u64::from_ne_bytes);
-        Self(Held::Short(Short(first, second, NonZeroU64::new(last).expect("its last byte is not zero"))))
+        Self(Repr::Short(Short(first, second, NonZeroU64::new(last).expect("its last byte is not zero"))))
     }
 }
 
@@ -56,13 +56,13 @@ impl Deref for Text {
     #[inline]
     fn deref(&self) -> &str {
         match &self.0 {
-            Held::Short(short) => {
+            Repr::Short(short) => {
                 // SAFETY: three words without padding are 24 bytes.
                 let bytes = unsafe { &*std::ptr::from_ref(short).cast::<[u8; SHORT_MAX + 1]>() };
                 // SAFETY: these bytes are a copy of a whole `str`, and nothing changes them.
                 unsafe { str::from_utf8_unchecked(&bytes[..usize::from(bytes[SHORT_MAX]).wrapping_sub(1)]) }
             }
-            Held::Long(text) => text,
+            Repr::Long(text) => text,
         }
     }
 }
@@ -71,7 +71,7 @@ impl Ord for Text {
     #[inline(always)]
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
-            (Held::Short(one), Held::Short(other)) => one.rank().cmp(&other.rank()),
+            (Repr::Short(one), Repr::Short(other)) => one.rank().cmp(&other.rank()),
             _ => compare_long(self, other),
         }
     }

@@ -33,7 +33,7 @@ impl Reading {
 fn write_field<T: Serialize + ?Sized>(into: &mut Vec<u8>, start: &str, value: Option<&T>) {
     if let Some(value) = value {
         into.extend_from_slice(start.as_bytes());
-        serde_json::to_writer(into, value).expect("numbers and texts are JSON, and memory takes all");
+        serde_json::to_writer(into, value).expect("numbers and texts are JSON, and writes to memory cannot fail");
     }
 }
 

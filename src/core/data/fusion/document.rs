@@ -200,19 +200,20 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
 
 /// What a region's leader publishes of the checkpoint `index`, taken `at`.
 pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
-    let Chosen { region, listed: told, .. } = chosen;
-    let parts = |exact_max: usize| told.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
+    let Chosen { region, listed: retained_count, .. } = chosen;
+    let parts =
+        |exact_max: usize| retained_count.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
     let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
     let mut retained = parts(SUMMARY_EXACT_MAX);
     if retained.iter().map(bytes).sum::<usize>() > SUMMARY_BYTES_MAX {
         retained = parts(0);
         retained.iter_mut().for_each(|part| part.share.forget_names());
     }
-    let told = retained.len();
+    let retained_count = retained.len();
     let mut seen = BTreeSet::new();
     // Gateways of edition 1 tell groups apart by these three, and would take the one for the other.
     retained.retain(|part| seen.insert((part.quantity.clone(), part.unit.clone(), part.rule.clone())));
-    let mut omitted = (told - retained.len()) as u64;
+    let mut omitted = (retained_count - retained.len()) as u64;
     let mut sizes: Vec<usize> = retained.iter().map(bytes).collect();
     while sizes.iter().sum::<usize>() > SUMMARY_BYTES_MAX {
         let largest = (0..sizes.len()).max_by_key(|i| sizes[*i]).expect("something is too long");
@@ -304,7 +305,7 @@ pub fn verify<'a>(
     at: Wall,
 ) -> Result<(), String> {
     let rules = rules_of(fused)?;
-    same(fused, &fuse_region(&Chosen::of(entries, region, &rules), at))
+    check_equal(fused, &fuse_region(&Chosen::of(entries, region, &rules), at))
 }
 
 /// Whether a global document's estimates are those of its regions' summaries, byte for byte. The summaries are made
@@ -314,7 +315,7 @@ pub fn verify<'a>(
 /// What differs, for people.
 pub fn verify_global(fused: &Fused, summaries: &[Summary], at: Wall) -> Result<(), String> {
     let again = fuse_global(summaries, &rules_of(fused)?, at);
-    same(fused, &Fused { of: fused.of.clone(), ..again })
+    check_equal(fused, &Fused { of: fused.of.clone(), ..again })
 }
 
 /// The summary that a region's leader made of a checkpoint's readings by the parameters which that names.
@@ -335,7 +336,7 @@ fn rules_of(fused: &Fused) -> Result<Rules, String> {
     Rules::new(fused.params.clone()).map_err(|error| format!("its fusion rules are refused: {error}"))
 }
 
-fn same(fused: &Fused, again: &Fused) -> Result<(), String> {
+fn check_equal(fused: &Fused, again: &Fused) -> Result<(), String> {
     let text = |fused: &Fused| serde_json::to_string(fused).expect("estimates are JSON");
     if text(again) == text(fused) {
         return Ok(());
@@ -411,7 +412,7 @@ mod tests {
 
     /// Global estimates from summaries are those of all readings in one heap, to the bit while they are few.
     #[test]
-    fn fused_through_regions_is_fused_flat() {
+    fn hierarchical_fusion_equals_flat_fusion() {
         for count in [3, 20, 60] {
             let parts: Vec<_> = (0..3).map(|i| entries(count, f64::from(i) * 0.01)).collect();
             let names = ["ap", "eu", "us"].map(region);
@@ -505,8 +506,8 @@ mod tests {
         assert_eq!((fused.estimates.len(), fused.omitted), (ESTIMATES_MAX, 300 - ESTIMATES_MAX as u64));
         assert!(fused.estimates.iter().all(|estimate| estimate.n == 2));
         assert!(summarize(&chosen, Index(7), NOW).parts.is_empty(), "no rule joins regions");
-        let told = summarize(&Chosen::of(refs(&readings), &eu, &everywhere()), Index(7), NOW);
-        assert_eq!(told.parts.len() as u64 + told.omitted, ESTIMATES_MAX as u64);
+        let retained_count = summarize(&Chosen::of(refs(&readings), &eu, &everywhere()), Index(7), NOW);
+        assert_eq!(retained_count.parts.len() as u64 + retained_count.omitted, ESTIMATES_MAX as u64);
     }
 
     #[test]
@@ -549,7 +550,7 @@ mod tests {
     }
 
     #[test]
-    fn a_summary_of_somebody_else_is_refused_for_any_one_of_its_shares() {
+    fn a_summary_with_any_invalid_share_is_rejected() {
         let (eu, rules, readings) = (region("eu"), everywhere(), entries(3, 0.0));
         let sound = summarize(&Chosen::of(refs(&readings), &eu, &rules), Index(7), NOW);
         assert_eq!((sound.parts.len(), sound.check()), (1, Ok(())));
@@ -562,13 +563,14 @@ mod tests {
     }
 
     #[test]
-    fn groups_too_long_for_a_summary_by_name_are_told_as_sketches_and_not_left_out() {
+    fn oversized_groups_are_summarized_as_sketches() {
         let (eu, rules, few) = (region("eu"), everywhere(), SUMMARY_EXACT_MAX as u32);
-        let told = |readings: &[(Key, Entry)]| summarize(&Chosen::of(refs(readings), &eu, &rules), Index(7), NOW);
+        let retained_count =
+            |readings: &[(Key, Entry)]| summarize(&Chosen::of(refs(readings), &eu, &rules), Index(7), NOW);
         let sketches = |summary: &Summary| {
             summary.parts.iter().filter(|part| matches!(part.share.content, Content::Sketch(_))).count()
         };
-        let (by_name, one_more) = (told(&entries(few, 0.0)), told(&entries(few + 1, 0.0)));
+        let (by_name, one_more) = (retained_count(&entries(few, 0.0)), retained_count(&entries(few + 1, 0.0)));
         assert_eq!((by_name.parts.len(), sketches(&by_name)), (1, 0));
         assert_eq!((one_more.parts.len(), sketches(&one_more)), (1, 1));
         // Twelve groups of 64, about a hundred bytes a sensor.
@@ -581,7 +583,7 @@ mod tests {
             }
         }
         readings.sort_by(|a, b| a.0.cmp(&b.0));
-        let summary = told(&readings);
+        let summary = retained_count(&readings);
         assert_eq!((summary.parts.len(), sketches(&summary), summary.omitted), (12, 12, 0));
         let numbers: Vec<u64> = fuse_global([&summary], &rules, NOW).estimates.iter().map(|found| found.n).collect();
         assert_eq!(numbers, [64; 12]);

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_is_no_entry_is_told_by_its_number() {
+    fn an_invalid_line_is_reported_with_its_number() {
         let line = |text: &[u8]| match Body::of_text(text).entries() {
             Err(BodyError::Line { line, .. }) => line,
             other => panic!("{other:?}"),

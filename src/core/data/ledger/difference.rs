@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Shortest copy that is looked for anywhere; twice as much less a byte is always found.
 const BLOCK: usize = 16;
 /// Shortest copy that keeps step with the one before: after a few changed digits, the rest of a line.
-const IN_STEP: usize = 4;
+const ALIGNED_COPY_MIN: usize = 4;
 
 /// Why bytes are not a difference to this base. The sender is at fault, or has another base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +41,7 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     let mut at = 0;
     while at < text.len() {
         let in_step = step + (at - done);
-        let Some(found) = in_step_copy(base, in_step, text, at).or_else(|| blocks.find(base, text, at)) else {
+        let Some(found) = aligned_copy(base, in_step, text, at).or_else(|| blocks.find(base, text, at)) else {
             at += 1;
             continue;
         };
@@ -107,7 +107,7 @@ impl Blocks {
     fn of(base: &[u8]) -> Self {
         let mut blocks = Self(vec![0; (2 * (base.len() / BLOCK) + 1).next_power_of_two()]);
         for (i, block) in base.chunks_exact(BLOCK).enumerate() {
-            let (slot, found) = blocks.look(base, block);
+            let (slot, found) = blocks.probe(base, block);
             if found.is_none() {
                 blocks.0[slot] = (i * BLOCK + 1) as u32;
             }
@@ -117,11 +117,11 @@ impl Blocks {
 
     fn find(&self, base: &[u8], text: &[u8], at: usize) -> Option<usize> {
         let block = text.get(at..at + BLOCK)?;
-        self.look(base, block).1
+        self.probe(base, block).1
     }
 
     /// The block's slot in the table, and its offset in the base if present. The table is at most half full.
-    fn look(&self, base: &[u8], block: &[u8]) -> (usize, Option<usize>) {
+    fn probe(&self, base: &[u8], block: &[u8]) -> (usize, Option<usize>) {
         let mask = self.0.len() - 1;
         let mut slot = xxh3_64(block) as usize & mask;
         while let Some(from) = self.0[slot].checked_sub(1) {
@@ -135,9 +135,9 @@ impl Blocks {
     }
 }
 
-fn in_step_copy(base: &[u8], from: usize, text: &[u8], at: usize) -> Option<usize> {
-    let ours = base.get(from..from + IN_STEP)?;
-    let theirs = text.get(at..at + IN_STEP)?;
+fn aligned_copy(base: &[u8], from: usize, text: &[u8], at: usize) -> Option<usize> {
+    let ours = base.get(from..from + ALIGNED_COPY_MIN)?;
+    let theirs = text.get(at..at + ALIGNED_COPY_MIN)?;
     (ours == theirs).then_some(from)
 }
 

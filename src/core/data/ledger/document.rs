@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_by_hash_is_held_once_for_as_long_as_somebody_holds_it() {
+    fn documents_are_interned_while_referenced() {
         let voter = Voter { node: NodeId::new("a").unwrap(), store: StoreId(1) };
         let own =
             Document::genesis("held-once", BTreeMap::from([(RegionId::new("main").unwrap(), vec![voter])])).unwrap();
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_or_names_no_parent_is_refused() {
+    fn oversized_or_parentless_documents_are_rejected() {
         let first = genesis();
         let padded = |length: usize| format!("{}{}", first.bytes(), " ".repeat(length - first.bytes().len()));
         assert!(Document::parse(&padded(DOCUMENT_BYTES_MAX)).is_ok());

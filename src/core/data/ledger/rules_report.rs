@@ -20,7 +20,7 @@ const LISTED_MAX: usize = 200;
 /// Rules that a leader lists as matching nothing, and as reaching nobody.
 pub const WARNINGS_MAX: usize = 16;
 /// Maximum number of rules listed as firing.
-pub const RINGING_MAX: usize = 128;
+pub const FIRING_MAX: usize = 128;
 
 /// What a gateway reports. One that has no rules of any kind publishes none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

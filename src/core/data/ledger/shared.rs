@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_item_is_found_while_somebody_holds_it_and_its_place_is_given_back_later() {
+    fn an_item_is_found_while_referenced_and_its_slot_is_freed_later() {
         let shared = Shared::new();
         let hash = |n: usize| Hash::of(&n.to_le_bytes());
         let held = Arc::new(0);

@@ -34,7 +34,7 @@ impl ByOrigin {
     pub fn add(&mut self, origin: &NodeId) -> &mut OriginEntries {
         self.order.insert(self.rank(origin), self.all.count() as u32);
         self.all.insert(origin.clone(), OriginEntries::default());
-        self.all.get_mut(origin).expect("it was put in above")
+        self.all.get_mut(origin).expect("the origin was inserted above")
     }
 
     pub fn remove(&mut self, origin: &NodeId) {

@@ -297,9 +297,9 @@ impl Replica {
     /// One entry of each key, with its fingerprint, to fill another replica: first the system channels, then the
     /// others, both in key order. `from` is the place at which an interrupted stream goes on.
     pub fn stream<'a>(&'a self, share: Share, from: &'a Cursor) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
-        let system = from.system.then(|| self.pass(from.after.as_ref(), true));
+        let system = from.system.then(|| self.scan(from.after.as_ref(), true));
         let after = if from.system { None } else { from.after.as_ref() };
-        let rest = self.pass(after, false);
+        let rest = self.scan(after, false);
         system.into_iter().flatten().chain(rest).filter_map(move |(fingerprint, key, entry)| {
             if share.includes(entry.scope) {
                 return Some((fingerprint, key, entry));
@@ -309,7 +309,7 @@ impl Replica {
         })
     }
 
-    fn pass<'a>(&'a self, after: Option<&'a Key>, system: bool) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
+    fn scan<'a>(&'a self, after: Option<&'a Key>, system: bool) -> impl Iterator<Item = (u64, KeyRef<'a>, &'a Entry)> {
         self.by_origin.from(after.map(|key| &key.origin)).flat_map(move |(origin, origin_entries)| {
             let (from, beyond) = match after {
                 Some(key) if key.origin == *origin => (key.channel.as_str(), true),
@@ -460,7 +460,7 @@ impl Replica {
                 None => {}
             }
         }
-        self.settle_last_global(origin, &gone);
+        self.restore_last_global(origin, &gone);
         items.into_iter().map(|item| (Key::new(origin.clone(), item.channel), item.entry)).collect()
     }
 
@@ -478,7 +478,7 @@ impl Replica {
 
     /// Newest entries of `origin` were dropped. The global entries below them are dropped as well if `gone` says so;
     /// the others are the newest again.
-    fn settle_last_global(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) {
+    fn restore_last_global(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) {
         if self.last_global.is_empty() {
             return;
         }

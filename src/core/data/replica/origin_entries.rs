@@ -103,7 +103,7 @@ impl OriginEntries {
             taken.extend(row.extract_if(.., |item| gone(item)));
         }
         if !taken.is_empty() {
-            (0..self.rows.len()).rev().for_each(|row| self.tidy(row));
+            (0..self.rows.len()).rev().for_each(|row| self.compact_row(row));
         }
         taken
     }
@@ -117,24 +117,24 @@ impl OriginEntries {
             for (at, item) in items.iter().enumerate().skip(near).take(NEAR) {
                 match item.channel.cmp(channel) {
                     Ordering::Less => {}
-                    Ordering::Equal => return self.found(row, Ok(at)),
+                    Ordering::Equal => return self.slot_at(row, Ok(at)),
                     Ordering::Greater if at > near || (at > 0 && items[at - 1].channel < *channel) => {
-                        return self.found(row, Err(at));
+                        return self.slot_at(row, Err(at));
                     }
                     Ordering::Greater => break,
                 }
             }
             if items[0].channel <= *channel && self.rows.get(row + 1).is_none_or(|row| *channel < row[0].channel) {
-                return self.found(row, search(items, channel));
+                return self.slot_at(row, search(items, channel));
             }
         }
         let above = self.rows.partition_point(|row| row[0].channel <= *channel);
         // It belongs into the last row that begins at or below it, or else into the first row.
         let row = above.saturating_sub(1);
-        self.rows.get(row).map_or(Err((0, 0)), |items| self.found(row, search(items, channel)))
+        self.rows.get(row).map_or(Err((0, 0)), |items| self.slot_at(row, search(items, channel)))
     }
 
-    fn found(&self, row: usize, at: Result<usize, usize>) -> Slot {
+    fn slot_at(&self, row: usize, at: Result<usize, usize>) -> Slot {
         let (Ok(near) | Err(near)) = at;
         self.last.set((row as u32, near as u32));
         at.map(|at| (row, at)).map_err(|at| (row, at))
@@ -168,7 +168,7 @@ impl OriginEntries {
     }
 
     /// Removes an empty row, and joins a short one with the next.
-    fn tidy(&mut self, row: usize) {
+    fn compact_row(&mut self, row: usize) {
         if self.rows[row].is_empty() {
             self.rows.remove(row);
         } else if row + 1 < self.rows.len() && self.rows[row].len() + self.rows[row + 1].len() <= ITEMS_MAX / 2 {
@@ -264,8 +264,8 @@ mod tests {
             let mut origin_entries = OriginEntries::default();
             for n in 0..256u16 {
                 let fresh = item(n, u64::from(n));
-                let place = origin_entries.find(&fresh.channel);
-                assert!(place.is_err() && origin_entries.put(place, fresh).is_none());
+                let slot = origin_entries.find(&fresh.channel);
+                assert!(slot.is_err() && origin_entries.put(slot, fresh).is_none());
             }
             origin_entries
         };

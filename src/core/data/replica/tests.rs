@@ -186,13 +186,13 @@ fn the_fingerprint_is_part_of_the_protocol() {
 }
 
 #[test]
-fn what_other_regions_still_hold_of_a_key_stays_among_what_is_global() {
+fn the_last_global_entry_of_a_key_stays_in_the_global_scope() {
     let wide = entry(1, b'a', 30, 1, Scope::Global);
     let narrow = entry(1, b'a', 20, 2, Scope::Region);
     let (home, other) = (of(&[wide.clone(), narrow.clone()]), of(std::slice::from_ref(&wide)));
     assert_eq!(held(&home)[0].1, narrow.clone().into_parts().1, "the newest word is what is read");
     assert_eq!(home.summary_of(Share::Global), other.summary_of(Share::Global));
-    // Whoever comes later gets both, in whatever order.
+    // A later node gets both, in either order.
     let later = of(&[narrow.clone(), wide.clone()]);
     assert_eq!(later.summary(), home.summary());
     let key = held(&home)[0].0.clone();
@@ -216,7 +216,7 @@ fn what_other_regions_still_hold_of_a_key_stays_among_what_is_global() {
 fn a_forgotten_reading_stays_hidden_however_its_node_repeats_it_and_a_new_one_shows() {
     const HOUR: u64 = 3_600_000;
     let first = entry(1, b'a', 20 * HOUR, 1, Scope::Global);
-    let said = |value: u8, measured: u64, stamped: u64| {
+    let entry_of = |value: u8, measured: u64, stamped: u64| {
         let KeyedEntry { value, .. } = entry(1, b'a', measured * HOUR, value, Scope::Global);
         KeyedEntry { value, ..entry(1, b'a', stamped * HOUR, 0, Scope::Global) }
     };
@@ -227,7 +227,8 @@ fn a_forgotten_reading_stays_hidden_however_its_node_repeats_it_and_a_new_one_sh
     let forget = KeyedEntry { channel, value: Value::of(&forget), ..entry(2, b'x', 19 * HOUR, 0, Scope::Global) };
     // What comes, and whether it shows: the same again by another way, what a released node repeats after two fifths of
     // `retain`, the same written anew within the hour, and a new reading.
-    let cases = [(first.clone(), false), (said(1, 20, 10), false), (said(1, 20, 19), true), (said(2, 5, 5), true)];
+    let cases =
+        [(first.clone(), false), (entry_of(1, 20, 10), false), (entry_of(1, 20, 19), true), (entry_of(2, 5, 5), true)];
     for (later, shows) in cases {
         for order in [[&first, &forget, &later], [&later, &first, &forget], [&forget, &later, &first]] {
             let replica = of(&order.map(Clone::clone));
@@ -258,7 +259,7 @@ fn entries_expire_in_batches_and_never_come_back() {
 }
 
 #[test]
-fn keys_share_names_too_long_to_stand_in_them_with_the_map() {
+fn keys_share_heap_allocated_names_with_the_map() {
     let mut replica = replica();
     let long = "a".repeat(60);
     let admit = |replica: &mut Replica, value| {

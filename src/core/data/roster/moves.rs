@@ -89,7 +89,7 @@ mod tests {
     use crate::roster::{Assignment, Grant};
 
     #[test]
-    fn keys_tell_of_moves_and_of_replacements_without_a_keeper() {
+    fn keys_reveal_moves_and_replacements_without_a_replica() {
         let name = |text: &str| NodeId::new(text).unwrap();
         let keys = [("h", None), ("b", None), ("k", Some("kiosk")), ("b", Some("shop")), ("k", Some("kiosk"))];
         let mut roster = Roster::default();

@@ -41,7 +41,7 @@ fn admit(roster: &mut Roster, newcomer: &Newcomer, now: Wall) -> Result<String, 
 }
 
 #[test]
-fn a_token_lets_in_as_many_as_it_says_and_answers_the_same_when_asked_again() {
+fn a_token_admits_up_to_its_limit_and_retries_are_idempotent() {
     let mut roster: Roster = [gateway("gw-1"), gateway("gw-2"), token("s", 1, None)].into_iter().collect();
     let first = newcomer("new", "s", None);
     assert_eq!(admit(&mut roster, &first, NOW).as_deref(), Ok("gw-3"));
@@ -107,7 +107,7 @@ fn a_removed_key_never_comes_back() {
 }
 
 #[test]
-fn a_client_with_an_end_may_do_nothing_after_it() {
+fn an_expired_client_has_no_permissions() {
     let client = |until| Grant::Client { name: "browser-1".to_owned(), role: Role::Read, until };
     let line = |until| (key("s"), Line::new(client(until), &node("gw-1"), Wall::default()));
     let roster = Roster::from_iter([line(Some(NOW))]);
@@ -149,7 +149,7 @@ proptest! {
         turned.rotate_left(turn.min(changes.len()));
         let (first, rest) = turned.split_at(cut.min(turned.len()));
         let mut joined: Roster = rest.iter().cloned().collect();
-        // A peer tells its lines as they are by now, and again what is known already.
+        // A peer sends its current lines, including known ones.
         let other: Roster = first.iter().chain(rest.first()).cloned().collect();
         joined.merge(other.lines().map(|(about, line)| (*about, line.clone())).collect::<Vec<_>>());
         prop_assert_eq!(&joined, &whole);

@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
         if width > 32 {
             return self.take(width - 32) << 32 | self.take(32);
         }
-        let value = self.ahead().checked_shr(64 - width).unwrap_or(0);
+        let value = self.peek().checked_shr(64 - width).unwrap_or(0);
         self.at += width as usize;
         value
     }
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
 
     /// Counts ones up to the next zero, which is taken too, or up to `max` of them, at most 32.
     pub fn take_ones(&mut self, max: u32) -> u32 {
-        let ones = self.ahead().leading_ones().min(max);
+        let ones = self.peek().leading_ones().min(max);
         self.at += (ones + u32::from(ones < max)) as usize;
         ones
     }
@@ -112,7 +112,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The bits that come next, at least 57 of them, from the highest place on.
-    fn ahead(&self) -> u64 {
+    fn peek(&self) -> u64 {
         let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
         let word = rest.first_chunk().copied().unwrap_or_else(|| {
             let mut last = [0; 8];

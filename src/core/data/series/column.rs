@@ -13,13 +13,13 @@ use super::bits::{Reader, Writer, number_width};
 /// Numbers that share one parameter.
 const CHUNK: usize = 64;
 /// The parameter of a chunk whose residuals are all zero.
-const NOTHING: u32 = 63;
+const ALL_ZERO: u32 = 63;
 /// So many ones mean that a number written in full follows: one that lies far outside of its chunk.
 const ESCAPE: u32 = 16;
 
 /// How a number is predicted.
 #[derive(Clone, Copy)]
-enum Guess {
+enum Predictor {
     /// A constant delta: regular times, slow changes.
     Step(i64),
     /// The previous delta again: steady rises.
@@ -33,8 +33,8 @@ pub struct Column {
     first: i64,
     /// What all distances from the first are multiples of; 0 if all numbers are equal.
     step: u64,
-    guess: Guess,
-    rests: Vec<u64>,
+    predictor: Predictor,
+    residuals: Vec<u64>,
     parameters: Vec<u32>,
     width: u64,
 }
@@ -48,21 +48,25 @@ impl Column {
         let first = numbers[0];
         let step = common_step(numbers);
         let fixed = 2 + number_width(zigzag(first)) + number_width(step);
-        let mut best = Self { first, step, guess: Guess::Trend, rests: vec![], parameters: vec![], width: fixed };
+        let mut best =
+            Self { first, step, predictor: Predictor::Trend, residuals: vec![], parameters: vec![], width: fixed };
         if step == 0 {
             return best;
         }
         let multiples: Vec<i64> = numbers.iter().map(|n| multiple(n.wrapping_sub(first), step)).collect();
         let mut steps: Vec<i64> = multiples.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
-        let guesses =
-            [Guess::Step(median(&mut steps)), Guess::Level(median(&mut multiples[1..].to_vec())), Guess::Trend];
+        let guesses = [
+            Predictor::Step(median(&mut steps)),
+            Predictor::Level(median(&mut multiples[1..].to_vec())),
+            Predictor::Trend,
+        ];
         best.width = u64::MAX;
-        for guess in guesses {
-            let rests = rests(&multiples, guess);
-            let (parameters, widths): (Vec<_>, Vec<_>) = rests.chunks(CHUNK).map(parameter).unzip();
-            let width = fixed + guess.width() + widths.iter().sum::<u64>();
+        for predictor in guesses {
+            let residuals = residuals(&multiples, predictor);
+            let (parameters, widths): (Vec<_>, Vec<_>) = residuals.chunks(CHUNK).map(parameter).unzip();
+            let width = fixed + predictor.width() + widths.iter().sum::<u64>();
             if width < best.width {
-                best = Self { first, step, guess, rests, parameters, width };
+                best = Self { first, step, predictor, residuals, parameters, width };
             }
         }
         best
@@ -79,21 +83,21 @@ impl Column {
         if self.step == 0 {
             return;
         }
-        match self.guess {
-            Guess::Trend => bits.put(0, 2),
-            Guess::Step(typical) => {
+        match self.predictor {
+            Predictor::Trend => bits.put(0, 2),
+            Predictor::Step(typical) => {
                 bits.put(1, 2);
                 bits.put_number(zigzag(typical));
             }
-            Guess::Level(level) => {
+            Predictor::Level(level) => {
                 bits.put(2, 2);
                 bits.put_number(zigzag(level));
             }
         }
-        for (chunk, parameter) in self.rests.chunks(CHUNK).zip(&self.parameters) {
+        for (chunk, parameter) in self.residuals.chunks(CHUNK).zip(&self.parameters) {
             bits.put(u64::from(*parameter), 6);
-            if *parameter != NOTHING {
-                chunk.iter().for_each(|rest| put_rest(bits, *rest, *parameter));
+            if *parameter != ALL_ZERO {
+                chunk.iter().for_each(|residual| put_residual(bits, *residual, *parameter));
             }
         }
     }
@@ -120,10 +124,10 @@ pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
         bits.check()?;
         return Ok(vec![first; count]);
     }
-    let guess = match bits.take(2) {
-        0 => Guess::Trend,
-        1 => Guess::Step(unzigzag(bits.take_number())),
-        2 => Guess::Level(unzigzag(bits.take_number())),
+    let predictor = match bits.take(2) {
+        0 => Predictor::Trend,
+        1 => Predictor::Step(unzigzag(bits.take_number())),
+        2 => Predictor::Level(unzigzag(bits.take_number())),
         _ => return Err(SeriesError::Malformed("a guess")),
     };
     let mut numbers = Vec::with_capacity(count);
@@ -133,11 +137,11 @@ pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     while numbers.len() < count {
         let parameter = bits.take(6) as u32;
         for _ in 0..CHUNK.min(count - numbers.len()) {
-            let rest = if parameter == NOTHING { 0 } else { unzigzag(take_rest(bits, parameter)) };
-            let next = match guess {
-                Guess::Step(typical) => multiple.wrapping_add(typical).wrapping_add(rest),
-                Guess::Trend => multiple.wrapping_add(last_step).wrapping_add(rest),
-                Guess::Level(level) => level.wrapping_add(rest),
+            let residual = if parameter == ALL_ZERO { 0 } else { unzigzag(take_residual(bits, parameter)) };
+            let next = match predictor {
+                Predictor::Step(typical) => multiple.wrapping_add(typical).wrapping_add(residual),
+                Predictor::Trend => multiple.wrapping_add(last_step).wrapping_add(residual),
+                Predictor::Level(level) => level.wrapping_add(residual),
             };
             last_step = next.wrapping_sub(multiple);
             multiple = next;
@@ -148,7 +152,7 @@ pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     Ok(numbers)
 }
 
-impl Guess {
+impl Predictor {
     fn width(self) -> u64 {
         match self {
             Self::Trend => 0,
@@ -159,30 +163,30 @@ impl Guess {
 }
 
 /// The residual of each number but the first.
-fn rests(multiples: &[i64], guess: Guess) -> Vec<u64> {
+fn residuals(multiples: &[i64], predictor: Predictor) -> Vec<u64> {
     let mut last_step = 0i64;
-    let rest = |pair: &[i64]| {
+    let residual = |pair: &[i64]| {
         let step = pair[1].wrapping_sub(pair[0]);
-        let rest = match guess {
-            Guess::Step(typical) => step.wrapping_sub(typical),
-            Guess::Trend => step.wrapping_sub(last_step),
-            Guess::Level(level) => pair[1].wrapping_sub(level),
+        let residual = match predictor {
+            Predictor::Step(typical) => step.wrapping_sub(typical),
+            Predictor::Trend => step.wrapping_sub(last_step),
+            Predictor::Level(level) => pair[1].wrapping_sub(level),
         };
         last_step = step;
-        zigzag(rest)
+        zigzag(residual)
     };
-    multiples.windows(2).map(rest).collect()
+    multiples.windows(2).map(residual).collect()
 }
 
 /// The parameter that makes a chunk shortest, and the bits it takes then.
 fn parameter(chunk: &[u64]) -> (u32, u64) {
-    let highest = chunk.iter().fold(0, |all, rest| all | rest);
+    let highest = chunk.iter().fold(0, |all, residual| all | residual);
     if highest == 0 {
-        return (NOTHING, 6);
+        return (ALL_ZERO, 6);
     }
     // No shorter one exists above the mean. A few large numbers raise that, so the search goes down as far as it helps.
-    let mean = chunk.iter().map(|rest| u128::from(*rest)).sum::<u128>() / chunk.len() as u128;
-    let mut parameter = (64 - (mean as u64).leading_zeros()).min(NOTHING - 1);
+    let mean = chunk.iter().map(|residual| u128::from(*residual)).sum::<u128>() / chunk.len() as u128;
+    let mut parameter = (64 - (mean as u64).leading_zeros()).min(ALL_ZERO - 1);
     let mut width = width(chunk, parameter);
     while let Some(lower) = parameter.checked_sub(1) {
         let narrower = self::width(chunk, lower);
@@ -196,25 +200,25 @@ fn parameter(chunk: &[u64]) -> (u32, u64) {
 }
 
 fn width(chunk: &[u64], parameter: u32) -> u64 {
-    let width = |rest: &u64| match rest >> parameter {
+    let width = |residual: &u64| match residual >> parameter {
         ones if ones < u64::from(ESCAPE) => ones + 1 + u64::from(parameter),
-        _ => u64::from(ESCAPE) + number_width(*rest),
+        _ => u64::from(ESCAPE) + number_width(*residual),
     };
     chunk.iter().map(width).sum()
 }
 
-fn put_rest(bits: &mut Writer, rest: u64, parameter: u32) {
-    let ones = rest >> parameter;
+fn put_residual(bits: &mut Writer, residual: u64, parameter: u32) {
+    let ones = residual >> parameter;
     if ones < u64::from(ESCAPE) {
         bits.put((1 << (ones + 1)) - 2, ones as u32 + 1);
-        bits.put(rest & ((1 << parameter) - 1), parameter);
+        bits.put(residual & ((1 << parameter) - 1), parameter);
     } else {
         bits.put((1 << ESCAPE) - 1, ESCAPE);
-        bits.put_number(rest);
+        bits.put_number(residual);
     }
 }
 
-fn take_rest(bits: &mut Reader, parameter: u32) -> u64 {
+fn take_residual(bits: &mut Reader, parameter: u32) -> u64 {
     match bits.take_ones(ESCAPE) {
         ESCAPE => bits.take_number(),
         ones => u64::from(ones) << parameter | bits.take(parameter),
@@ -302,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn distances_of_half_of_all_numbers_come_back() {
+    fn deltas_of_half_the_integer_range_round_trip() {
         for numbers in [vec![0, i64::MIN], vec![i64::MAX, -1, i64::MAX], vec![i64::MIN, i64::MAX, 0]] {
             let mut bits = Writer::default();
             Column::of(&numbers).put(&mut bits);

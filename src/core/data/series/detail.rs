@@ -70,7 +70,7 @@ impl Detail {
     }
 
     /// The first value and the sum of resets. If they were not stored, the guess is right for a counter that has only risen.
-    pub(super) fn counted(&self, values: &Summary) -> (f64, f64) {
+    pub(super) fn counter_state(&self, values: &Summary) -> (f64, f64) {
         match (self.counts, values.last < values.max) {
             (true, _) => (self.first, self.resets),
             (false, true) => (values.max, values.max),

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_day_is_summed_up_once_it_is_over_and_again_after_late_readings() {
+    fn a_day_is_rolled_up_once_it_is_over_and_again_after_late_readings() {
         let mut blocks = vec![raw(1, 30, 10), raw(2, 40, 10), raw(3, 49, 10)];
         assert!(due(&blocks, at(47)).is_none());
         assert_eq!(settle(&mut blocks, at(50)), [(Kind::Minute, 30, 42)]);
@@ -188,20 +188,20 @@ mod tests {
     }
 
     #[test]
-    fn thirty_days_are_summed_up_to_hours() {
+    fn thirty_days_are_rolled_up_to_hours() {
         let mut blocks: Vec<_> = (0..30).map(|day| raw(day + 1, day * 24, 10)).collect();
         assert!(settle(&mut blocks, at(29 * 24)).iter().all(|(kind, ..)| *kind == Kind::Minute));
         assert_eq!(settle(&mut blocks, at(30 * 24)), [(Kind::Minute, 696, 698), (Kind::Hour, 0, 720)]);
     }
 
     #[test]
-    fn days_with_few_readings_are_summed_up_together() {
+    fn days_with_few_readings_are_rolled_up_together() {
         let mut blocks: Vec<_> = (0..5).map(|day| raw(day + 1, day * 24, 5000)).collect();
         assert_eq!(settle(&mut blocks, at(120)), [(Kind::Minute, 0, 50), (Kind::Minute, 72, 98)]);
     }
 
     #[test]
-    fn much_is_summed_up_in_several_blocks() {
+    fn a_large_rollup_is_split_into_blocks() {
         let mut blocks: Vec<_> = (0..23).map(|hour| raw(hour + 1, hour, 900_000)).collect();
         let all = settle(&mut blocks, at(24));
         assert!(all.len() > 5 && all.iter().all(|(_, from, to)| to - from <= 3), "{all:?}");

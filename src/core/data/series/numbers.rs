@@ -9,11 +9,11 @@ use super::bits::{Reader, Writer};
 use super::column::{self, Column};
 
 /// Powers of ten that are tried.
-const TENS: [f64; 13] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12];
+const POWERS_OF_TEN: [f64; 13] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12];
 /// Stands for the power where the integers are the numbers' bits.
 const BITS: u64 = 15;
 /// Up to here every whole number is exact, and so is half of one.
-const WHOLE_MAX: f64 = (1u64 << 52) as f64;
+const INTEGER_MAX: f64 = (1u64 << 52) as f64;
 
 /// Writes related columns of equal length, all but the first as differences from the first. The reader must know their
 /// number.
@@ -25,7 +25,7 @@ pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     bits.put(decimals.map_or(BITS, |decimals| decimals as u64), 4);
     let integers = |column: &Vec<f64>| -> Vec<i64> {
         match decimals {
-            Some(decimals) => column.iter().filter_map(|number| whole(*number, decimals)).collect(),
+            Some(decimals) => column.iter().filter_map(|number| scaled_integer(*number, decimals)).collect(),
             None => column.iter().map(|number| ordered(number.to_bits() as i64)).collect(),
         }
     };
@@ -48,7 +48,7 @@ pub fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[Vec<f64>
         return Ok(columns);
     }
     let form = bits.take(4);
-    let ten = TENS.get(form as usize);
+    let ten = POWERS_OF_TEN.get(form as usize);
     if ten.is_none() && form != BITS {
         return Err(SeriesError::Malformed("a power of ten"));
     }
@@ -95,24 +95,26 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
 /// The fewest decimal places with which all numbers can be written, if they can.
 pub fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
     // More places never hurt a number that has fewer, as long as it stays below the largest whole one.
-    let more = |decimals, number: &f64| (decimals..TENS.len()).find(|decimals| whole(*number, *decimals).is_some());
+    let more = |decimals, number: &f64| {
+        (decimals..POWERS_OF_TEN.len()).find(|decimals| scaled_integer(*number, *decimals).is_some())
+    };
     let decimals = numbers.clone().try_fold(0, more)?;
-    numbers.clone().all(|number| whole(*number, decimals).is_some()).then_some(decimals)
+    numbers.clone().all(|number| scaled_integer(*number, decimals).is_some()).then_some(decimals)
 }
 
 /// The number with its point moved to the right, if that is whole and gives the very same number back.
-fn whole(number: f64, decimals: usize) -> Option<i64> {
-    let moved = number * TENS[decimals];
+fn scaled_integer(number: f64, decimals: usize) -> Option<i64> {
+    let moved = number * POWERS_OF_TEN[decimals];
     let integer = (moved + 0.5f64.copysign(moved)) as i64;
-    let same = (integer as f64 / TENS[decimals]).to_bits() == number.to_bits();
-    (same && moved.abs() < WHOLE_MAX).then_some(integer)
+    let same = (integer as f64 / POWERS_OF_TEN[decimals]).to_bits() == number.to_bits();
+    (same && moved.abs() < INTEGER_MAX).then_some(integer)
 }
 
 /// The number with so many decimal places, if it can be written so.
 pub fn rounded(number: f64, decimals: usize) -> Option<f64> {
-    let ten = TENS.get(decimals)?;
+    let ten = POWERS_OF_TEN.get(decimals)?;
     let moved = number * ten;
-    (moved.abs() < WHOLE_MAX).then(|| moved.round() / ten)
+    (moved.abs() < INTEGER_MAX).then(|| moved.round() / ten)
 }
 
 /// The distinct integers in order, each input's rank among them, and their count; `None` if that cannot be shorter.

@@ -47,11 +47,11 @@ pub trait Record: Dated + Clone {
 /// Most records that a payload of so many bytes may hold, so that a few bytes cannot ask for all memory. Only where
 /// nearly all channels never change would they take less, and then zeros are added.
 fn records_max(bytes: usize) -> usize {
-    RECORDS_FREE + RECORDS_A_BYTE * bytes
+    RECORDS_FREE + RECORDS_PER_BYTE * bytes
 }
 
 const RECORDS_FREE: usize = 1 << 18;
-const RECORDS_A_BYTE: usize = 4;
+const RECORDS_PER_BYTE: usize = 4;
 
 /// Writes all records down. Channels without any are left out.
 pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
@@ -66,7 +66,7 @@ pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
         column::put(&labels, &mut bits);
         R::put_numbers(records, &mut bits);
         let bytes = bits.finish();
-        directory.add_channel(source, times.place(records), bytes.len());
+        directory.add_channel(source, times.column_index(records), bytes.len());
         data.extend(bytes);
     }
     let mut columns = Vec::new();
@@ -79,7 +79,7 @@ pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     }
     let mut payload = [&[FORMAT, R::KIND], &directory.finish()[..], &columns, &data].concat();
     let records: usize = channels.iter().map(|(_, records)| records.len()).sum();
-    let needed = records.saturating_sub(RECORDS_FREE).div_ceil(RECORDS_A_BYTE);
+    let needed = records.saturating_sub(RECORDS_FREE).div_ceil(RECORDS_PER_BYTE);
     payload.resize(payload.len().max(needed), 0);
     payload
 }
@@ -204,7 +204,7 @@ struct Times {
 }
 
 impl Times {
-    fn place(&mut self, records: &[impl Dated]) -> usize {
+    fn column_index(&mut self, records: &[impl Dated]) -> usize {
         let times = || records.iter().map(|record| record.time().as_millis() as i64);
         // Weighted, for two columns that differ in two times may well have the same plain sum.
         let sum =

@@ -24,10 +24,10 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
     /// # Errors
     /// [`SeriesError`] says why the bytes are no samples.
     pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
-        payload::channels(bytes, |contents, entry| self.judge(contents, entry), None)?.collect()
+        payload::channels(bytes, |contents, entry| self.classify(contents, entry), None)?.collect()
     }
 
-    fn judge(&mut self, contents: &Contents, entry: &Entry) -> Result<(Source, bool), SeriesError> {
+    fn classify(&mut self, contents: &Contents, entry: &Entry) -> Result<(Source, bool), SeriesError> {
         let name = contents.name(entry)?;
         if let Some(known) = self.known.get(&name) {
             return Ok(known.clone());

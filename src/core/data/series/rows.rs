@@ -150,7 +150,7 @@ impl Row {
     #[doc(hidden)]
     pub fn increase(&self) -> Option<f64> {
         let (values, detail) = self.values.as_ref().zip(self.detail)?;
-        let (first, resets) = detail.counted(values);
+        let (first, resets) = detail.counter_state(values);
         Some(values.last - first + resets)
     }
 

@@ -28,13 +28,13 @@ pub struct Sample {
 }
 
 /// The note of a sample that takes the place of one that a correction has struck out.
-const STRUCK: &str = "struck out by a correction";
+const TOMBSTONE_NOTE: &str = "struck out by a correction";
 
 impl Sample {
     /// What is written over the sample of this time to strike it out. The block with the original stays as it is.
     #[doc(hidden)]
     pub fn struck(time: Wall) -> Self {
-        Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(STRUCK.into()) }
+        Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(TOMBSTONE_NOTE.into()) }
     }
 
     /// A strike in the past of a gateway that is gone. It is in another chain than the reading, so it wins in any order.
@@ -43,14 +43,14 @@ impl Sample {
         Self { sigma: Some(0.0), ..Self::struck(time) }
     }
 
-    pub(super) fn is_struck_for_good(&self) -> bool {
+    pub(super) fn is_permanent_tombstone(&self) -> bool {
         self.sigma.is_some() && self.is_struck()
     }
 
     /// True if it is no reading, and stands for one that was struck out.
     #[doc(hidden)]
     pub fn is_struck(&self) -> bool {
-        self.value.is_none() && self.note.as_deref() == Some(STRUCK)
+        self.value.is_none() && self.note.as_deref() == Some(TOMBSTONE_NOTE)
     }
 }
 

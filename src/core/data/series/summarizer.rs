@@ -163,7 +163,7 @@ impl Summarizer {
         let first_at = at(detail.first_ms);
         let last_at = at(detail.last_ms);
         let is_late = self.newest.is_some_and(|(newest, _)| last_at < newest);
-        self.hold(first_at);
+        self.hold_last_value(first_at);
         self.span.first_at = Some(self.span.first_at.map_or(first_at, |known| known.min(first_at)));
         self.span.missing = self.span.missing.saturating_add(row.missing);
         self.span.is_approximate |= detail.is_approximate;
@@ -182,7 +182,7 @@ impl Summarizer {
             span.sigma = span.sigma.into_iter().chain(values.sigma).reduce(f64::max);
             span.by_time.add(values.mean, detail.resultant, detail.held_ms, self.turn);
             span.by_count.add(values.mean, detail.resultant, values.count, self.turn);
-            let (first, resets) = detail.counted(values);
+            let (first, resets) = detail.counter_state(values);
             span.first = span.first.or(Some(first));
             if !is_late || self.last.is_none() {
                 let before = self.last.filter(|last| *last > 0.0 && (0.0..last * RESET_BELOW).contains(&first));
@@ -198,7 +198,7 @@ impl Summarizer {
 
     /// Counts the fall before the next row, and a jump back to where the counter was before its reset.
     fn check_counter(&mut self, values: &Summary, detail: &Detail) {
-        let (first, resets) = detail.counted(values);
+        let (first, resets) = detail.counter_state(values);
         let last = self.last.unwrap_or(first);
         let rise = (first - last).max(detail.tally.unwrap_or_default().rise_max).min(f64::MAX);
         let mut found = Tally { rise_max: rise, ..Tally::default() };
@@ -217,7 +217,7 @@ impl Summarizer {
     }
 
     /// Counts the time for which the last value has held in this span, up to then.
-    fn hold(&mut self, until: Wall) {
+    fn hold_last_value(&mut self, until: Wall) {
         let (Some((since, _)), Some(end), Some(value)) = (self.newest, self.valid_until(), self.last) else { return };
         let duration_ms = until.min(end).as_millis().saturating_sub(since.max(self.from).as_millis());
         if duration_ms > 0 {
@@ -268,7 +268,7 @@ impl Summarizer {
     /// The row of the span. With its `end`, the last value holds until then; without, the row can be part of a longer span.
     pub fn row(&self, end: Option<Wall>) -> Row {
         let mut whole = self.clone();
-        end.into_iter().for_each(|end| whole.hold(end));
+        end.into_iter().for_each(|end| whole.hold_last_value(end));
         let Self { from, unit, turn, last, newest, mut span, .. } = whole;
         for (value, overdue) in [0.0, 1.0].into_iter().zip(span.overdue_ms) {
             if overdue > 0 && !span.has_amounts {

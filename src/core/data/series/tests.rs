@@ -183,7 +183,7 @@ fn a_later_format_and_other_records_are_told_apart_from_damage() {
 }
 
 #[test]
-fn a_long_history_in_which_nothing_changes_comes_back_and_few_bytes_never_claim_as_much() {
+fn a_long_constant_history_round_trips_and_record_counts_are_bounded() {
     let sample = block().remove(&source("gw-1", "lobby/humidity")).unwrap().remove(0);
     let samples = (0..300_000).map(|i| Sample { time: Wall::from_millis(HOUR + i * 1000), ..sample.clone() });
     let series = Series::from([(source("gw-1", "door"), samples.collect())]);

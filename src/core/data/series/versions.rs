@@ -74,7 +74,7 @@ pub fn resolve(samples: &mut Vec<Sample>) {
 }
 
 fn current(versions: &[Sample]) -> Sample {
-    let last = versions.iter().find(|it| it.is_struck_for_good()).unwrap_or(&versions[versions.len() - 1]);
+    let last = versions.iter().find(|it| it.is_permanent_tombstone()).unwrap_or(&versions[versions.len() - 1]);
     if versions.len() == 1 || last.is_struck() {
         return last.clone();
     }

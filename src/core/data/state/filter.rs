@@ -66,7 +66,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn members_are_held_and_few_strangers_are() {
+    fn a_filter_has_all_members_and_few_false_positives() {
         let mut rng = Rng::new(1);
         for n in [1, 10, 1_000, 20_000] {
             let members: Vec<u64> = (0..n).map(|_| rng.bits()).collect();
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_does_not_pass_the_next_filter() {
+    fn a_false_positive_does_not_recur_in_the_next_filter() {
         let mut rng = Rng::new(2);
         let members: Vec<u64> = (0..5_000).map(|_| rng.bits()).collect();
         let [first, second] = [1, 2].map(|salt| Filter::of(members.len(), usize::MAX, salt, members.iter().copied()));

@@ -468,12 +468,12 @@ pub fn understand(channel: &Channel, value: &Value) -> Result<SystemValue, Value
         Some(raw) if !channel.is_system() && value.as_str().len() <= VALUE_BYTES_MAX => {
             Ok(SystemValue::Reading(raw.time))
         }
-        _ => understand_any(channel, value),
+        _ => parse_any(channel, value),
     }
 }
 
 #[inline(never)]
-fn understand_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
+fn parse_any(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
     value.check()?;
     let malformed = |why: String| ValueError::Malformed { channel: channel.to_string(), why };
     let json = |error: serde_json::Error| malformed(error.to_string());

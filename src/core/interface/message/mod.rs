@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_type_is_told_from_garbage() {
+    fn an_unknown_type_is_distinguished_from_garbage() {
         assert_eq!(Message::decode(br#"{"type":"DANCE"}"#), Err(DecodeError::UnknownType("DANCE".into())));
         for garbage in [&b""[..], b"{", b"[]", b"{\"type\":7}", b"\xff\xfe", br#"{"type":"PRUNE"}"#] {
             assert!(matches!(Message::decode(garbage), Err(DecodeError::Malformed(_))), "{garbage:?}");

@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_gateways_write_is_read_quickly_and_means_the_same() {
+    fn the_fast_parser_agrees_with_serde_on_gateway_frames() {
         let update = update();
         let text = written(&update);
         assert_eq!(text, serde_json::to_string(&Message::from(GossipMessage::SensorUpdate(update.clone()))).unwrap());
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_in_a_frame_is_read_as_any_json_or_not_at_all() {
+    fn the_fast_parser_agrees_with_serde_or_declines_a_mutated_frame() {
         let text = written(&update());
         for at in 0..text.len() {
             for new in ["", " ", "0", "\"", "\\", ",", "}", "]", "x", "-", "\n"] {

@@ -18,9 +18,9 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The length of each chain when this leader last referenced it.
 #[derive(Debug, Default)]
-pub(super) struct Named(BTreeMap<Voter, u64>);
+pub(super) struct ReferencedChains(BTreeMap<Voter, u64>);
 
-impl Named {
+impl ReferencedChains {
     /// Of the chains that are `stored`, those to name in a document that was taken at this time.
     pub fn next(&mut self, anchor: Anchor, taken_at: Wall, stored: BTreeMap<Voter, Chain>) -> Vec<Chain> {
         let mut first = 0;
@@ -70,7 +70,7 @@ mod tests {
     }
 
     /// What a document of this hour names. The one that was kept for good last is of the first hour of `anchor`.
-    fn next(named: &mut Named, anchor: u64, hour: u64, held: BTreeMap<Voter, Chain>) -> Vec<(u128, u64)> {
+    fn next(named: &mut ReferencedChains, anchor: u64, hour: u64, held: BTreeMap<Voter, Chain>) -> Vec<(u128, u64)> {
         let taken_at = Wall::from_millis(anchor * 24 * HOUR_MS);
         let anchor = Anchor { index: Index(1), hash: Hash::of(b"document"), taken_at };
         let chains = named.next(anchor, Wall::from_millis(hour * HOUR_MS), held);
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn the_first_document_of_a_day_names_all_chains_and_the_others_those_that_have_grown() {
-        let mut named = Named::default();
+        let mut named = ReferencedChains::default();
         assert_eq!(next(&mut named, 1, 25, heads([(1, 5), (2, 7)])), [(1, 5), (2, 7)], "of a new leader");
         assert_eq!(next(&mut named, 1, 26, heads([(1, 5), (2, 8)])), [(2, 8)]);
         assert_eq!(next(&mut named, 1, 47, heads([(1, 4), (2, 8)])), [], "nobody holds more for a while");
@@ -93,7 +93,7 @@ mod tests {
         let held = || heads((0..all).map(|store| (store, 1)));
         let mut kept = std::collections::BTreeSet::new();
         for day in 1..=3 {
-            let mut named = Named::default();
+            let mut named = ReferencedChains::default();
             let first = next(&mut named, day - 1, day * 24, held());
             let rest = [next(&mut named, day, day * 24 + 1, held()), next(&mut named, day, day * 24 + 2, held())];
             assert_eq!((first.len(), rest[0].len(), rest[1].len()), (CHAINS_MAX, CHAINS_MAX, CHAINS_MAX / 2));

@@ -31,7 +31,7 @@ pub(super) struct Timekeeper {
     /// True if our own wall clock was too wrong to be used at the last event.
     unused: bool,
     /// By how much our own wall clock was ahead of our monotonic one at the last event.
-    lead: i64,
+    wall_offset: i64,
     /// Clock watermarks being written to disk.
     marks: VecDeque<(PersistSeq, Hlc)>,
     mark_due: Mono,
@@ -59,7 +59,7 @@ impl Timekeeper {
             ordered: Vec::new(),
             middle: None,
             unused: false,
-            lead: 0,
+            wall_offset: 0,
             marks: VecDeque::new(),
             mark_due: Mono::ZERO,
             held_until: Mono::ZERO,
@@ -75,7 +75,7 @@ impl Timekeeper {
     /// The wall clock for stamps: our own, or the median of the neighbours' if ours is wrong.
     pub(super) fn trusted(&self, now: Now) -> Wall {
         if let Some(offset) = self.median(now)
-            && self.is_off(now)
+            && self.is_skewed(now)
         {
             Wall::from_millis(now.wall.as_millis().saturating_add_signed(offset))
         } else {
@@ -86,21 +86,21 @@ impl Timekeeper {
     /// Milliseconds by which the median of the neighbours' clocks is ahead of ours. Of two in the middle, the one
     /// nearer to ours counts.
     pub(super) fn median(&self, now: Now) -> Option<i64> {
-        self.median_at(lead(now))
+        self.median_at(wall_offset(now))
     }
 
     /// The same at the last event, when the present time is known by the clock for stamps alone.
     pub(super) fn last_median(&self) -> Option<i64> {
-        self.median_at(self.lead)
+        self.median_at(self.wall_offset)
     }
 
-    fn median_at(&self, lead: i64) -> Option<i64> {
-        if let Some(offset) = self.hub.offset(lead) {
+    fn median_at(&self, wall_offset: i64) -> Option<i64> {
+        if let Some(offset) = self.hub.offset(wall_offset) {
             return Some(offset);
         }
         let (low, high) = self.middle?;
-        let low = low.saturating_sub(lead);
-        let high = high.saturating_sub(lead);
+        let low = low.saturating_sub(wall_offset);
+        let high = high.saturating_sub(wall_offset);
         Some(if low.unsigned_abs() < high.unsigned_abs() { low } else { high })
     }
 
@@ -109,12 +109,12 @@ impl Timekeeper {
     }
 
     /// True if our clock is wrong by the hub, or by the median of at least two neighbours. A single one may be wrong itself.
-    fn is_off(&self, now: Now) -> bool {
-        (self.neighbours.len() >= 2 || self.hub.offset(lead(now)).is_some()) && self.differs(now)
+    fn is_skewed(&self, now: Now) -> bool {
+        (self.neighbours.len() >= 2 || self.hub.offset(wall_offset(now)).is_some()) && self.differs(now)
     }
 
     fn set_offset(&mut self, now: Now, node: NodeId, offset_ms: i64) {
-        let offset = offset_ms.saturating_add(lead(now));
+        let offset = offset_ms.saturating_add(wall_offset(now));
         let before = self.neighbours.insert(node, offset);
         self.replace(before, Some(offset));
     }
@@ -136,7 +136,7 @@ impl Timekeeper {
     }
 
     pub(super) fn offset_of(&self, now: Now, node: &NodeId) -> Option<i64> {
-        self.neighbours.get(node).or(self.sites.get(node)).map(|offset| offset.saturating_sub(lead(now)))
+        self.neighbours.get(node).or(self.sites.get(node)).map(|offset| offset.saturating_sub(wall_offset(now)))
     }
 
     pub(super) fn observe(&mut self, own: Hlc) {
@@ -154,7 +154,7 @@ impl Timekeeper {
 }
 
 /// Milliseconds by which our wall clock is ahead of our monotonic one. That changes only when the wall clock is set.
-pub(super) fn lead(now: Now) -> i64 {
+pub(super) fn wall_offset(now: Now) -> i64 {
     now.wall.as_millis() as i64 - (now.mono.as_micros() / 1000) as i64
 }
 
@@ -165,7 +165,7 @@ impl Timekeeper {
     }
 
     /// Sets the time of this call anew, after the neighbours' clocks have changed.
-    fn believe(&self, cx: &mut Cx<'_>) {
+    fn update_trusted_time(&self, cx: &mut Cx<'_>) {
         cx.now = self.believed(cx.raw_now());
     }
 
@@ -223,16 +223,16 @@ impl Timekeeper {
         if counts {
             self.set_offset(cx.raw_now(), node, offset_ms);
         } else {
-            self.sites.insert(node, offset_ms.saturating_add(lead(cx.raw_now())));
+            self.sites.insert(node, offset_ms.saturating_add(wall_offset(cx.raw_now())));
         }
-        self.believe(cx);
+        self.update_trusted_time(cx);
         self.evaluate(cx);
     }
 
     /// A neighbour has sent the hub's wall clock.
     pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
         self.hub.on_time(cx.raw_now(), from, time, is_of_hub);
-        self.believe(cx);
+        self.update_trusted_time(cx);
         self.evaluate(cx);
     }
 
@@ -243,7 +243,7 @@ impl Timekeeper {
 
     /// True unless a single neighbour contradicts the clock for stamps.
     pub(super) fn is_agreed(&self, cx: &Cx<'_>) -> bool {
-        self.is_off(cx.raw_now()) || !self.differs(cx.raw_now())
+        self.is_skewed(cx.raw_now()) || !self.differs(cx.raw_now())
     }
 
     /// The link to a neighbour is gone, and its clock no longer counts.
@@ -251,7 +251,7 @@ impl Timekeeper {
         self.forget_offset(node);
         self.sites.remove(node);
         self.hub.on_peer_down(node);
-        self.believe(cx);
+        self.update_trusted_time(cx);
     }
 
     fn forget_offset(&mut self, node: &NodeId) {
@@ -261,8 +261,8 @@ impl Timekeeper {
 
     /// Reports when our wall clock becomes too wrong to be used, or right again.
     fn evaluate(&mut self, cx: &mut Cx<'_>) {
-        self.lead = lead(cx.raw_now());
-        let off = self.is_off(cx.raw_now());
+        self.wall_offset = wall_offset(cx.raw_now());
+        let off = self.is_skewed(cx.raw_now());
         match (std::mem::replace(&mut self.unused, off), off) {
             (false, true) => cx.notice(Notice::ClockOff { offset_ms: self.median(cx.raw_now()).unwrap_or(0) }),
             (true, false) => cx.notice(Notice::ClockBack),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_of_what_each_neighbour_has_told_last() {
+    fn the_median_uses_each_neighbours_latest_offset() {
         let name = |text: &str| NodeId::new(text).unwrap();
         let params = Params::new("lab", name("me"), RegionId::new("main").unwrap(), "me".into());
         let mut time = Timekeeper::recover(&params, Hlc::ZERO);

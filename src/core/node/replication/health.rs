@@ -13,7 +13,7 @@ use crate::system::Health;
 const REASONS_MAX: usize = 16;
 const REASON_LENGTH_MAX: usize = 400;
 /// If only numbers have changed, such as how long a disk has been silent, they are published again after this time.
-const NUMBERS_AGAIN: Duration = Duration::from_secs(60);
+const NUMBERS_REFRESH: Duration = Duration::from_secs(60);
 
 impl Replication {
     /// Publishes this node's problems, if they have changed.
@@ -25,7 +25,7 @@ impl Replication {
         let stored = self.replica.get(&key);
         let published = stored.and_then(|entry| entry.value.read::<Health>().ok()).unwrap_or_default().reasons;
         let is_fresh =
-            stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_AGAIN));
+            stored.is_some_and(|entry| cx.now.wall.millis_after(entry.stamp.wall()) < as_millis(NUMBERS_REFRESH));
         if published == reasons || (is_fresh && without_numbers(&published) == without_numbers(&reasons)) {
             return;
         }
@@ -33,7 +33,7 @@ impl Replication {
     }
 
     /// The problems that a node last reported.
-    pub fn ailments_of(&self, node: &NodeId) -> Vec<String> {
+    pub fn problems_of(&self, node: &NodeId) -> Vec<String> {
         let key = Key::new(node.clone(), system::channel(system::HEALTH));
         let health = self.replica.get(&key).and_then(|entry| entry.value.read::<Health>().ok());
         health.unwrap_or_default().reasons

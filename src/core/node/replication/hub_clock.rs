@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::node::replication::clock::lead;
+use crate::node::replication::clock::wall_offset;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
@@ -44,7 +44,7 @@ impl HubClock {
     }
 
     pub(super) fn on_time(&mut self, now: Now, from: NodeId, time: Wall, is_of_hub: bool) {
-        let own = lead(now);
+        let own = wall_offset(now);
         let sample = Sample { hub: time.millis_after(now.wall).saturating_add(own), own, is_of_hub };
         self.samples.insert(from, sample);
         // Of two gateways of a hub that disagree, the one nearer to our clock is right.
@@ -69,10 +69,11 @@ impl HubClock {
 
     /// True if the trusted time is due to be sent. Records it as sent.
     pub fn take_due(&mut self, now: Now) -> bool {
-        let is_due =
-            self.sent.is_none_or(|(sent, at)| sent.abs_diff(lead(now)) > STEP_MS || at + SEND_INTERVAL <= now.mono);
+        let is_due = self
+            .sent
+            .is_none_or(|(sent, at)| sent.abs_diff(wall_offset(now)) > STEP_MS || at + SEND_INTERVAL <= now.mono);
         if is_due {
-            self.sent = Some((lead(now), now.mono));
+            self.sent = Some((wall_offset(now), now.mono));
         }
         is_due
     }

@@ -53,8 +53,8 @@ impl Replication {
     }
 
     /// A peer has greeted again on a link in use (T9).
-    pub fn on_greeted_again(&mut self, now: Mono, link: LinkId) {
-        self.liveness.hurry(now, link);
+    pub fn on_repeated_hello(&mut self, now: Mono, link: LinkId) {
+        self.liveness.speed_up_keepalives(now, link);
     }
 
     /// Suspects a gateway that no link leads to (M7).

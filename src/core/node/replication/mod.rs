@@ -43,7 +43,7 @@ use clock::Timekeeper;
 use hub_clock::HubClock;
 use own::Own;
 
-pub(super) use own::{Stamped, TakenBack};
+pub(super) use own::{Retracted, Stamped};
 
 /// Longest time between two searches for entries that are too old.
 const AGE_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -162,7 +162,7 @@ impl Replication {
     }
 
     /// The known nodes of our region.
-    pub fn members_at_home(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
+    pub fn local_members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
         // Decoding an entry is much slower than this check.
         let near = self.replica.of_channel(system::NODE).filter(|(node, _)| !self.gossip.is_foreign(node));
         let near = near.filter_map(|(node, entry)| Some((node, entry.value.read::<NodeInfo>().ok()?)));
@@ -186,7 +186,7 @@ impl Replication {
 
     /// The nodes of our region, this one included, for the choice of voters.
     pub fn members_of_region(&self, now: Mono) -> Vec<Member> {
-        self.members_at_home()
+        self.local_members()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
                 let state = self.liveness.state_of(node).unwrap_or(Life::Dead);
@@ -202,7 +202,7 @@ impl Replication {
 
     /// The nodes of our region that acknowledge history segments.
     pub fn confirming(&self) -> BTreeSet<NodeId> {
-        let able = self.members_at_home().filter(|(_, info)| info.confirms);
+        let able = self.local_members().filter(|(_, info)| info.confirms);
         able.map(|(node, _)| node.clone()).collect()
     }
 
@@ -315,7 +315,7 @@ impl Replication {
             .min(signatures)
     }
 
-    /// Does all due work except the clock watermark, which goes first (see [`Replication::keep_time`]).
+    /// Does all due work except the clock watermark, which goes first (see [`Replication::persist_watermark`]).
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
         if self.sketches_due <= cx.now.mono {
             self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
@@ -326,7 +326,7 @@ impl Replication {
         // After a sleep, entries published before the clock watermark is on disk would expire immediately.
         if self.age_due <= cx.now.mono && self.clock.is_current(cx) {
             self.age_due = cx.now.mono + (self.params.retain / 64).min(AGE_INTERVAL_MAX);
-            self.let_age(cx, part);
+            self.expire_entries(cx, part);
         }
         if self.signing.deadline() <= cx.now.mono {
             self.put_own(cx, Vec::new(), false);
@@ -346,7 +346,7 @@ impl Replication {
     }
 
     /// Drops entries that are too old.
-    fn let_age(&mut self, cx: &mut Cx<'_>, part: Part) {
+    fn expire_entries(&mut self, cx: &mut Cx<'_>, part: Part) {
         // After a start, a sleep or a step of the clock, much time has passed at once.
         if cx.now.wall > self.aged + self.params.retain / 5 {
             self.awake_since = cx.now.wall;
@@ -420,7 +420,7 @@ impl Replication {
                 self.publish_scoped(cx, channel, value, scope);
             }
             liveness::Fact::Refute => self.publish_self(cx, part, false),
-            liveness::Fact::Seek { node } if self.asks_itself(&node, part) => self.gossip.want(cx.now.mono, &node),
+            liveness::Fact::Seek { node } if self.probes_directly(&node, part) => self.gossip.want(cx.now.mono, &node),
             liveness::Fact::Seek { .. } => {}
         }
     }
@@ -441,7 +441,7 @@ impl Replication {
 
     /// True if this node asks a suspect directly (L3). For suspects of other regions only voters do, or every node
     /// would dial each leader that dies.
-    fn asks_itself(&self, node: &NodeId, part: Part) -> bool {
+    fn probes_directly(&self, node: &NodeId, part: Part) -> bool {
         let published = self.replica.get(&Key::new(node.clone(), system::node_channel()));
         let info = published.and_then(|entry| entry.value.read::<NodeInfo>().ok());
         part.votes || info.is_none_or(|info| info.region == self.params.region)
@@ -568,14 +568,14 @@ impl Replication {
     }
 
     /// Persists the next clock watermark, if due.
-    pub fn keep_time(&mut self, cx: &mut Cx<'_>) {
+    pub fn persist_watermark(&mut self, cx: &mut Cx<'_>) {
         self.clock.on_deadline(cx);
     }
 
     /// After our clock has stepped back, drops entries of other nodes that are now in the future (T5). Nobody with a
     /// right clock accepts them, and they would win over newer ones. Returns true if there were any. For our own
-    /// entries see [`Replication::take_back_future`].
-    pub fn drop_what_lies_ahead(&mut self, cx: &mut Cx<'_>) -> bool {
+    /// entries see [`Replication::retract_future_entries`].
+    pub fn drop_future_entries(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
         // Alarms must miss these sensors, whose next readings may be refused too.
         let ahead = self.replica.iter().filter(|(key, entry)| !key.channel.is_system() && entry.stamp.wall() > bound);

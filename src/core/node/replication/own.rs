@@ -72,13 +72,13 @@ impl Own {
 }
 
 /// Own entries stamped while our clock was ahead. All peers reject them, so they are retracted.
-pub(in crate::node) struct TakenBack {
+pub(in crate::node) struct Retracted {
     /// All entries with later stamps were taken back.
     pub bound: Hlc,
     entries: Vec<(Key, Entry)>,
 }
 
-impl TakenBack {
+impl Retracted {
     /// The channels of these entries.
     pub fn channels(&self) -> BTreeSet<&Channel> {
         self.entries.iter().map(|(key, _)| &key.channel).collect()
@@ -127,7 +127,7 @@ impl Replication {
         self.own.began = Some(cx.now.wall);
         // Entries from disk with later stamps were written while our clock was ahead. They are published again.
         let dropped = self.replica.drop_after(&self.me.node, start);
-        self.publish_anew(cx, dropped);
+        self.republish(cx, dropped);
         self.publish_self(cx, part, false);
         self.rescope_own(cx);
         Some(start)
@@ -135,7 +135,7 @@ impl Replication {
 
     /// If our clock turns out to have been so far ahead that everybody refuses our
     /// stamps, restarts the clock and takes back those entries, to be published again.
-    pub fn take_back_future(&mut self, cx: &mut Cx<'_>) -> Option<TakenBack> {
+    pub fn retract_future_entries(&mut self, cx: &mut Cx<'_>) -> Option<Retracted> {
         if !self.clock.has_run_ahead(cx) {
             return None;
         }
@@ -146,17 +146,17 @@ impl Replication {
         }
         let newest = self.replica.newest_of(&self.me.node);
         self.clock.restart(cx, newest);
-        Some(TakenBack { bound, entries })
+        Some(Retracted { bound, entries })
     }
 
     /// Publishes entries again that were taken back, with stamps that others accept.
-    pub fn publish_taken_back(&mut self, cx: &mut Cx<'_>, taken: TakenBack, part: Part) {
-        self.publish_anew(cx, taken.entries);
+    pub fn republish_retracted(&mut self, cx: &mut Cx<'_>, taken: Retracted, part: Part) {
+        self.republish(cx, taken.entries);
         self.publish_self(cx, part, false);
         self.clock.want_mark(cx);
     }
 
-    fn publish_anew(&mut self, cx: &mut Cx<'_>, dropped: Vec<(Key, Entry)>) {
+    fn republish(&mut self, cx: &mut Cx<'_>, dropped: Vec<(Key, Entry)>) {
         // A batch is valid under its own stamp alone.
         for (key, entry) in dropped.into_iter().filter(|(key, _)| !is_batch(&key.channel)) {
             self.publish_scoped(cx, key.channel, entry.value, entry.scope);

@@ -35,11 +35,11 @@ impl Replication {
     /// Tells the region that this node is the root, and whether to use its tree.
     pub fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
         self.publish_scoped(cx, system::channel(system::SHARED_TREE), Value::of(&SharedTree { used }), Scope::Region);
-        self.recall_shared_tree(cx);
+        self.restore_shared_tree(cx);
     }
 
     /// Records our own entry, which may be from before this start.
-    pub fn recall_shared_tree(&mut self, cx: &Cx<'_>) {
+    pub fn restore_shared_tree(&mut self, cx: &Cx<'_>) {
         let key = Key::new(self.me.node.clone(), system::channel(system::SHARED_TREE));
         if let Some((stamp, Ok(tree))) = self.replica.get(&key).map(|entry| (entry.stamp, entry.value.read())) {
             self.on_shared_tree(cx, &key.origin, stamp, &tree);

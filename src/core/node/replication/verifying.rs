@@ -94,7 +94,7 @@ impl Replication {
         let mut verified = Vec::new();
         let mut origins = BTreeMap::<NodeId, OfOrigin>::new();
         for keyed in entries {
-            if keyed.origin == *from || !self.is_news(&keyed) {
+            if keyed.origin == *from || !self.could_change_replica(&keyed) {
                 verified.push(keyed);
             } else if !is_batch(&keyed.channel) {
                 origins.entry(keyed.origin.clone()).or_default().entries.push(keyed);
@@ -149,7 +149,8 @@ impl Replication {
     /// Refuses the entries whose signature has not come. One that was replaced before it was signed is no fault.
     pub(super) fn expire_unverified(&mut self, cx: &mut Cx<'_>) {
         while self.unverified.deadline() <= cx.now.mono {
-            if let Some(Waiting { keyed, link, .. }) = self.unverified.pop().filter(|first| self.is_news(&first.keyed))
+            if let Some(Waiting { keyed, link, .. }) =
+                self.unverified.pop().filter(|first| self.could_change_replica(&first.keyed))
             {
                 self.refuse_unsigned(cx, link, &keyed);
             }
@@ -157,7 +158,7 @@ impl Replication {
     }
 
     /// True if merging this entry could change the replica.
-    fn is_news(&self, keyed: &KeyedEntry) -> bool {
+    fn could_change_replica(&self, keyed: &KeyedEntry) -> bool {
         let (key, entry) = keyed.clone().into_parts();
         let mut stored = self.replica.shared_entries(&key, Share::All);
         // A global entry is also kept below one with the scope of the region (S5).

@@ -5,7 +5,7 @@ use crate::alarm::rule::{Rule, When};
 use crate::ledger::rules::{ALARM, GROUP, RuleSet, Table};
 use crate::params::AlarmParams;
 
-/// Regions of one node each. The first has the rules, and can tell `duty`.
+/// Regions of one node each. The first has the rules, and can notify `duty`.
 fn regions(names: &[&str], rule: Rule) -> World {
     let region = |text: &str| RegionId::new(text).unwrap();
     let voters: BTreeMap<_, _> = names.iter().map(|home| (region(home), vec![name(home)])).collect();
@@ -23,15 +23,15 @@ fn regions(names: &[&str], rule: Rule) -> World {
     world
 }
 
-/// What people were told: the alarm, and which of its messages it was.
-fn told(world: &World) -> Vec<(String, u64)> {
+/// The notifications sent: the alarm, and the number of its message.
+fn notified(world: &World) -> Vec<(String, u64)> {
     let mut told: Vec<_> = world.told.iter().map(|(_, letter)| (letter.id.clone(), letter.alarm.news)).collect();
     told.sort();
     told
 }
 
 #[test]
-fn a_region_that_cannot_tell_anybody_asks_another_and_alarms_of_one_number_are_not_confused() {
+fn a_region_delegates_notifications_without_confusing_alarm_numbers() {
     let rule = Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() };
     let mut world = regions(&["a", "b"], rule);
     for (node, value) in [("a", 9.0), ("b", 9.0), ("a", 3.0), ("b", 3.0)] {
@@ -43,7 +43,7 @@ fn a_region_that_cannot_tell_anybody_asks_another_and_alarms_of_one_number_are_n
     let is_over = |w: &World, node: &str| w.nodes[node].alarms().is_some_and(|alarms| alarms.alarms.is_empty());
     world.run_until(SECONDS(60), |w| is_over(w, "a") && is_over(w, "b"));
     let expected = [("a:1", 1), ("a:1", 2), ("b:1", 1), ("b:1", 2)];
-    assert_eq!(told(&world), expected.map(|(id, news)| (id.to_owned(), news)));
+    assert_eq!(notified(&world), expected.map(|(id, news)| (id.to_owned(), news)));
     assert!(world.told.iter().all(|(by, _)| by == "a"), "only a has a way to tell somebody");
     let asks =
         |w: &World| w.nodes["b"].replica().of_channel(system::TELL).any(|(_, e)| e.value.as_str().contains("duty"));
@@ -51,7 +51,7 @@ fn a_region_that_cannot_tell_anybody_asks_another_and_alarms_of_one_number_are_n
 }
 
 #[test]
-fn another_region_tells_that_one_is_lost_and_back() {
+fn another_region_notifies_of_a_regions_loss_and_return() {
     let rule = || Rule { name: "gone".into(), region: Some("*".into()), when: Some(When::Lost), ..Rule::default() };
     for names in [["a", "b"].as_slice(), &["a", "b", "c"]] {
         let mut world = regions(names, rule());
@@ -65,12 +65,12 @@ fn another_region_tells_that_one_is_lost_and_back() {
         let voters = names.iter().map(|home| (RegionId::new(home).unwrap(), vec![name(home)])).collect();
         world.restart_in("b", "b", &voters);
         world.run_until(SECONDS(60), |w| w.told.len() > 1);
-        assert_eq!(told(&world), [("a:1".to_owned(), 1), ("a:1".to_owned(), 2)]);
+        assert_eq!(notified(&world), [("a:1".to_owned(), 1), ("a:1".to_owned(), 2)]);
     }
 }
 
 #[test]
-fn people_are_told_without_a_majority_and_again_with_one() {
+fn notifications_are_sent_without_a_majority_and_again_with_one() {
     let rule = Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() };
     let voters: BTreeMap<_, _> = [(RegionId::new("main").unwrap(), THREE.map(name).to_vec())].into();
     let mut world = World::new(&[]);
@@ -110,10 +110,10 @@ fn of_more_messages_than_an_entry_can_name_each_is_sent_once_and_noted() {
     let reading = |i: u64| (Channel::new(&format!("s/{i}")).unwrap(), Reading::new(9.0, world.now.wall));
     let readings = (0..300).map(reading).collect();
     world.ask("a", Command::Put { readings, ack: Ack::Memory });
-    let told =
+    let is_valid =
         |w: &World| w.nodes["a"].replica().of_channel(system::TOLD).all(|(_, entry)| entry.value.check().is_ok());
     let is_noted = |w: &World| {
-        assert!(told(w), "others refuse an entry that is too long");
+        assert!(is_valid(w), "others refuse an entry that is too long");
         let alarms = w.nodes["a"].alarms().map(|alarms| alarms.alarms.as_slice()).unwrap_or_default();
         alarms.len() == 300
             && alarms.iter().all(|alarm| alarm.told.len() == 3 && alarm.told.values().all(|told| told.at.is_some()))
@@ -123,7 +123,7 @@ fn of_more_messages_than_an_entry_can_name_each_is_sent_once_and_noted() {
 }
 
 #[test]
-fn a_value_that_is_back_within_a_second_rings_and_is_over() {
+fn a_subsecond_excursion_fires_and_resolves() {
     let rule = Rule { name: "open".into(), sensor: Some("door".into()), above: Some(0.5), ..Rule::default() };
     let mut world = regions(&["a"], rule);
     let later = world.now.mono + SECONDS(3);
@@ -138,7 +138,7 @@ fn a_value_that_is_back_within_a_second_rings_and_is_over() {
 }
 
 #[test]
-fn agreed_rules_reach_a_region_that_was_away_and_ring_only_where_their_group_is() {
+fn agreed_rules_reach_a_region_that_was_away_and_fire_only_where_their_group_is() {
     let names = ["a", "b", "c"];
     let old = Rule { name: "warm".into(), group: Some("cold".into()), above: Some(99.0), ..Rule::default() };
     let mut world = regions(&names, old);
@@ -176,5 +176,5 @@ fn agreed_rules_reach_a_region_that_was_away_and_ring_only_where_their_group_is(
     world.ask("a", Command::Put { readings, ack: Ack::Memory });
     let later = world.now.mono + SECONDS(20);
     world.run_until(SECONDS(60), |w| w.now.mono >= later);
-    assert_eq!(told(&world), [("a:1".to_owned(), 1)]);
+    assert_eq!(notified(&world), [("a:1".to_owned(), 1)]);
 }

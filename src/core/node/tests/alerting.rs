@@ -213,7 +213,7 @@ fn an_unconfirmed_alarm_that_no_leader_takes_over_gets_its_end() {
 }
 
 #[test]
-fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_goes_on_with_it() {
+fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_continues_with_it() {
     let mut fleet = Fleet::new(FLAT, Rule { for_ms: 10_000, ..warm() });
     fleet.put("gw-1", 9.0);
     assert_eq!(fleet.states(15), [State::Ringing]);

@@ -5,7 +5,7 @@ use crate::message::GossipMessage;
 use crate::message::gossip::SensorUpdate;
 
 #[test]
-fn what_was_stamped_in_a_future_that_was_left_is_stamped_anew_and_who_waits_for_that_is_told() {
+fn future_entries_are_restamped_and_waiting_writers_are_refused() {
     let pair = ["gw-1", "gw-2"];
     let mut world = World::new(&pair);
     world.run_until(SECONDS(20), |w| pair.iter().all(|node| w.committed(node) >= Some(Index(1))));
@@ -29,8 +29,8 @@ fn what_was_stamped_in_a_future_that_was_left_is_stamped_anew_and_who_waits_for_
     world.run_until(SECONDS(5), reset);
     assert_eq!(world.reply(RequestId(1)), None, "what stands may be confirmed yet");
     for request in [2, 3] {
-        let told = Reply::Refused { why: RefusedCommand::ClockSetBack };
-        assert_eq!(world.reply(RequestId(request)), Some(&told), "write {request}");
+        let refusal = Reply::Refused { why: RefusedCommand::ClockSetBack };
+        assert_eq!(world.reply(RequestId(request)), Some(&refusal), "write {request}");
     }
     world.tamper = Box::new(|_, _, message| Some(message));
     let key = Key::new(name("gw-1"), Channel::new("temp").unwrap());
@@ -122,7 +122,7 @@ fn the_clock_of_a_neighbour_that_has_gone_counts_no_more() {
 }
 
 #[test]
-fn entries_from_the_future_are_refused_counted_and_told_of() {
+fn future_entries_are_refused_counted_and_reported() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.nodes["gw-1"].sessions.peers().len() == 2);
     let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();

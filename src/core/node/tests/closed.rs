@@ -1,4 +1,4 @@
-//! Closed clusters: who is let in, who is kept out, and who learns of it.
+//! Closed clusters: admission, rejection, and how roster changes spread.
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn token(world: &mut World, secret: &str, uses: u32, node: Option<&str>) -> Hash
     token
 }
 
-/// Asks gw-1 to let in whoever has this key.
+/// Asks gw-1 to admit the holder of this key.
 pub(super) fn admit(world: &mut World, token: Hash, key: Hash) -> Result<Box<Welcome>, RefusedCommand> {
     admit_at(world, "gw-1", token, key)
 }
@@ -32,7 +32,7 @@ pub(super) fn admit_at(world: &mut World, at: &str, token: Hash, key: Hash) -> R
     }
 }
 
-/// Starts the node that was welcomed, with nothing but what it was told.
+/// Starts the admitted node with only the contents of its welcome.
 pub(super) fn start_welcomed(world: &mut World, welcome: &Welcome, store: u128) {
     let node = welcome.node.to_string();
     world.roster = welcome.roster.iter().cloned().collect();
@@ -59,10 +59,10 @@ fn a_newcomer_with_a_token_takes_part_and_a_second_one_with_the_same_is_refused(
 }
 
 #[test]
-fn whoever_has_no_key_or_the_name_of_another_is_not_heard() {
+fn a_peer_without_a_key_or_with_a_wrong_name_is_rejected() {
     let mut world = World::closed(&THREE);
     world.run_until(SECONDS(20), |w| linked(w, "gw-1", "gw-2") && linked(w, "gw-1", "gw-3"));
-    // A member that says that it is another, and a stranger with a member's name.
+    // A member that claims another's name, and a stranger with a member's name.
     for (key, store) in [(key_of("gw-2"), 7), (Hash::of(b"stranger"), 8)] {
         world.kill("gw-3");
         world.keys.insert("gw-3".to_owned(), key);
@@ -92,7 +92,7 @@ fn a_removed_gateway_loses_its_links_everywhere_and_gets_no_new_ones() {
 }
 
 #[test]
-fn whoever_was_off_learns_of_removals_from_the_first_that_it_meets() {
+fn a_returning_node_learns_of_removals_from_its_first_peer() {
     let names = ["gw-1", "gw-2", "gw-3", "gw-4"];
     let mut world = World::closed(&names);
     world.run_until(SECONDS(20), |w| names[1..].iter().all(|node| linked(w, "gw-1", node)));

@@ -1,6 +1,6 @@
-//! One channel is forgotten everywhere, whatever its gateway does, and whoever is older.
+//! Forgetting one channel on all nodes, across restarts and with older versions.
 
-use super::lasting::{at, wake};
+use super::retention::{at, wake};
 use super::*;
 
 const CHANNEL: &str = "lobby/tmep";
@@ -114,7 +114,7 @@ fn a_gateway_that_hides_a_reading_holds_what_a_released_one_holds_so_that_repair
     let count = |w: &World| THREE.map(|node| w.nodes[node].replica().summary().0);
     let before = count(&world);
     assert_eq!(forget(&mut world, "gw-1"), Some(Reply::Done));
-    // A released gateway keeps the reading, and what is said of it, which it does not understand.
+    // A released gateway keeps the reading and the tombstone, which it does not understand.
     assert_eq!(count(&world), before.map(|count| count + 1));
     world.said.clear();
     watch(&mut world, SECONDS(20), nobody_shows);
@@ -128,20 +128,20 @@ fn a_gateway_that_hides_a_reading_holds_what_a_released_one_holds_so_that_repair
 }
 
 #[test]
-fn what_hides_a_reading_lasts_as_long_as_the_reading_and_both_leave() {
+fn a_tombstone_expires_with_its_reading() {
     let mut node = back_with(vec![], &[("gw-2", WALL_MS, 4.0)], WALL_MS);
     let reading = Key::new(name("gw-2"), Channel::new("t").unwrap());
-    let told = Key::new(name("gw-1"), system::forget_key_channel(&reading));
+    let forget_key = Key::new(name("gw-1"), system::forget_key_channel(&reading));
     let mut fx = Vec::new();
     wake(&mut node, at(0));
     let command = Command::ForgetChannel { key: reading.clone() };
     node.handle(Event::Asked { request: RequestId(1), command }, at(0), &mut fx);
-    assert!(node.replica().get(&told).is_some(), "{fx:?}");
+    assert!(node.replica().get(&forget_key).is_some(), "{fx:?}");
     let mut lasted = [0, 0];
     for hour in 0..72 {
         [0, 9, 10].into_iter().for_each(|seconds| wake(&mut node, at(hour * 3600 + seconds)));
         assert_eq!(value_of(&node, "gw-2"), None);
-        let held = [&reading, &told].map(|key| node.replica().held(key).is_some());
+        let held = [&reading, &forget_key].map(|key| node.replica().held(key).is_some());
         (0..2).filter(|i| held[*i]).for_each(|i| lasted[i] = hour);
     }
     assert!((23..=24).contains(&lasted[0]) && (lasted[0]..60).contains(&lasted[1]), "{lasted:?}");

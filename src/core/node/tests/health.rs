@@ -7,13 +7,13 @@ fn ails(world: &World, seen_by: &str, node: &str) -> Vec<String> {
     view.members.into_iter().find(|member| member.node == name(node)).unwrap().ails
 }
 
-fn say(world: &mut World, reasons: &[&str]) {
+fn report(world: &mut World, reasons: &[&str]) {
     let reasons = reasons.iter().map(ToString::to_string).collect();
     world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
     world.drain();
 }
 
-fn told(world: &World) -> usize {
+fn health_updates_sent(world: &World) -> usize {
     let is_health = |message: &Message| {
         let Message::Gossip(GossipMessage::SensorUpdate(update)) = message else { return false };
         format!("{update:?}").contains("@health")
@@ -22,30 +22,30 @@ fn told(world: &World) -> usize {
 }
 
 #[test]
-fn what_ails_a_node_is_known_everywhere_until_it_is_well() {
+fn health_problems_are_gossiped_until_resolved() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
-    say(&mut world, &[]);
-    assert_eq!(told(&world), 0, "whoever was always well has nothing to say");
-    say(&mut world, &["the disk has not answered for 2 s"]);
+    report(&mut world, &[]);
+    assert_eq!(health_updates_sent(&world), 0, "whoever was always well has nothing to say");
+    report(&mut world, &["the disk has not answered for 2 s"]);
     world.run_until(SECONDS(5), |w| ails(w, "gw-3", "gw-1") == ["the disk has not answered for 2 s"]);
-    let before = told(&world);
-    say(&mut world, &["the disk has not answered for 4 s"]);
-    assert_eq!(told(&world), before, "the same, a moment later");
-    say(&mut world, &[]);
+    let before = health_updates_sent(&world);
+    report(&mut world, &["the disk has not answered for 4 s"]);
+    assert_eq!(health_updates_sent(&world), before, "the same, a moment later");
+    report(&mut world, &[]);
     world.run_until(SECONDS(5), |w| ails(w, "gw-3", "gw-1").is_empty());
 }
 
 #[test]
-fn what_ailed_a_node_before_its_restart_is_taken_back() {
+fn a_restart_clears_health_problems() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
-    say(&mut world, &["has stopped: the disk is full"]);
+    report(&mut world, &["has stopped: the disk is full"]);
     world.run_until(SECONDS(5), |w| !ails(w, "gw-3", "gw-1").is_empty());
     world.kill("gw-1");
     let voters = BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())]);
     world.restart_in("gw-1", "main", &voters);
     world.run_until(SECONDS(20), |w| !ails(w, "gw-1", "gw-1").is_empty());
-    say(&mut world, &[]);
+    report(&mut world, &[]);
     world.run_until(SECONDS(5), |w| ails(w, "gw-3", "gw-1").is_empty());
 }

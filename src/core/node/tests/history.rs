@@ -46,7 +46,7 @@ fn chains(world: &World, node: &str) -> Vec<(String, u64)> {
 fn began() -> World {
     let mut world = World::with_history(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-3").is_some());
-    // Who keeps a history is looked at every few seconds.
+    // Replicas are chosen every few seconds.
     world.run_until(SECONDS(20), |w| w.nodes.values().all(|node| node.history().unwrap().keepers().count() == 2));
     world
 }
@@ -72,7 +72,7 @@ fn readings_of_a_dead_node_are_with_the_others_and_late_ones_at_their_own_time()
 }
 
 #[test]
-fn a_full_tail_becomes_a_block_that_the_keepers_fetch() {
+fn a_full_tail_becomes_a_block_that_the_replicas_fetch() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
     world.run_until(SECONDS(30), |w| THREE.iter().all(|node| chains(w, node) == [("gw-1".to_owned(), 1)]));
@@ -84,7 +84,7 @@ fn a_full_tail_becomes_a_block_that_the_keepers_fetch() {
 }
 
 #[test]
-fn what_a_node_forgets_in_a_crash_its_keepers_take_over() {
+fn replicas_take_over_readings_lost_in_a_crash() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
     world.run_until(SECONDS(3), |w| times(w, "gw-2", "gw-1", "temp").len() == 1);
@@ -103,7 +103,7 @@ fn restart(world: &mut World, node: &str) {
 }
 
 #[test]
-fn what_a_node_forgets_is_taken_over_even_if_its_sensors_say_no_more() {
+fn lost_readings_are_taken_over_even_without_new_ones() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
     world.run_until(SECONDS(3), |w| times(w, "gw-2", "gw-1", "temp").len() == 1);
@@ -112,7 +112,7 @@ fn what_a_node_forgets_is_taken_over_even_if_its_sensors_say_no_more() {
 }
 
 #[test]
-fn what_a_node_remembers_stays_with_its_keepers_until_a_block_has_it() {
+fn recovered_readings_stay_on_replicas_until_sealed() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
     world.run_until(SECONDS(90), |w| w.pasts["gw-1"].tail.len() == 2);
@@ -122,7 +122,7 @@ fn what_a_node_remembers_stays_with_its_keepers_until_a_block_has_it() {
 }
 
 #[test]
-fn a_last_piece_that_was_lost_on_its_way_comes_again() {
+fn a_last_segment_that_was_lost_in_flight_comes_again() {
     let mut world = began();
     world.tamper = Box::new(|_, _, message| (!matches!(message, Message::History(_))).then_some(message));
     sense(&mut world, "gw-1", "temp", START + 10, None);
@@ -145,7 +145,7 @@ fn a_node_with_an_empty_disk_fetches_what_it_had_sealed() {
 }
 
 #[test]
-fn a_damaged_block_is_fetched_anew() {
+fn a_damaged_block_is_fetched_again() {
     let mut world = began();
     sense_much(&mut world, "gw-1", START);
     world.run_until(SECONDS(30), |w| chains(w, "gw-1") == [("gw-1".to_owned(), 1)]);
@@ -191,7 +191,7 @@ fn a_full_disk_pauses_a_history_and_loses_nothing() {
 }
 
 #[test]
-fn who_lacks_a_block_does_not_answer_for_it() {
+fn a_node_that_lacks_a_block_does_not_answer_for_it() {
     let mut world = began();
     world.tamper = Box::new(|_, to, message| match message {
         Message::History(HistoryMessage::HistoryBlock(_)) if to == "gw-2" => None,
@@ -216,7 +216,7 @@ fn restarts_do_not_multiply_readings() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
     world.run_until(SECONDS(3), |w| THREE.iter().all(|node| times(w, node, "gw-1", "temp").len() == 1));
-    // Both keepers give the reading back.
+    // Both replicas return the reading.
     restart(&mut world, "gw-1");
     for _ in 0..4 {
         wait(&mut world, 70);
@@ -277,7 +277,7 @@ fn the_past_of_a_gateway_that_is_gone_returns_to_three_copies() {
 }
 
 #[test]
-fn gateways_that_seal_nothing_stay_keepers_beyond_retain() {
+fn gateways_that_seal_nothing_stay_replicas_beyond_retain() {
     let mut world = began();
     world.configure = Box::new(|params| params.retain = SECONDS(20));
     THREE.iter().for_each(|node| restart(&mut world, node));
@@ -286,7 +286,7 @@ fn gateways_that_seal_nothing_stay_keepers_beyond_retain() {
 }
 
 #[test]
-fn a_keeper_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
+fn a_replica_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);
     wait(&mut world, 70);
@@ -300,7 +300,7 @@ fn a_keeper_that_was_away_gets_the_tail_of_a_dead_gateway_from_the_other() {
 }
 
 #[test]
-fn a_keeper_with_a_new_link_does_not_answer_alone_until_the_tail_has_come() {
+fn a_replica_with_a_new_link_does_not_answer_alone_until_the_tail_has_come() {
     let mut world = began();
     let holds = |w: &World| w.nodes["gw-2"].history().unwrap().holds(&name("gw-1"));
     let link = |w: &World| w.nodes["gw-2"].sessions.link_of(&name("gw-1"));

@@ -12,7 +12,7 @@ fn first() -> BTreeMap<RegionId, Vec<NodeId>> {
     BTreeMap::from([(region("main"), THREE.map(name).to_vec())])
 }
 
-/// A hub of three, of which `gw-1` can tell of alarms, and metered sites of these sizes. All keep a history.
+/// A hub of three, of which `gw-1` can notify, and metered sites of these sizes. All keep a history.
 fn hub_and(sites: &[(&str, usize)]) -> World {
     with_rule(sites, &Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() })
 }

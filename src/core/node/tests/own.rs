@@ -1,4 +1,4 @@
-//! What a node says itself: what it takes from clients and sensors, for whom, and who may be forgotten.
+//! A node's own entries: writes from clients and sensors, their scope, and forgetting nodes.
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn a_reading_that_comes_late_does_not_replace_a_newer_one_and_is_acknowledged() 
     world.run_until(SECONDS(20), |w| w.committed("gw-1").is_some() && w.nodes["gw-1"].sessions.peers().len() == 2);
     let key = Key::new(name("gw-1"), Channel::new("roof/power").unwrap());
     let (now, days) = (world.now.wall, SECONDS(3 * 86_400));
-    let said = |value: f64, time: Wall| (key.channel.clone(), Reading::new(value, time));
+    let reading_at = |value: f64, time: Wall| (key.channel.clone(), Reading::new(value, time));
     let put = |world: &mut World, readings: Vec<(Channel, Reading)>, ack: Ack| {
         let request = world.ask("gw-1", Command::Put { readings, ack });
         world.run_until(SECONDS(20), |w| w.reply(request).is_some());
@@ -58,15 +58,15 @@ fn a_reading_that_comes_late_does_not_replace_a_newer_one_and_is_acknowledged() 
         }
     };
     let value = |world: &World, node: &str| world.nodes[node].replica().get(&key)?.value.reading()?.value;
-    let first = put(&mut world, vec![said(3514.0, now), said(120.0, now - days)], Ack::Memory);
+    let first = put(&mut world, vec![reading_at(3514.0, now), reading_at(120.0, now - days)], Ack::Memory);
     assert_eq!(first[0], first[1], "the newer one covers it");
     for ack in [Ack::Memory, Ack::Disk, Ack::Peers(2), Ack::Checkpoint] {
-        assert_eq!(put(&mut world, vec![said(121.0, now - days)], ack), first[..1], "{ack:?}");
+        assert_eq!(put(&mut world, vec![reading_at(121.0, now - days)], ack), first[..1], "{ack:?}");
     }
-    world.queue.push_back(("gw-1".into(), Event::Sensed { readings: vec![said(122.0, now - days)] }));
+    world.queue.push_back(("gw-1".into(), Event::Sensed { readings: vec![reading_at(122.0, now - days)] }));
     world.drain();
     assert_eq!(THREE.map(|node| value(&world, node)), [Some(3514.0); 3]);
-    put(&mut world, vec![said(3515.0, now)], Ack::Peers(2));
+    put(&mut world, vec![reading_at(3515.0, now)], Ack::Peers(2));
     assert_eq!(THREE.map(|node| value(&world, node)), [Some(3515.0); 3], "of equal times the last counts");
 }
 
@@ -122,7 +122,7 @@ fn what_a_live_node_has_said_outlives_its_being_forgotten() {
 }
 
 #[test]
-fn nobody_is_forgotten_who_votes_or_lives() {
+fn voters_and_live_nodes_cannot_be_forgotten() {
     let mut world = World::new(&THREE);
     world.start("gw-4", &THREE, 4);
     world.run_until(SECONDS(20), |w| {
@@ -151,8 +151,8 @@ fn whoever_reads_from_a_leader_that_is_deposed_is_told() {
     assert_eq!(world.reply(request), Some(&Reply::Refused { why: RefusedCommand::Deposed }));
 }
 
-/// What a node tells the world of its own entries in one act.
-fn told(world: &mut World, node: &str, act: impl FnOnce(&mut Node, &mut Cx<'_>)) -> Vec<(Key, Entry)> {
+/// The own entries that a node publishes during `act`.
+fn published_by(world: &mut World, node: &str, act: impl FnOnce(&mut Node, &mut Cx<'_>)) -> Vec<(Key, Entry)> {
     let (now, mut rng, mut fx) = (world.now, Rng::new(1), Vec::new());
     act(
         world.nodes.get_mut(node).unwrap(),
@@ -171,10 +171,10 @@ fn other_regions_are_told_once_that_a_node_stays_in_its_own_from_now_on() {
         own.map(|(_, entry)| (entry.scope, entry.value.read::<system::NodeInfo>().unwrap().left)).collect()
     };
     let says = |world: &mut World| {
-        words(told(world, "gw-4", |node, cx| node.replication.publish_self(cx, node.region.part(), false)))
+        words(published_by(world, "gw-4", |node, cx| node.replication.publish_self(cx, node.region.part(), false)))
     };
     let says_if_changed = |world: &mut World| {
-        words(told(world, "gw-4", |node, cx| node.replication.republish_self(cx, node.region.part())))
+        words(published_by(world, "gw-4", |node, cx| node.replication.republish_self(cx, node.region.part())))
     };
     assert_eq!(says(&mut world), [(Scope::Global, false)]);
     world.nodes.get_mut("gw-4").unwrap().replication.set_scope(Scope::Region);
@@ -187,13 +187,13 @@ fn other_regions_are_told_once_that_a_node_stays_in_its_own_from_now_on() {
 }
 
 #[test]
-fn a_start_says_anew_only_what_is_of_another_scope() {
+fn a_start_republishes_only_entries_of_another_scope() {
     let mut world = World::new(&[]);
     world.start("gw-4", &THREE, 4);
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(21.5, world.now.wall))];
     world.ask("gw-4", Command::Put { readings, ack: Ack::Memory });
     let said = |world: &mut World| -> Vec<(Scope, Option<f64>)> {
-        let entries = told(world, "gw-4", |node, cx| node.replication.rescope_own(cx));
+        let entries = published_by(world, "gw-4", |node, cx| node.replication.rescope_own(cx));
         entries.into_iter().map(|(_, e)| (e.scope, e.value.reading().and_then(|reading| reading.value))).collect()
     };
     assert_eq!(said(&mut world), []);

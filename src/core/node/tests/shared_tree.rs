@@ -121,7 +121,7 @@ impl Region {
 }
 
 #[test]
-fn readings_share_messages_during_a_shortage_and_return_to_their_own_trees() {
+fn readings_share_messages_during_a_load_peak_and_return_to_their_own_trees() {
     let mut region = Region::new();
     let before = region.messages();
     assert!(before > 0.9 && region.users() == 0, "{before} messages for each delivery");
@@ -180,7 +180,7 @@ fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
 }
 
 #[test]
-fn a_shortage_that_returns_keeps_the_tree_in_use_until_the_load_ends() {
+fn a_load_peak_that_returns_keeps_the_tree_in_use_until_the_load_ends() {
     let mut region = Region::new();
     region.strain(SECONDS(2));
     region.write_for(SECONDS(6));

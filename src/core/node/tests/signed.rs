@@ -12,8 +12,8 @@ fn through_an_outpost(unsigning: &[&str]) -> World {
     // A gateway that signs nothing must have been heard of in another way first.
     world.undialable.extend(apart.iter().filter(|_| unsigning.is_empty()).cloned());
     let line = |node: &str| {
-        let place = Assignment { node: name(node), region: None };
-        let grant = if node == "post" { Grant::Outpost(place) } else { Grant::Gateway(place) };
+        let assignment = Assignment { node: name(node), region: None };
+        let grant = if node == "post" { Grant::Outpost(assignment) } else { Grant::Gateway(assignment) };
         (key_of(node), Line::new(grant, &name("hub"), Wall::default()))
     };
     world.roster = ["hub", "post", "far"].map(line).into_iter().collect();

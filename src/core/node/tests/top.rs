@@ -48,7 +48,7 @@ impl World {
         self.nodes.iter().find(|(_, node)| leads(node)).map(|(name, _)| name.clone())
     }
 
-    /// Runs until everyone who is there knows a global document that names these regions with a checkpoint each.
+    /// Runs until all running nodes know a global document with a checkpoint of each of these regions.
     pub(super) fn run_until_named(&mut self, regions: &[&str]) {
         let wanted: BTreeSet<RegionId> = regions.iter().map(|r| region(r)).collect();
         self.run_until(SECONDS(120), |w| {
@@ -63,7 +63,7 @@ impl World {
         });
     }
 
-    /// Asks whoever leads, following redirects, until it is done.
+    /// Sends a command to the leader, following redirects, until it is done.
     pub(super) fn insist(&mut self, first: &str, command: &Command) {
         let mut at = first.to_owned();
         for _ in 0..20 {
@@ -105,7 +105,7 @@ fn nine_nodes_elect_three_region_leaders_and_one_of_them_for_the_top() {
 }
 
 #[test]
-fn a_question_crosses_once_for_each_region_and_so_does_its_answer() {
+fn a_request_crosses_once_for_each_region_and_so_does_its_answer() {
     let (mut world, _) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     let top = world.top_leader().unwrap();
@@ -204,7 +204,7 @@ fn what_a_majority_of_regions_accepted_behind_their_leaders_is_committed_by_the_
     world.run_until_named(&["a", "b", "c"]);
     let old = world.top_leader().unwrap();
     let home = world.nodes[&old].params().region.clone();
-    let abroad: Vec<String> =
+    let remote: Vec<String> =
         ["a", "b", "c"].iter().filter(|r| **r != home.as_str()).map(|r| (*r).to_owned()).collect();
     let leaders: Vec<String> = ["a", "b", "c"].iter().map(|r| world.region_leader(r).unwrap()).collect();
     let own = voters[&home].iter().map(ToString::to_string).collect();
@@ -214,7 +214,7 @@ fn what_a_majority_of_regions_accepted_behind_their_leaders_is_committed_by_the_
     // Without a change the next global checkpoint is a minute away (H13).
     let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
     world.ask(&old, Command::Put { readings, ack: Ack::Memory });
-    let followers: Vec<String> = abroad
+    let followers: Vec<String> = remote
         .iter()
         .flat_map(|r| voters[&region(r)].iter().map(ToString::to_string))
         .filter(|node| !leaders.contains(node))
@@ -281,7 +281,7 @@ fn the_top_follows_a_replaced_voter_step_by_step() {
 }
 
 #[test]
-fn a_region_is_added_to_a_running_hierarchy_and_taken_out_again() {
+fn a_region_is_added_to_a_running_hierarchy_and_removed_again() {
     let (mut world, mut voters) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     voters.insert(region("d"), names("d", 3));
@@ -353,15 +353,15 @@ fn a_suspect_of_another_region_objects_although_readings_stay_in_their_region() 
     world.undialable = [("b1", "c1"), ("c1", "b1")].map(|(from, to)| (from.to_owned(), to.to_owned())).into();
     world.kill("b1");
     world.restart_with("b1", "b", &voters, Scope::Region);
-    let life = |w: &World| w.nodes["b1"].liveness_of(&name("c1"));
+    let liveness = |w: &World| w.nodes["b1"].liveness_of(&name("c1"));
     let suspected = |(by, notice): &(String, Notice)| {
         by == "b1" && matches!(notice, Notice::Suspected { node, .. } if *node == name("c1"))
     };
     world.notices.clear();
     world.run_until(SECONDS(60), |w| w.notices.iter().any(suspected));
     let later = world.now.mono + SECONDS(120);
-    world.run_until(SECONDS(121), |w| w.now.mono >= later || life(w) == Some(Liveness::Dead));
-    assert_ne!(life(&world), Some(Liveness::Dead));
+    world.run_until(SECONDS(121), |w| w.now.mono >= later || liveness(w) == Some(Liveness::Dead));
+    assert_ne!(liveness(&world), Some(Liveness::Dead));
 }
 
 #[test]
@@ -404,10 +404,10 @@ fn a_node_moves_to_another_region_on_its_own_store() {
     world.kill(moving.as_str());
     world.restart_in(moving.as_str(), "c", &voters);
     world.run_until(SECONDS(120), |w| {
-        let there = w.nodes[moving.as_str()].group().is_some_and(|g| g.hard().committed.is_some());
+        let has_moved = w.nodes[moving.as_str()].group().is_some_and(|g| g.hard().committed.is_some());
         let Some(leader) = w.top_leader() else { return false };
         let header = w.global_document(&leader).header().clone();
-        there && header.voters.regions()[&region("b")].iter().all(|v| v.node != moving)
+        has_moved && header.voters.regions()[&region("b")].iter().all(|v| v.node != moving)
     });
     assert_eq!(world.nodes[moving.as_str()].group().unwrap().id(), &GroupId::Region(region("c")));
 }
@@ -475,7 +475,7 @@ fn a_regions_checkpoint_holds_the_readings_of_its_own_nodes_and_nothing_else() {
 }
 
 #[test]
-fn whoever_asked_the_top_to_take_a_region_out_is_answered_when_it_leads_no_more() {
+fn a_pending_region_removal_is_answered_on_step_down() {
     let (mut world, _) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     let leader = world.top_leader().unwrap();
@@ -489,7 +489,7 @@ fn whoever_asked_the_top_to_take_a_region_out_is_answered_when_it_leads_no_more(
 }
 
 #[test]
-fn who_hears_of_a_global_checkpoint_asks_whoever_told_it_and_not_the_tops_leader() {
+fn a_global_checkpoint_is_fetched_from_the_announcing_peer() {
     let (mut world, voters) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     let leader = world.top_leader().unwrap();
@@ -506,7 +506,7 @@ fn who_hears_of_a_global_checkpoint_asks_whoever_told_it_and_not_the_tops_leader
 }
 
 #[test]
-fn who_leads_and_votes_is_shown_of_every_region_and_nobody_votes_in_one_that_was_taken_out() {
+fn the_view_has_each_regions_leader_and_voters_and_no_voters_of_removed_regions() {
     let (mut world, voters) = three_by_three();
     world.start_in("b4", "b", &voters, 99);
     world.run_until_named(&["a", "b", "c"]);
@@ -548,7 +548,7 @@ fn a_region_is_added_with_nodes_of_its_own_and_under_a_name_that_was_never_used(
 }
 
 #[test]
-fn the_last_region_is_not_taken_out() {
+fn the_last_region_is_not_removed() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(30), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
     world.insist("gw-1", &Command::Grow);
@@ -560,7 +560,7 @@ fn the_last_region_is_not_taken_out() {
 }
 
 #[test]
-fn whoever_was_there_before_the_top_level_shows_who_leads_as_soon_as_it_has_that() {
+fn an_existing_node_shows_the_leaders_once_it_joins_the_top() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(30), |w| {
         w.leader().is_some() && THREE.iter().all(|node| w.committed(node) >= Some(Index(1)))
@@ -568,7 +568,7 @@ fn whoever_was_there_before_the_top_level_shows_who_leads_as_soon_as_it_has_that
     let voters = BTreeMap::from([(region("main"), THREE.map(name).to_vec()), (region("b"), names("b", 3))]);
     world.start_in("b1", "b", &voters, 11);
     let leader = name(&world.leader().unwrap());
-    // It hears the claim while it has no use for that; nobody says it again.
+    // The node receives the claim before it can use it, and the claim is not repeated.
     let claim = Key::new(leader.clone(), system::channel(system::LEADER));
     world.run_until(SECONDS(20), |w| w.nodes["b1"].replica().get(&claim).is_some());
     world.insist(leader.as_str(), &Command::Grow);
@@ -621,14 +621,14 @@ fn the_body_of_a_checkpoint_that_a_global_document_names_is_kept_for_that() {
 }
 
 #[test]
-fn who_does_not_vote_asks_no_suspect_of_another_region_itself() {
+fn an_observer_does_not_probe_remote_suspects() {
     let (mut world, voters) = three_by_three();
     world.run_until_named(&["a", "b", "c"]);
     let victim = world.region_leader("a").unwrap();
     world.start_at("b4", "b", &voters, 99, &["b1".to_owned()]);
     let sees = |w: &World, node: &str| w.nodes[node].liveness_of(&name(&victim));
     world.run_until(SECONDS(20), |w| sees(w, "b4") == Some(Liveness::Alive));
-    // Of the doubts of its region it hears one: two would be enough at once.
+    // The node receives only one suspicion from its region: two would mean death at once.
     world.tamper = Box::new(|_, to, message| match message {
         Message::Gossip(GossipMessage::SensorUpdate(mut update)) if to == "b4" => {
             update
@@ -646,7 +646,7 @@ fn who_does_not_vote_asks_no_suspect_of_another_region_itself() {
     assert!(dialed("b") && !dialed("b4"), "{:?}", world.dialed);
 }
 
-/// What a member of this region, whom nobody can reach, says of itself, and somebody's doubt of it.
+/// The announcement of an unreachable member of this region, and a suspicion of it.
 fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
     let (stamp, store, version) = (Hlc::new(now, 0), StoreId(9), "test".to_owned());
     let info = system::NodeInfo {
@@ -674,23 +674,23 @@ fn doubted(suspect: &str, home: &str, now: Wall) -> Message {
         let entry = Entry { value, stamp, scope: Scope::Global };
         KeyedEntry::new(&Key::new(name(origin), channel), &entry)
     };
-    let doubt = Value::of(&system::Suspicion { of: stamp, refused: false });
+    let suspicion = Value::of(&system::Suspicion { of: stamp, refused: false });
     let entries = vec![
         of(suspect, system::node_channel(), Value::of(&info)),
-        of("doubter", system::suspect_channel(&name(suspect)), doubt),
+        of("doubter", system::suspect_channel(&name(suspect)), suspicion),
     ];
     Message::Gossip(GossipMessage::SensorUpdate(SensorUpdate { entries }))
 }
 
 #[test]
-fn a_suspect_is_asked_by_everybody_of_its_own_region_and_by_those_who_vote_in_others() {
+fn a_suspect_is_probed_by_its_region_and_by_remote_voters() {
     let mut world = World::new(&THREE);
     world.start("gw-4", &THREE, 4);
     let link = |w: &World, node: &str| w.nodes[node].sessions.link_of(&name("gw-2"));
     world.run_until(SECONDS(20), |w| {
         w.committed("gw-1") >= Some(Index(1)) && link(w, "gw-1").is_some() && link(w, "gw-4").is_some()
     });
-    // What each is told it does not tell the others.
+    // The nodes do not forward these entries.
     world.tamper = Box::new(|_, _, message| match message {
         Message::Gossip(GossipMessage::SensorUpdate(_)) | Message::Gossip(GossipMessage::StateUpdate(_)) => None,
         message => Some(message),

@@ -1,4 +1,4 @@
-//! Who may vote, as operators want it.
+//! Removing and allowing voters on an operator's request.
 
 use super::*;
 
@@ -47,7 +47,7 @@ fn a_removed_voter_votes_again_on_another_data_directory() {
 }
 
 #[test]
-fn a_removed_voter_votes_again_when_it_is_asked_back() {
+fn a_removed_voter_votes_again_when_it_is_allowed() {
     let (mut world, leader, removed) = without_one();
     let request = world.ask(&leader, Command::AllowVoter { node: name(&removed) });
     world.run_until(SECONDS(20), |w| w.reply(request).is_some());
@@ -56,7 +56,7 @@ fn a_removed_voter_votes_again_when_it_is_asked_back() {
 }
 
 #[test]
-fn nobody_is_asked_back_who_is_not_known() {
+fn an_unknown_node_cannot_be_allowed_to_vote() {
     let (mut world, leader, _) = without_one();
     let request = world.ask(&leader, Command::AllowVoter { node: name("gw-7") });
     let unknown = RefusedCommand::UnknownNode(name("gw-7"));

@@ -15,7 +15,7 @@ pub(super) struct World {
     pub pasts: BTreeMap<String, MemoryHistory>,
     /// The node whose disk takes nothing of a history, if there is one.
     pub full: Option<String>,
-    /// Who belongs to the cluster, as nodes are told at their start.
+    /// The roster that nodes start with.
     pub roster: Roster,
     /// The key that a node proves, if it is not the one of its name.
     pub keys: BTreeMap<String, Hash>,
@@ -127,8 +127,8 @@ impl World {
     /// Nodes of a closed cluster, each with the key of its name.
     pub fn closed(names: &[&str]) -> Self {
         let mut world = Self::empty();
-        let place = |node: &str| Assignment { node: name(node), region: None };
-        let line = |node: &str| Line::new(Grant::Gateway(place(node)), &name(node), Wall::default());
+        let assignment = |node: &str| Assignment { node: name(node), region: None };
+        let line = |node: &str| Line::new(Grant::Gateway(assignment(node)), &name(node), Wall::default());
         world.roster = names.iter().map(|node| (key_of(node), line(node))).collect();
         world.start_all(names);
         world
@@ -231,7 +231,7 @@ impl World {
                 self.next_link += 2;
                 self.links.insert(a, (node.to_owned(), addr.to_string(), b));
                 self.links.insert(b, (addr.to_string(), node.to_owned(), a));
-                // Whoever knows a closed cluster connects by keys.
+                // Nodes of a closed cluster connect with keys.
                 let is_closed = self.nodes[node].roster().is_closed();
                 let [ours, theirs] = [node, &*addr].map(|node| is_closed.then(|| self.key(node)));
                 self.queue.push_back((addr.to_string(), Event::LinkUp { link: b, dialed: None, key: ours }));

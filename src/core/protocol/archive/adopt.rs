@@ -45,7 +45,7 @@ impl Archive {
     /// as long as the global document is among the newest. Returns the records, as [`Archive::on_committed`] does.
     pub fn on_global(&mut self, document: &Document, region: &RegionId) -> Vec<Record> {
         let referenced = document.header().regions.get(region).and_then(|at| self.cache.document(&at.hash));
-        let retained = referenced.and_then(|referenced| self.retention.on_named(document, referenced));
+        let retained = referenced.and_then(|referenced| self.retention.on_referenced(document, referenced));
         retained.map(|(stored, gone)| self.keep_and_drop(stored, gone)).unwrap_or_default()
     }
 

@@ -17,7 +17,7 @@ use crate::vec_map::VecMap;
 
 /// Newest checkpoints of each region that are remembered. More than one, because a global document may name a
 /// checkpoint that is a few behind the newest one known.
-const HEARD_EACH: usize = 6;
+const ANNOUNCED_PER_REGION: usize = 6;
 /// A region's checkpoint that is younger than this when the global document is taken, in milliseconds, may be unknown
 /// to some receivers. The difference spells it out.
 const YOUNG_MS: i64 = 500;
@@ -34,11 +34,11 @@ pub(super) struct Differences {
 
 impl Differences {
     /// Records a region's checkpoint announced by gossip.
-    pub(super) fn hear(&mut self, checkpoint: &CheckpointRef) {
+    pub(super) fn record_announced(&mut self, checkpoint: &CheckpointRef) {
         let announced = self.announced.entry(checkpoint.region.clone()).or_default();
         if announced.back().is_none_or(|newest| newest.index < checkpoint.index) {
             announced.push_back(checkpoint.clone());
-            if announced.len() > HEARD_EACH {
+            if announced.len() > ANNOUNCED_PER_REGION {
                 announced.pop_front();
             }
         }
@@ -54,8 +54,8 @@ impl Differences {
         let mut difference = Vec::new();
         put_varint(&mut difference, steps.len() as u64);
         steps.iter().for_each(|step| put_varint(&mut difference, *step));
-        let there = |region: &RegionId, _: Index| document.header().regions.get(region).cloned();
-        let expected = expected(base, &steps, there).expect("it is made from the document itself");
+        let lookup = |region: &RegionId, _: Index| document.header().regions.get(region).cloned();
+        let expected = expected(base, &steps, lookup).expect("it is made from the document itself");
         difference.extend(between(&expected, document.bytes().as_bytes()));
         self.made.insert(Content::Document, (base.hash(), document.hash(), difference.clone()));
         difference
@@ -67,14 +67,14 @@ impl Differences {
         let header = document.header();
         let Some(now) = header.regions.get(region).filter(|now| now.index > before.index) else { return 0 };
         let age_ms = header.taken_at.time.wall().millis_after(now.taken_at.wall());
-        let is_known = age_ms >= YOUNG_MS && self.heard_at(region, now.index).is_some();
+        let is_known = age_ms >= YOUNG_MS && self.announced_at(region, now.index).is_some();
         if is_known { now.index.get() - before.index.get() } else { 0 }
     }
 
     /// Applies a difference to `base`. `None` if the result does not have this hash.
     pub(super) fn document(&self, base: &Document, mut difference: &[u8], hash: Hash) -> Option<Document> {
         let steps = take_steps(&mut difference, base.header().regions.len()).ok()?;
-        let expected = expected(base, &steps, |region, index| self.heard_at(region, index))?;
+        let expected = expected(base, &steps, |region, index| self.announced_at(region, index))?;
         let text = String::from_utf8(apply(&expected, difference, DOCUMENT_BYTES_MAX).ok()?).ok()?;
         Document::parse_as(&text, hash).ok()
     }
@@ -94,7 +94,7 @@ impl Differences {
         Some(made)
     }
 
-    fn heard_at(&self, region: &RegionId, index: Index) -> Option<RegionCheckpoint> {
+    fn announced_at(&self, region: &RegionId, index: Index) -> Option<RegionCheckpoint> {
         let CheckpointRef { index, hash, taken_at, counts, .. } =
             self.announced.get(region)?.iter().find(|announced| announced.index == index)?.clone();
         Some(RegionCheckpoint { index, hash, taken_at, counts, stale_ms: None, observers: None })

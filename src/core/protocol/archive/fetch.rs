@@ -77,7 +77,7 @@ impl Archive {
     }
 
     /// Asks `source` for a global document that may not have reached it yet, and `leader` if it stays without (H15).
-    pub(crate) fn fetch_passed_on(&mut self, cx: &Cx<'_>, hash: Hash, base: &Document, source: NodeId, leader: NodeId) {
+    pub(crate) fn fetch_forwarded(&mut self, cx: &Cx<'_>, hash: Hash, base: &Document, source: NodeId, leader: NodeId) {
         let key = (Content::Document, hash);
         if !self.fetches.contains_key(&key) && !self.cache.contains(key) {
             self.fetch(cx, Content::Document, hash, Some(base), source);
@@ -95,7 +95,7 @@ impl Archive {
     }
 
     /// Asks another of `peers`, or ends the fetch after [`FETCH_ATTEMPTS`].
-    fn ask_another(&mut self, cx: &mut Cx<'_>, key: Key, peers: &[NodeId]) {
+    fn try_next_peer(&mut self, cx: &mut Cx<'_>, key: Key, peers: &[NodeId]) {
         let Some(fetch) = self.fetches.get_mut(&key) else { return };
         fetch.attempts += 1;
         if fetch.attempts >= FETCH_ATTEMPTS {
@@ -103,7 +103,7 @@ impl Archive {
             let last = self.fetches.remove(&key).map(|fetch| fetch.from);
             self.serve_awaited(cx, key);
             if let Some(from) = last {
-                self.go_round(cx, key.1, &from);
+                self.skip_missing(cx, key.1, &from);
             }
             return;
         }
@@ -127,7 +127,7 @@ impl Archive {
         let now = cx.now.mono;
         let overdue: Vec<_> = self.fetches.iter().filter(|(_, f)| f.due <= now).map(|(key, _)| *key).collect();
         for key in overdue {
-            self.ask_another(cx, key, peers);
+            self.try_next_peer(cx, key, peers);
         }
     }
 
@@ -190,7 +190,7 @@ impl Archive {
     fn on_bad_answer(&mut self, cx: &mut Cx<'_>, key: Key, peers: &[NodeId]) {
         let Some(fetch) = self.fetches.get(&key) else { return };
         cx.notice(Notice::FetchFailed { hash: key.1, peer: fetch.from.clone() });
-        self.ask_another(cx, key, peers);
+        self.try_next_peer(cx, key, peers);
     }
 
     /// Has a complete body checked against its hash. That takes long for a large body, so it is done outside the node's

@@ -106,14 +106,14 @@ impl Archive {
             gap.detour = if age > THINNED_AFTER { anchor } else { None };
             records.extend(self.cache.write_document(&gap.next.hash));
             records.push(Record::Committed(gap.group.clone(), gap.next));
-            self.go_down(next);
+            self.continue_at(next);
         }
         self.fetch_next(cx, from);
         records
     }
 
     /// Goes on with this document, or ends the gap if it is held already.
-    fn go_down(&mut self, next: Option<Position>) {
+    fn continue_at(&mut self, next: Option<Position>) {
         let Some(gap) = self.gaps.last_mut() else { return };
         match (next, gap.floor) {
             (Some(next), floor) if floor.is_none_or(|floor| floor.index < next.index) => gap.next = next,
@@ -132,11 +132,11 @@ impl Archive {
 
     /// No peer has supplied this document. If it is old, it may have been pruned: continues with the last one that all
     /// nodes retain. Otherwise it may be lost permanently, so the other gaps are filled first.
-    pub(super) fn go_round(&mut self, cx: &Cx<'_>, hash: Hash, from: &NodeId) {
+    pub(super) fn skip_missing(&mut self, cx: &Cx<'_>, hash: Hash, from: &NodeId) {
         let Some(gap) = self.gaps.last_mut().filter(|gap| gap.next.hash == hash) else { return };
         let detour = gap.detour.take();
         if detour.is_some() {
-            self.go_down(detour);
+            self.continue_at(detour);
             self.fetch_next(cx, from);
         } else {
             self.gaps.rotate_right(1);
@@ -227,10 +227,10 @@ mod tests {
     }
 
     #[test]
-    fn what_others_have_thinned_already_is_gone_round() {
+    fn pruned_documents_are_skipped() {
         let ledger = ledger(10 * 24);
-        let there = |document: &Document| document.is_anchor() || document.header().index > Index(8 * 24 + 5);
+        let is_available = |document: &Document| document.is_anchor() || document.header().index > Index(8 * 24 + 5);
         let expected: BTreeSet<u64> = (1..=8).map(|day| day * 24).chain(8 * 24 + 6..10 * 24 - 1).collect();
-        assert_eq!(fetched(&ledger, 1, 30, there), expected);
+        assert_eq!(fetched(&ledger, 1, 30, is_available), expected);
     }
 }

@@ -138,7 +138,7 @@ impl Archive {
 
     /// Remembers a region's checkpoint, which global documents are likely to name: see [`differences`].
     pub fn hear_checkpoint(&mut self, checkpoint: &CheckpointRef) {
-        self.differences.hear(checkpoint);
+        self.differences.record_announced(checkpoint);
     }
 
     /// Handles a message of another archive. `peers` are the nodes that can be reached.

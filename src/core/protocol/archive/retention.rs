@@ -134,7 +134,7 @@ impl Retention {
 
     /// The committed document `global` names the checkpoint `referenced` of this region. Returns the reason to keep that
     /// checkpoint's body, and the bodies that are not kept any longer; `None` if the body is not on disk.
-    pub(super) fn on_named(&mut self, global: &Document, referenced: &Document) -> Option<(HeldBody, Vec<Hash>)> {
+    pub(super) fn on_referenced(&mut self, global: &Document, referenced: &Document) -> Option<(HeldBody, Vec<Hash>)> {
         let hash = referenced.header().body.filter(|hash| self.is_written(hash))?;
         let position = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
         let at = position(global);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn what_global_documents_name_stays_as_long_as_those_are_the_newest_and_after_a_restart_too() {
+    fn checkpoints_of_the_newest_global_documents_are_retained_across_restarts() {
         let all: Vec<_> = (1..=20).map(|i| region("eu", i, i)).collect();
         let mut retention = Retention::recover(3, &[], std::iter::empty());
         let mut held = BTreeMap::new();
@@ -242,7 +242,7 @@ mod tests {
             gone.extend(commit(&mut retention, one));
             if i % 5 == 0 {
                 let global = document(GroupId::Top, i as u64, i as u64 + 1);
-                let (kept, dropped) = retention.on_named(&global, &one.0).unwrap();
+                let (kept, dropped) = retention.on_referenced(&global, &one.0).unwrap();
                 held.insert(kept.hash, kept);
                 gone.extend(dropped);
             }
@@ -284,7 +284,7 @@ mod tests {
         let mut retention = Retention::recover(3, &[], std::iter::empty());
         let (first, (again, _)) = (region("eu", 1, 1), region("eu", 2, 3));
         commit(&mut retention, &first);
-        assert!(retention.on_named(&document(GroupId::Top, 7, 2), &first.0).is_some());
+        assert!(retention.on_referenced(&document(GroupId::Top, 7, 2), &first.0).is_some());
         let (held, _) = retention.on_committed(&again, first.1, None);
         assert_eq!((held.index, held.global), (Index(2), Some((Wall::from_millis(2000), Index(7)))));
     }

@@ -141,7 +141,7 @@ fn a_body_of_many_chunks_arrives() {
 }
 
 #[test]
-fn what_is_kept_of_bodies_and_what_goes_is_written_down() {
+fn body_retention_is_persisted() {
     let mut archive = archive(1);
     let all: Vec<_> = (1..=3).map(|index| commit(&mut archive, "eu", index, index)).collect();
     assert!(matches!(all[0].1[..], [Record::KeepBody(held)] if held.index == Index(1)), "{:?}", all[0].1);
@@ -154,7 +154,7 @@ fn what_is_kept_of_bodies_and_what_goes_is_written_down() {
 }
 
 #[test]
-fn what_has_left_memory_is_loaded_for_a_peer_if_the_disk_may_hold_it() {
+fn evicted_content_is_loaded_from_disk_for_a_peer() {
     let (mut archive, kept) = (archive(9), Body::of_text(b"kept"));
     archive.retention.write(kept.hash());
     let mut asked = |content, hash| {
@@ -168,9 +168,9 @@ fn what_has_left_memory_is_loaded_for_a_peer_if_the_disk_may_hold_it() {
     let (_, fx) = with(|cx| archive.on_loaded(cx, Content::Body, kept.hash(), Some(kept.packed().to_vec())));
     assert_eq!((fx.len(), archive.take_facts().len()), (1, 0), "it is checked first");
     compute(&mut archive, fx, &[]);
-    let told = archive.take_facts();
+    let facts = archive.take_facts();
     let whole = Some(kept.packed().len() as u64);
-    assert!(matches!(&told[..], [Fact::Send { message: ContentMessage::CheckpointBody(c), .. }] if c.total == whole));
+    assert!(matches!(&facts[..], [Fact::Send { message: ContentMessage::CheckpointBody(c), .. }] if c.total == whole));
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn after(archive: &mut Archive, seconds: u64, peers: &[NodeId]) -> Vec<Effect> {
 }
 
 #[test]
-fn a_fetch_of_what_nobody_holds_ends_and_whoever_waits_for_it_is_told() {
+fn a_fetch_of_unavailable_content_fails_and_is_reported() {
     let (mut archive, content, hash) = (archive(9), Content::Document, Hash::of(b"gone"));
     with(|cx| archive.fetch(cx, content, hash, None, name("b")));
     let fetch = CheckpointFetch { content, hash, offset: 0, base: None };
@@ -263,19 +263,19 @@ fn two_bodies_are_compared_once_for_all_who_ask_meanwhile_and_later() {
     assert_eq!(counted.fetches, 2);
     compute(&mut archive, fx, &[]);
     assert!(asked(&mut archive, "d").is_empty());
-    let told = |fact: Fact| match fact {
+    let facts = |fact: Fact| match fact {
         Fact::Send { to, message: ContentMessage::CheckpointBody(chunk) } if chunk.base == Some(base.hash()) => {
             (to, chunk.data)
         }
         fact => panic!("{fact:?}"),
     };
-    let told: Vec<_> = archive.take_facts().into_iter().map(told).collect();
-    assert_eq!(told.iter().map(|(to, _)| to.clone()).collect::<Vec<_>>(), ["b", "c", "d"].map(name));
-    assert!(told.iter().all(|(_, data)| base.changed(data, body.hash()).as_ref() == Ok(&body)));
+    let facts: Vec<_> = archive.take_facts().into_iter().map(facts).collect();
+    assert_eq!(facts.iter().map(|(to, _)| to.clone()).collect::<Vec<_>>(), ["b", "c", "d"].map(name));
+    assert!(facts.iter().all(|(_, data)| base.changed(data, body.hash()).as_ref() == Ok(&body)));
 }
 
 #[test]
-fn a_body_that_is_not_what_its_name_says_is_asked_for_anew() {
+fn a_body_with_a_wrong_hash_is_fetched_again() {
     let (mut archive, base, body) = (archive(9), Body::of_text(b"held"), Body::of_text(b"wanted"));
     let (content, hash, peers) = (Content::Body, body.hash(), [name("c")]);
     let held = document(GroupId::Region(region("eu")), 1, 1, Some(base.hash()), BTreeMap::new());
@@ -286,12 +286,12 @@ fn a_body_that_is_not_what_its_name_says_is_asked_for_anew() {
         let [Fact::Send { to, message: ContentMessage::CheckpointFetch(fetch) }] = &asked[..] else {
             panic!("{asked:?}")
         };
-        let said = (to.clone(), fetch.base);
+        let request = (to.clone(), fetch.base);
         let total = Some(data.len() as u64);
         let chunk = CheckpointBody { content, hash, offset: 0, total, base: based, data: data.to_vec() };
         let (_, fx) = with(|cx| archive.on_checkpoint_body(cx, to, chunk, &peers));
         assert!(matches!(fx[..], [Effect::Compute { .. }]), "{fx:?}");
-        (said, compute(&mut archive, fx, &peers).len())
+        (request, compute(&mut archive, fx, &peers).len())
     };
     let other = crate::ledger::difference::between(b"held", b"another");
     assert_eq!(answered(Some(base.hash()), &other), ((name("b"), Some(base.hash())), 0));
@@ -318,7 +318,7 @@ fn the_body_of_a_proposal_that_lost_its_place_goes_and_that_of_a_later_one_stays
 }
 
 #[test]
-fn what_is_in_memory_and_what_is_on_its_way_is_counted() {
+fn cached_and_in_flight_content_is_counted() {
     let (mut archive, missing, on_disk) = (archive(9), Hash::of(b"missing"), Hash::of(b"on disk"));
     commit(&mut archive, "eu", 1, 1);
     archive.retention.write(on_disk);

@@ -197,7 +197,7 @@ impl Group {
             Ok(document) => document,
             Err(refusal) => return self.refuse_proposal(cx, propose, refusal),
         };
-        if let Some(ours) = self.passed_over_by(&document) {
+        if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, Position { index: propose.index, hash: propose.hash });
         }
         let accepted = Accepted { ballot: propose.term, index: propose.index, hash: propose.hash };
@@ -240,7 +240,7 @@ impl Group {
         let skips_a_step = parent
             && document.voters_in(&self.id).is_none_or(|voters| !self.voters_of(&self.accepted).may_become(&voters));
         // H4: no region may fall back behind the parent.
-        let falls = parent && self.id == GroupId::Top && falls(&self.accepted, &document);
+        let falls = parent && self.id == GroupId::Top && regresses(&self.accepted, &document);
         if other || misplaced || forked || skips_a_step || falls { Err(Refusal::Malformed) } else { Ok(document) }
     }
 
@@ -292,7 +292,7 @@ impl Group {
             self.send_heartbeats(round)
         } else {
             // The next idle round is due an interval from here.
-            self.beat(cx)
+            self.start_heartbeat_round(cx)
         }
         self.start_reads(cx);
         // C7: a leader that has committed its own removal steps down. At the top that depends on its region alone.
@@ -347,7 +347,7 @@ impl Group {
         }
         let Some(document) = self.complete(documents, position.hash, from) else { return };
         self.learning = None;
-        if let Some(ours) = self.passed_over_by(&document) {
+        if let Some(ours) = self.bypassed_by(&document) {
             return self.on_forked(cx, ours, position);
         }
         if document.index_in(&self.id) == Some(position.index) {
@@ -365,7 +365,7 @@ impl Group {
         {
             self.on_checkpoint_propose(cx, documents, &propose);
         }
-        self.try_raise(cx, documents, from);
+        self.try_catch_up(cx, documents, from);
         self.try_learn(cx, documents, from);
     }
 
@@ -376,7 +376,7 @@ impl Group {
 }
 
 /// True if a region of `before` stands at a lower index in `after`, or not at all.
-fn falls(before: &Document, after: &Document) -> bool {
+fn regresses(before: &Document, after: &Document) -> bool {
     let after = &after.header().regions;
     before.header().regions.iter().any(|(region, at)| after.get(region).is_none_or(|now| now.index < at.index))
 }

@@ -18,7 +18,7 @@ use crate::voters::Voters;
 /// A voter that has granted a pre-vote does not campaign for this part of its shortest election timeout (a sixth). That
 /// is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks
 /// again.
-const MAKE_WAY: u32 = 6;
+const YIELD_DIVISOR: u32 = 6;
 
 impl Group {
     /// The leader is silent: asks for pre-votes, to learn whether a campaign would succeed (C8).
@@ -37,7 +37,7 @@ impl Group {
     }
 
     /// The pre-vote succeeded: begins the next term, and votes for itself.
-    fn campaign_in_earnest(&mut self, cx: &mut Cx<'_>) {
+    fn start_election(&mut self, cx: &mut Cx<'_>) {
         self.hard.term = self.hard.term.next();
         self.hard.voted_for = Some(self.me.clone());
         self.leader = None;
@@ -95,7 +95,7 @@ impl Group {
             return;
         }
         if campaign.pre {
-            self.campaign_in_earnest(cx);
+            self.start_election(cx);
         } else {
             self.become_leader(cx);
         }
@@ -124,11 +124,11 @@ impl Group {
             metered: None,
             epochs: BTreeMap::new(),
         }));
-        self.raise_to = None;
+        self.catch_up_to = None;
         self.bodyless = None;
         cx.notice(Notice::BecameLeader { group: self.id.clone(), term: self.hard.term });
         self.facts.push(Fact::LeadershipChanged);
-        self.beat(cx);
+        self.start_heartbeat_round(cx);
         self.repropose(cx);
     }
 
@@ -157,7 +157,7 @@ impl Group {
             cx.notice(Notice::VoteRefused { group, term, candidate: request.candidate.node.clone(), reason });
         }
         if request.pre && refusal.is_none() {
-            self.make_way(cx, request);
+            self.yield_to_candidate(cx, request);
         }
         let answer = AgreementMessage::ElectionVote(ElectionVote {
             group: self.id.clone(),
@@ -176,7 +176,7 @@ impl Group {
     /// Two campaigns at once would split the votes and cost another election timeout. Between regions, where round
     /// trips are long, that would happen often. So the smaller of two candidates gives up, and a node that does not
     /// campaign yet waits for a while.
-    fn make_way(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
+    fn yield_to_candidate(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
         let now = cx.now.mono;
         match &self.part {
             Part::Candidate(campaign) if campaign.pre => {
@@ -187,7 +187,7 @@ impl Group {
                 }
             }
             Part::Follower => {
-                self.election_due = self.election_due.max(now + self.params.election_timeout / MAKE_WAY);
+                self.election_due = self.election_due.max(now + self.params.election_timeout / YIELD_DIVISOR);
             }
             Part::Candidate(_) | Part::Leader(_) => {}
         }
@@ -234,24 +234,24 @@ impl Group {
             return self.count_votes(cx);
         }
         // C3: a candidate that was refused for being behind fetches the document that the voter has accepted.
-        let target = self.raise_to.map_or(self.hard.accepted.pair(), |target| target.pair());
+        let target = self.catch_up_to.map_or(self.hard.accepted.pair(), |target| target.pair());
         if vote.reason == Some(Refusal::Behind) && vote.accepted.pair() > target.max(self.hard.accepted.pair()) {
-            self.raise_to = Some(vote.accepted);
-            self.try_raise(cx, documents, &vote.voter.node);
+            self.catch_up_to = Some(vote.accepted);
+            self.try_catch_up(cx, documents, &vote.voter.node);
         }
     }
 
     /// Accepts the newer document of a voter that refused us, as soon as it is here with its body (C3).
     ///
     /// It is not acknowledged: that would count for a ballot in which this node never got the proposal.
-    pub(super) fn try_raise(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, from: &NodeId) {
-        let Some(target) = self.raise_to else { return };
+    pub(super) fn try_catch_up(&mut self, cx: &mut Cx<'_>, documents: &mut impl Documents, from: &NodeId) {
+        let Some(target) = self.catch_up_to else { return };
         if self.is_leader() || target.pair() <= self.hard.accepted.pair() {
-            self.raise_to = None;
+            self.catch_up_to = None;
             return;
         }
         let Some(document) = self.complete(documents, target.hash, from) else { return };
-        self.raise_to = None;
+        self.catch_up_to = None;
         if document.index_in(&self.id) != Some(target.index) {
             return;
         }
@@ -336,12 +336,12 @@ impl Group {
     }
 
     /// Does what is due for a leader, or steps down (C8).
-    pub(super) fn lead_on(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick_leader(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         if cx.writes.oldest_wait(now) >= self.leader_timeout() {
             return self.become_follower(cx, StepDown::SlowDisk);
         }
-        if !self.hears_quorum(now) {
+        if !self.is_quorum_active(now) {
             return self.become_follower(cx, StepDown::NoQuorum);
         }
         let checkpoint_interval = self.params.checkpoint_interval;
@@ -355,22 +355,22 @@ impl Group {
             leading.resend_due = now + resend_interval;
             self.resend_proposal(|_| true);
         }
-        if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) && !self.beat_for_silent(cx) {
-            self.beat(cx);
+        if matches!(&self.part, Part::Leader(leading) if leading.heartbeat_due <= now) && !self.retry_heartbeats(cx) {
+            self.start_heartbeat_round(cx);
         }
     }
 
     /// True if a quorum has responded within an election timeout. At the start of a term, all voters count as
     /// responsive.
-    fn hears_quorum(&self, now: Mono) -> bool {
+    fn is_quorum_active(&self, now: Mono) -> bool {
         let Part::Leader(leading) = &self.part else { return false };
         let last = |voter: &Voter| leading.last_answers.get(voter).map_or(leading.since, |last_answer| last_answer.at);
         let fresh = |voter: &Voter| *voter == self.me || now.since(last(voter)) < self.answer_timeout();
-        self.in_force().iter().all(|voters| voters.is_quorum(fresh))
+        self.active_voter_sets().iter().all(|voters| voters.is_quorum(fresh))
     }
 
     /// Begins the next round of heartbeats.
-    pub(super) fn beat(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn start_heartbeat_round(&mut self, cx: &mut Cx<'_>) {
         let due = cx.now.mono + self.params.heartbeat_interval;
         let Part::Leader(leading) = &mut self.part else { return };
         leading.round = leading.round.next();
@@ -402,7 +402,7 @@ impl Group {
 
     /// The sets of voters of which a leader needs a quorum: those of the accepted document, and of the committed one if
     /// they differ.
-    pub(super) fn in_force(&self) -> Vec<Voters> {
+    pub(super) fn active_voter_sets(&self) -> Vec<Voters> {
         let accepted = self.voters_of(&self.accepted);
         let committed = self.committed.as_ref().map(|document| self.voters_of(document));
         committed.into_iter().filter(|voters| *voters != accepted).chain([accepted.clone()]).collect()
@@ -410,7 +410,7 @@ impl Group {
 
     /// The recipients of a leader's heartbeats: voters and learners.
     pub(super) fn recipients(&self, leading: &Leading) -> BTreeSet<Voter> {
-        let voters = self.in_force();
+        let voters = self.active_voter_sets();
         let all = voters.iter().flat_map(Voters::iter).chain(&leading.learners);
         all.filter(|voter| **voter != self.me).cloned().collect()
     }

@@ -137,8 +137,8 @@ impl<'a, N: Names> Encoder<'a, N> {
         }
     }
 
-    fn refusal(&mut self, reason: Option<Refusal>, said_yes: bool) {
-        self.number(reason.map_or(u64::from(said_yes), |reason| 2 + reason as u64));
+    fn refusal(&mut self, reason: Option<Refusal>, has_granted: bool) {
+        self.number(reason.map_or(u64::from(has_granted), |reason| 2 + reason as u64));
     }
 
     fn addressed(&mut self, to: &NodeId, message: &AgreementMessage) {
@@ -146,7 +146,7 @@ impl<'a, N: Names> Encoder<'a, N> {
         self.message(message);
     }
 
-    fn held(&mut self, deferred_action: &AfterWrite) {
+    fn deferred_action(&mut self, deferred_action: &AfterWrite) {
         match deferred_action {
             AfterWrite::Send { to, message } => self.addressed(to, message),
             AfterWrite::Ask { to, message } => to.iter().for_each(|to| self.addressed(to, message)),
@@ -197,7 +197,7 @@ impl Group {
             for deferred_action in deferred_action {
                 let mut item = Encoder::new(encoder.names);
                 item.number(ahead(*write));
-                item.held(deferred_action);
+                item.deferred_action(deferred_action);
                 // Duplicate messages count once.
                 if !encoder.unordered.contains(&item.tokens) {
                     encoder.unordered.push(item.tokens);
@@ -208,7 +208,7 @@ impl Group {
             Some(propose) => encoder.propose(propose),
             None => encoder.number(0),
         }
-        encoder.accepted(self.raise_to.as_ref());
+        encoder.accepted(self.catch_up_to.as_ref());
         encoder.position(self.learning.as_ref());
     }
 }

@@ -32,7 +32,7 @@ impl Group {
         }
         self.become_follower(cx, StepDown::HigherTerm);
         self.leader = None;
-        self.raise_to = None;
+        self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;
         self.hard.term = position.index.epoch_term();

@@ -24,7 +24,7 @@ impl Group {
 
     /// Our committed document, if `document` has the next index but another parent. A document is only proposed or
     /// committed after its parent is committed.
-    pub(super) fn passed_over_by(&self, document: &Document) -> Option<Position> {
+    pub(super) fn bypassed_by(&self, document: &Document) -> Option<Position> {
         let is_next = |ours: &Position| document.index_in(&self.id) == Some(ours.index.next());
         self.hard.committed.filter(|ours| is_next(ours) && document.header().parent != Some(ours.hash))
     }
@@ -36,7 +36,7 @@ impl Group {
         }
         self.become_follower(cx, StepDown::Forked);
         self.part = Part::Follower;
-        self.raise_to = None;
+        self.catch_up_to = None;
         self.bodyless = None;
         self.learning = None;
         self.election_due = Mono::NEVER;

@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Between two rounds, repeats the heartbeat for those who need it. Returns false if a new round is due instead.
-    pub(super) fn beat_for_silent(&mut self, cx: &Cx<'_>) -> bool {
+    pub(super) fn retry_heartbeats(&mut self, cx: &Cx<'_>) -> bool {
         let now = cx.now.mono;
         let timeout = self.answer_timeout();
         let Part::Leader(leading) = &self.part else { return false };

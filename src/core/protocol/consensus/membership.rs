@@ -121,7 +121,9 @@ impl Group {
         for (region, have) in next.iter_mut() {
             let Some(want) = wanted.get(region) else { continue };
             // A replacement takes two documents. The lost voter is removed first.
-            if let Some(gone) = have.difference(want).next().filter(|_| have.len() > 1).cloned() {
+            if have.len() > 1
+                && let Some(gone) = have.difference(want).next().cloned()
+            {
                 have.remove(&gone);
                 continue;
             }

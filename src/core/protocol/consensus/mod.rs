@@ -99,7 +99,7 @@ pub struct Group {
     /// A proposal whose body is being fetched.
     bodyless: Option<CheckpointPropose>,
     /// The accepted document of a voter that refused its vote. We fetch it (C3).
-    raise_to: Option<Accepted>,
+    catch_up_to: Option<Accepted>,
     /// A committed document that is being fetched.
     learning: Option<Position>,
     /// True if this node may campaign. At the top it must lead its region for that (H1).
@@ -240,7 +240,7 @@ impl Group {
             accepted_write: PersistSeq(0),
             deferred: VecMap::new(),
             bodyless: None,
-            raise_to: None,
+            catch_up_to: None,
             learning: None,
             eligible: id_is_region,
             election_delay: Duration::ZERO,
@@ -285,7 +285,7 @@ impl Group {
 
     /// True while the group waits for this document.
     pub fn awaits(&self, hash: &Hash) -> bool {
-        self.raise_to.is_some_and(|target| target.hash == *hash)
+        self.catch_up_to.is_some_and(|target| target.hash == *hash)
             || self.learning.is_some_and(|target| target.hash == *hash)
     }
 
@@ -363,7 +363,7 @@ impl Group {
     /// Acts on whatever is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         if self.is_leader() {
-            self.lead_on(cx);
+            self.tick_leader(cx);
         } else if self.election_due <= cx.now.mono && !self.wait_for_idle_leader(cx) {
             self.on_election_timeout(cx);
         }
@@ -382,7 +382,9 @@ impl Group {
         match deferred_action {
             AfterWrite::Send { to, message } => self.facts.push(Fact::Send { to, message }),
             // The campaign may have ended meanwhile.
-            AfterWrite::Ask { to, message } if self.still_asks(&message) => self.facts.push(Fact::Ask { to, message }),
+            AfterWrite::Ask { to, message } if self.is_request_current(&message) => {
+                self.facts.push(Fact::Ask { to, message })
+            }
             AfterWrite::Ask { .. } => {}
             AfterWrite::OwnVote { term } => self.on_own_vote(cx, term),
             AfterWrite::OwnAck { accepted } => self.on_own_ack(cx, accepted),
@@ -408,7 +410,7 @@ impl Group {
         }
     }
 
-    fn still_asks(&self, message: &AgreementMessage) -> bool {
+    fn is_request_current(&self, message: &AgreementMessage) -> bool {
         let (Part::Candidate(campaign), AgreementMessage::ElectionRequest(request)) = (&self.part, message) else {
             return false;
         };

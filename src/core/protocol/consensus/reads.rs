@@ -22,7 +22,7 @@ impl Group {
         if !leading.current || leading.reads.iter().all(|read| read.round.is_some()) {
             return;
         }
-        self.beat(cx);
+        self.start_heartbeat_round(cx);
         let Part::Leader(leading) = &mut self.part else { return };
         let round = leading.round;
         for read in leading.reads.iter_mut().filter(|read| read.round.is_none()) {
@@ -37,12 +37,12 @@ impl Group {
         if leading.reads.is_empty() {
             return;
         }
-        let in_force = self.in_force();
+        let active_voter_sets = self.active_voter_sets();
         let echoed = |read: &Read, voter: &Voter| {
             *voter == self.me || leading.last_answers.get(voter).map(|last_answer| last_answer.round) >= read.round
         };
         let confirmed = |read: &Read| {
-            read.round.is_some() && in_force.iter().all(|voters| voters.is_quorum(|voter| echoed(read, voter)))
+            read.round.is_some() && active_voter_sets.iter().all(|voters| voters.is_quorum(|voter| echoed(read, voter)))
         };
         let (ready, waiting): (Vec<Read>, Vec<Read>) = leading.reads.iter().partition(|read| confirmed(read));
         let latest = self.hard.committed;

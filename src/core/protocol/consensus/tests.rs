@@ -108,7 +108,7 @@ impl Fixture {
         std::mem::take(&mut self.facts).into_iter().filter_map(fetch).collect()
     }
 
-    /// Types of what was said since the last look.
+    /// Types of the messages sent since the last call.
     fn sent(&mut self) -> Vec<&'static str> {
         let said = |fact| match fact {
             Fact::Send { message, .. } | Fact::Ask { message, .. } => Some(message.type_name()),
@@ -162,7 +162,7 @@ impl Fixture {
         names.chars().for_each(|name| self.accepted_in(term, name));
     }
 
-    /// This node tells that it accepted what is proposed when it was proposed in this term.
+    /// This node acknowledges the proposal for this term.
     fn accepted_in(&mut self, term: Term, name: char) {
         let (group, accepted) = (self.group.id().clone(), self.group.hard().accepted);
         let (index, hash) = (accepted.index, accepted.hash);
@@ -226,142 +226,142 @@ impl Fixture {
 
 #[test]
 fn a_refused_candidate_asks_for_what_is_newer_than_its_own_and_once() {
-    let mut desk = Fixture::new('a', "abcde");
-    desk.time_out();
+    let mut fixture = Fixture::new('a', "abcde");
+    fixture.time_out();
     let other = |ballot: u64, index: u64| {
         let hash = Hash::of(&[ballot as u8, index as u8]);
         Accepted { ballot: Term(ballot), index: Index(index), hash }
     };
-    let own = desk.group.hard().accepted;
+    let own = fixture.group.hard().accepted;
     let mut refused = |by: char, accepted: Accepted| {
-        desk.vote(by, true, false, Some(Refusal::Behind), accepted);
-        desk.fetches()
+        fixture.vote(by, true, false, Some(Refusal::Behind), accepted);
+        fixture.fetches()
     };
     assert_eq!(refused('b', own), [], "as new as ours");
     assert_eq!(refused('b', other(2, 5)), [other(2, 5).hash]);
     assert_eq!(refused('c', other(2, 5)), [], "it is on its way");
     assert_eq!(refused('c', other(2, 4)), [], "older than what is on its way");
     assert_eq!(refused('d', other(2, 6)), [other(2, 6).hash], "C3: the newest is what wins");
-    desk.vote('e', true, false, Some(Refusal::HearsLeader), other(9, 9));
-    assert_eq!(desk.fetches(), [], "that was not the reason");
+    fixture.vote('e', true, false, Some(Refusal::HearsLeader), other(9, 9));
+    assert_eq!(fixture.fetches(), [], "that was not the reason");
 }
 
 #[test]
 fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
-    let (mut desk, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
+    let (mut fixture, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     leader.lead('c');
     leader.propose();
     let newer = leader.group.hard().accepted;
-    desk.shelf.0.extend(leader.shelf.0.iter().cloned());
-    desk.time_out();
-    desk.facts.clear();
-    desk.vote('c', true, false, Some(Refusal::Behind), newer);
-    assert_eq!(desk.group.hard().accepted, newer, "C3: it campaigns with that from now on");
+    fixture.shelf.0.extend(leader.shelf.0.iter().cloned());
+    fixture.time_out();
+    fixture.facts.clear();
+    fixture.vote('c', true, false, Some(Refusal::Behind), newer);
+    assert_eq!(fixture.group.hard().accepted, newer, "C3: it campaigns with that from now on");
     // An acknowledgement would count in a ballot whose proposal it never heard, and may have forgone by a vote.
-    assert_eq!(desk.sent(), ["ELECTION_REQUEST"]);
+    assert_eq!(fixture.sent(), ["ELECTION_REQUEST"]);
 }
 
 #[test]
 fn a_follower_asks_again_for_what_is_committed_until_it_has_it() {
-    let mut desk = Fixture::new('a', "abc");
-    let heartbeat = |desk: &mut Fixture, index: u64| {
+    let mut fixture = Fixture::new('a', "abc");
+    let heartbeat = |fixture: &mut Fixture, index: u64| {
         let committed = Some(Position { index: Index(index), hash: Hash::of(&[index as u8]) });
-        let (group, leader) = (desk.group.id().clone(), voter('b').node);
+        let (group, leader) = (fixture.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: Term(1), leader, round: Round(1), committed };
-        desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
-        desk.fetches()
+        fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+        fixture.fetches()
     };
-    assert_eq!(heartbeat(&mut desk, 5), [Hash::of(&[5])]);
-    assert_eq!(heartbeat(&mut desk, 5), [Hash::of(&[5])], "whoever was asked may be gone");
-    assert_eq!(heartbeat(&mut desk, 4), [], "less than what is on its way");
-    assert_eq!(heartbeat(&mut desk, 6), [Hash::of(&[6])]);
+    assert_eq!(heartbeat(&mut fixture, 5), [Hash::of(&[5])]);
+    assert_eq!(heartbeat(&mut fixture, 5), [Hash::of(&[5])], "whoever was asked may be gone");
+    assert_eq!(heartbeat(&mut fixture, 4), [], "less than what is on its way");
+    assert_eq!(heartbeat(&mut fixture, 6), [Hash::of(&[6])]);
 }
 
 #[test]
 fn a_campaign_says_who_timed_out_on_whom_after_how_long() {
-    let mut desk = Fixture::new('a', "abc");
-    let (group, leader) = (desk.group.id().clone(), voter('b').node);
+    let mut fixture = Fixture::new('a', "abc");
+    let (group, leader) = (fixture.group.id().clone(), voter('b').node);
     let beat = Heartbeat { group, term: Term(4), leader: leader.clone(), round: Round(1), committed: None };
-    desk.now = desk.now + Duration::from_secs(1);
-    desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
-    let heard = desk.now;
-    desk.time_out();
-    let waited = desk.now.since(heard);
+    fixture.now = fixture.now + Duration::from_secs(1);
+    fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+    let last_seen = fixture.now;
+    fixture.time_out();
+    let waited = fixture.now.since(last_seen);
     assert!(waited >= ConsensusParams::default().election_timeout);
-    let accepted = desk.group.hard().accepted;
-    desk.vote('c', true, true, None, accepted);
-    let told = desk.notices.iter().filter_map(|notice| match notice {
+    let accepted = fixture.group.hard().accepted;
+    fixture.vote('c', true, true, None, accepted);
+    let notices = fixture.notices.iter().filter_map(|notice| match notice {
         Notice::Campaign { term, leader, silent_for, pre, .. } => Some((*term, leader.clone(), *silent_for, *pre)),
         _ => None,
     });
-    let told: Vec<_> = told.collect();
-    assert_eq!(told, [(Term(5), Some(leader), waited, true), (Term(5), None, waited, false)]);
+    let notices: Vec<_> = notices.collect();
+    assert_eq!(notices, [(Term(5), Some(leader), waited, true), (Term(5), None, waited, false)]);
 }
 
 #[test]
-fn a_node_tells_the_part_it_plays() {
+fn a_node_reports_its_role() {
     assert_eq!(Fixture::new('z', "abc").group.role(), Role::Observer);
-    let mut desk = Fixture::new('a', "abc");
-    assert_eq!(desk.group.role(), Role::Follower);
-    desk.time_out();
-    assert_eq!(desk.group.role(), Role::Candidate);
-    desk.lead('b');
-    assert_eq!(desk.group.role(), Role::Leader);
-    desk.with(|group, cx, _| group.leave(cx));
-    assert_eq!(desk.group.role(), Role::Follower);
-    assert_eq!(desk.group.deadline(), Mono::NEVER, "it campaigns no more");
+    let mut fixture = Fixture::new('a', "abc");
+    assert_eq!(fixture.group.role(), Role::Follower);
+    fixture.time_out();
+    assert_eq!(fixture.group.role(), Role::Candidate);
+    fixture.lead('b');
+    assert_eq!(fixture.group.role(), Role::Leader);
+    fixture.with(|group, cx, _| group.leave(cx));
+    assert_eq!(fixture.group.role(), Role::Follower);
+    assert_eq!(fixture.group.deadline(), Mono::NEVER, "it campaigns no more");
 }
 
 #[test]
 fn a_heartbeat_of_an_older_term_is_answered_with_the_newer_and_not_followed() {
-    let mut desk = Fixture::new('a', "abc");
-    let heard = |desk: &mut Fixture, leader: char, term: u64| {
-        let (group, leader) = (desk.group.id().clone(), voter(leader).node);
+    let mut fixture = Fixture::new('a', "abc");
+    let last_seen = |fixture: &mut Fixture, leader: char, term: u64| {
+        let (group, leader) = (fixture.group.id().clone(), voter(leader).node);
         let beat = Heartbeat { group, term: Term(term), leader, round: Round(1), committed: None };
-        desk.facts.clear();
-        desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
-        let told = |fact: &Fact| match fact {
+        fixture.facts.clear();
+        fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+        let notices = |fact: &Fact| match fact {
             Fact::Send { to, message: AgreementMessage::HeartbeatAck(ack) } => Some((to.clone(), ack.term)),
             _ => None,
         };
-        desk.facts.iter().filter_map(told).collect::<Vec<_>>()
+        fixture.facts.iter().filter_map(notices).collect::<Vec<_>>()
     };
-    assert_eq!(heard(&mut desk, 'b', 4), [(voter('b').node, Term(4))]);
-    let due = desk.group.deadline();
-    desk.now = desk.now + Duration::from_millis(100);
-    assert_eq!(heard(&mut desk, 'c', 3), [(voter('c').node, Term(4))], "it learns that it is deposed");
-    assert_eq!(desk.group.leader(), Some(&voter('b').node));
-    assert_eq!(desk.group.deadline(), due, "nor is it waited for");
+    assert_eq!(last_seen(&mut fixture, 'b', 4), [(voter('b').node, Term(4))]);
+    let due = fixture.group.deadline();
+    fixture.now = fixture.now + Duration::from_millis(100);
+    assert_eq!(last_seen(&mut fixture, 'c', 3), [(voter('c').node, Term(4))], "it learns that it is deposed");
+    assert_eq!(fixture.group.leader(), Some(&voter('b').node));
+    assert_eq!(fixture.group.deadline(), due, "nor is it waited for");
 }
 
 #[test]
 fn an_answer_to_an_older_ballot_does_not_count_for_the_same_document_proposed_again() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    let first = desk.group.hard().term;
-    desk.accepted_by("b");
-    desk.propose();
-    let (proposed, before) = (desk.group.hard().accepted, desk.group.hard().committed);
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    let first = fixture.group.hard().term;
+    fixture.accepted_by("b");
+    fixture.propose();
+    let (proposed, before) = (fixture.group.hard().accepted, fixture.group.hard().committed);
     let term = first.next();
-    desk.with(|group, cx, _| group.move_to_term(cx, term));
-    desk.lead('b');
-    let again = desk.group.hard().accepted;
+    fixture.with(|group, cx, _| group.move_to_term(cx, term));
+    fixture.lead('b');
+    let again = fixture.group.hard().accepted;
     assert!(again.hash == proposed.hash && again.ballot > proposed.ballot, "{again:?}");
-    desk.accepted_in(first, 'c');
-    assert_eq!(desk.group.hard().committed, before, "what c accepted in {first} may have been replaced since");
-    desk.accepted_by("c");
-    assert_eq!(desk.group.hard().committed.map(|at| at.hash), Some(proposed.hash));
+    fixture.accepted_in(first, 'c');
+    assert_eq!(fixture.group.hard().committed, before, "what c accepted in {first} may have been replaced since");
+    fixture.accepted_by("c");
+    assert_eq!(fixture.group.hard().committed.map(|at| at.hash), Some(proposed.hash));
 }
 
 #[test]
-fn who_votes_alone_leads_once_its_own_vote_is_durable() {
-    let mut desk = Fixture::new('a', "a");
-    desk.now = desk.group.deadline();
-    desk.with(|group, cx, _| {
+fn a_node_that_votes_alone_leads_once_its_own_vote_is_durable() {
+    let mut fixture = Fixture::new('a', "a");
+    fixture.now = fixture.group.deadline();
+    fixture.with(|group, cx, _| {
         group.on_deadline(cx);
         assert_eq!(group.role(), Role::Candidate, "the disk has not answered");
     });
-    assert_eq!(desk.group.role(), Role::Leader);
+    assert_eq!(fixture.group.role(), Role::Leader);
 }
 
 #[test]
@@ -385,40 +385,40 @@ fn a_deposed_leader_that_has_learned_of_a_later_commit_takes_late_answers_for_no
 
 #[test]
 fn a_leader_knows_what_each_of_the_others_holds() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.propose();
-    desk.accepted_by("b");
-    let committed = desk.group.hard().committed;
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.propose();
+    fixture.accepted_by("b");
+    let committed = fixture.group.hard().committed;
     assert!(committed.is_some());
-    desk.answered_by("b", committed);
-    let holds = |desk: &Fixture, name| desk.group.holds(&voter(name).node);
-    assert_eq!((holds(&desk, 'b'), holds(&desk, 'c')), (committed, None));
+    fixture.answered_by("b", committed);
+    let holds = |fixture: &Fixture, name| fixture.group.holds(&voter(name).node);
+    assert_eq!((holds(&fixture, 'b'), holds(&fixture, 'c')), (committed, None));
     assert_eq!(Fixture::new('a', "abc").group.holds(&voter('b').node), None, "who does not lead is told nothing");
 }
 
 #[test]
 fn what_is_held_back_for_the_disk_is_counted() {
-    let mut desk = Fixture::new('a', "abc");
-    let group = desk.group.id().clone();
-    desk.now = desk.group.deadline();
-    desk.with(|group, cx, _| group.on_deadline(cx));
-    assert_eq!(desk.group.deferred(), 0, "a pre-vote writes nothing");
-    let (term, accepted) = (desk.group.hard().term.next(), desk.group.hard().accepted);
+    let mut fixture = Fixture::new('a', "abc");
+    let group = fixture.group.id().clone();
+    fixture.now = fixture.group.deadline();
+    fixture.with(|group, cx, _| group.on_deadline(cx));
+    assert_eq!(fixture.group.deferred(), 0, "a pre-vote writes nothing");
+    let (term, accepted) = (fixture.group.hard().term.next(), fixture.group.hard().accepted);
     let vote = ElectionVote { group, term, voter: voter('b'), pre: true, granted: true, reason: None, accepted };
-    desk.with(|group, cx, shelf| {
+    fixture.with(|group, cx, shelf| {
         group.on_election_vote(cx, shelf, &vote);
         assert_eq!(group.deferred(), 2, "the two others are asked once its own vote is durable");
     });
-    assert_eq!(desk.group.deferred(), 0);
+    assert_eq!(fixture.group.deferred(), 0);
 }
 
 #[test]
-fn of_two_that_ask_at_once_the_lesser_gives_up() {
-    let mut desk = Fixture::new('b', "abc");
-    desk.time_out();
-    assert_eq!((desk.asked_by('a', 1, true), desk.group.role()), (None, Role::Candidate), "a is the lesser");
-    assert_eq!((desk.asked_by('c', 1, true), desk.group.role()), (None, Role::Follower));
+fn the_lesser_of_two_concurrent_candidates_yields() {
+    let mut fixture = Fixture::new('b', "abc");
+    fixture.time_out();
+    assert_eq!((fixture.asked_by('a', 1, true), fixture.group.role()), (None, Role::Candidate), "a is the lesser");
+    assert_eq!((fixture.asked_by('c', 1, true), fixture.group.role()), (None, Role::Follower));
     let mut late = Fixture::new('b', "abc");
     late.now = late.group.deadline();
     let wait = ConsensusParams::default().election_timeout / 6;
@@ -434,23 +434,27 @@ fn of_two_that_ask_at_once_the_lesser_gives_up() {
 
 #[test]
 fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted() {
-    let mut desk = Fixture::new('a', "abc");
-    let beat = |desk: &mut Fixture| {
-        let (group, leader) = (desk.group.id().clone(), voter('b').node);
+    let mut fixture = Fixture::new('a', "abc");
+    let beat = |fixture: &mut Fixture| {
+        let (group, leader) = (fixture.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: Term(4), leader, round: Round(1), committed: None };
-        desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+        fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
     };
-    beat(&mut desk);
+    beat(&mut fixture);
     let timeout = ConsensusParams::default().election_timeout;
-    desk.now = desk.now + (timeout - Duration::from_micros(1));
-    assert_eq!(desk.asked_by('c', 5, true), Some(Refusal::HearsLeader));
-    desk.now = desk.now + Duration::from_micros(1);
-    assert_eq!((desk.asked_by('c', 5, true), desk.asked_by('c', 4, true)), (None, None), "it is free in its term");
-    assert_eq!(desk.asked_by('c', 3, true), Some(Refusal::StaleTerm));
-    assert_eq!(desk.asked_by('c', 3, false), Some(Refusal::StaleTerm));
-    assert_eq!(desk.asked_by('b', 4, false), None);
-    assert_eq!(desk.asked_by('c', 4, false), Some(Refusal::VotedOther), "C2");
-    assert_eq!((desk.asked_by('c', 4, true), desk.asked_by('b', 4, true)), (Some(Refusal::StaleTerm), None));
+    fixture.now = fixture.now + (timeout - Duration::from_micros(1));
+    assert_eq!(fixture.asked_by('c', 5, true), Some(Refusal::HearsLeader));
+    fixture.now = fixture.now + Duration::from_micros(1);
+    assert_eq!(
+        (fixture.asked_by('c', 5, true), fixture.asked_by('c', 4, true)),
+        (None, None),
+        "it is free in its term"
+    );
+    assert_eq!(fixture.asked_by('c', 3, true), Some(Refusal::StaleTerm));
+    assert_eq!(fixture.asked_by('c', 3, false), Some(Refusal::StaleTerm));
+    assert_eq!(fixture.asked_by('b', 4, false), None);
+    assert_eq!(fixture.asked_by('c', 4, false), Some(Refusal::VotedOther), "C2");
+    assert_eq!((fixture.asked_by('c', 4, true), fixture.asked_by('b', 4, true)), (Some(Refusal::StaleTerm), None));
     let mut leader = Fixture::new('a', "abc");
     leader.lead('b');
     assert_eq!(leader.asked_by('c', 9, true), Some(Refusal::HearsLeader), "nobody stands aside for a guess");
@@ -458,92 +462,96 @@ fn a_pre_vote_is_refused_while_a_leader_is_heard_and_for_what_could_not_be_voted
 }
 
 #[test]
-fn a_leader_says_a_proposal_again_until_it_is_committed_and_then_wants_the_next_in_its_time() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.facts.clear();
+fn a_leader_resends_a_proposal_until_committed_and_schedules_the_next() {
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.facts.clear();
     let params = ConsensusParams::default();
-    let due = |desk: &mut Fixture, at: Mono| {
-        desk.now = at;
-        desk.answered_by("bc", None);
-        desk.facts.clear();
-        desk.with(|group, cx, _| group.on_deadline(cx));
-        let wanted = desk.facts.contains(&Fact::WantCheckpoint);
-        (desk.sent().contains(&"CHECKPOINT_PROPOSE"), wanted)
+    let due = |fixture: &mut Fixture, at: Mono| {
+        fixture.now = at;
+        fixture.answered_by("bc", None);
+        fixture.facts.clear();
+        fixture.with(|group, cx, _| group.on_deadline(cx));
+        let wanted = fixture.facts.contains(&Fact::WantCheckpoint);
+        (fixture.sent().contains(&"CHECKPOINT_PROPOSE"), wanted)
     };
-    let led = desk.now;
-    assert_eq!(due(&mut desk, led + (params.election_timeout - Duration::from_micros(1))), (false, false));
-    assert_eq!(due(&mut desk, led + params.election_timeout), (true, false), "nobody has answered");
-    assert_eq!(due(&mut desk, led + params.election_timeout + params.election_timeout / 2), (false, false));
-    assert_eq!(due(&mut desk, led + params.election_timeout * 2), (true, false));
-    desk.accepted_by("b");
+    let led = fixture.now;
+    assert_eq!(due(&mut fixture, led + (params.election_timeout - Duration::from_micros(1))), (false, false));
+    assert_eq!(due(&mut fixture, led + params.election_timeout), (true, false), "nobody has answered");
+    assert_eq!(due(&mut fixture, led + params.election_timeout + params.election_timeout / 2), (false, false));
+    assert_eq!(due(&mut fixture, led + params.election_timeout * 2), (true, false));
+    fixture.accepted_by("b");
     let first = led + params.election_timeout * 3;
-    assert_eq!(due(&mut desk, first), (false, true), "it is committed, and the next has waited");
+    assert_eq!(due(&mut fixture, first), (false, true), "it is committed, and the next has waited");
     let mut at = first;
     while at + params.election_timeout / 2 < first + params.checkpoint_interval {
         at = at + params.election_timeout / 2;
-        assert_eq!(due(&mut desk, at), (false, false), "{at:?}");
+        assert_eq!(due(&mut fixture, at), (false, false), "{at:?}");
     }
-    assert_eq!(due(&mut desk, first + params.checkpoint_interval), (false, true));
+    assert_eq!(due(&mut fixture, first + params.checkpoint_interval), (false, true));
 }
 
 #[test]
 fn a_proposal_that_does_not_hold_together_is_refused_and_nothing_is_accepted() {
-    let (mut desk, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
+    let (mut fixture, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     leader.lead('c');
     leader.accepted_by("c");
     leader.propose();
     let first = leader.proposal();
-    let refused = |desk: &mut Fixture, propose: CheckpointPropose, why: Refusal| {
-        let before = desk.group.hard().accepted;
-        assert_eq!(desk.proposed(&propose), Some(why), "{propose:?}");
-        assert_eq!(desk.group.hard().accepted, before);
+    let refused = |fixture: &mut Fixture, propose: CheckpointPropose, why: Refusal| {
+        let before = fixture.group.hard().accepted;
+        assert_eq!(fixture.proposed(&propose), Some(why), "{propose:?}");
+        assert_eq!(fixture.group.hard().accepted, before);
     };
     let (index, hash) = (first.index.next(), Hash::of(b"another"));
-    refused(&mut desk, CheckpointPropose { index, ..first.clone() }, Refusal::Malformed);
-    refused(&mut desk, CheckpointPropose { hash, ..first.clone() }, Refusal::Malformed);
-    assert_eq!((desk.proposed(&first), desk.group.hard().accepted.hash), (None, first.hash));
-    assert_eq!(desk.proposed(&first), None, "once more");
+    refused(&mut fixture, CheckpointPropose { index, ..first.clone() }, Refusal::Malformed);
+    refused(&mut fixture, CheckpointPropose { hash, ..first.clone() }, Refusal::Malformed);
+    assert_eq!((fixture.proposed(&first), fixture.group.hard().accepted.hash), (None, first.hash));
+    assert_eq!(fixture.proposed(&first), None, "once more");
 
-    // Another leader of the same term cannot be; one that says it is, is not believed.
+    // A term has only one leader, so a second claim is ignored.
     let mut rival = Fixture::new('c', "abc");
     rival.lead('b');
     rival.accepted_by("b");
     rival.propose_at(5);
     let other = rival.proposal();
     assert!((other.term, other.index) == (first.term, first.index) && other.hash != first.hash);
-    refused(&mut desk, other.clone(), Refusal::Malformed);
+    refused(&mut fixture, other.clone(), Refusal::Malformed);
 
     // What is committed at an index stays there, whatever is proposed later.
     leader.accepted_by("c");
     let committed = leader.group.hard().committed.unwrap();
-    let heartbeat = |desk: &mut Fixture| {
-        let (group, leader) = (desk.group.id().clone(), voter('b').node);
+    let heartbeat = |fixture: &mut Fixture| {
+        let (group, leader) = (fixture.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: first.term, leader, round: Round(1), committed: Some(committed) };
-        desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+        fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
     };
-    heartbeat(&mut desk);
-    assert_eq!(desk.group.hard().committed, Some(committed));
+    heartbeat(&mut fixture);
+    assert_eq!(fixture.group.hard().committed, Some(committed));
     let later = first.term.next();
-    refused(&mut desk, CheckpointPropose { term: later, ..other }, Refusal::Malformed);
-    let genesis = desk.shelf.0[0].clone();
+    refused(&mut fixture, CheckpointPropose { term: later, ..other }, Refusal::Malformed);
+    let genesis = fixture.shelf.0[0].clone();
     let (index, hash, document) = (Index(0), genesis.hash(), genesis.bytes().into());
-    refused(&mut desk, CheckpointPropose { term: later, index, hash, document, ..first.clone() }, Refusal::Malformed);
-    assert_eq!(desk.proposed(&CheckpointPropose { term: later, ..first.clone() }), None, "the same in a later term");
-    refused(&mut desk, first, Refusal::StaleTerm);
+    refused(
+        &mut fixture,
+        CheckpointPropose { term: later, index, hash, document, ..first.clone() },
+        Refusal::Malformed,
+    );
+    assert_eq!(fixture.proposed(&CheckpointPropose { term: later, ..first.clone() }), None, "the same in a later term");
+    refused(&mut fixture, first, Refusal::StaleTerm);
 }
 
 #[test]
 fn a_voter_that_has_missed_two_changes_of_voters_takes_the_next_proposal_all_the_same() {
     let (mut leader, mut late) = (Fixture::new('a', "abc"), Fixture::new('c', "abc"));
-    let there: Vec<Member> = "abcde".chars().map(alive).collect();
+    let members: Vec<Member> = "abcde".chars().map(alive).collect();
     leader.lead('b');
     leader.accepted_by("b");
     for _ in 0..2 {
         leader.accepted_by("bd");
         let committed = leader.group.hard().committed;
         leader.answered_by("bcde", committed);
-        leader.plan(&there);
+        leader.plan(&members);
         leader.propose();
     }
     assert_eq!(leader.group.voters(), voters("abcde"));
@@ -554,8 +562,8 @@ fn a_voter_that_has_missed_two_changes_of_voters_takes_the_next_proposal_all_the
 #[test]
 fn a_leader_whom_no_quorum_answers_or_whose_disk_does_not_leads_no_more() {
     let timeout = ConsensusParams::default().election_timeout_max();
-    let why = |desk: &Fixture| {
-        desk.notices.iter().find_map(|n| if let Notice::SteppedDown { why, .. } = n { Some(*why) } else { None })
+    let why = |fixture: &Fixture| {
+        fixture.notices.iter().find_map(|n| if let Notice::SteppedDown { why, .. } = n { Some(*why) } else { None })
     };
     let mut alone = Fixture::new('a', "abc");
     alone.lead('b');
@@ -578,57 +586,57 @@ fn a_leader_whom_no_quorum_answers_or_whose_disk_does_not_leads_no_more() {
 
 #[test]
 fn an_answer_of_an_earlier_term_confirms_no_read() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    let first = desk.group.hard().term;
-    desk.with(|group, cx, _| group.move_to_term(cx, first.next()));
-    desk.lead('b');
-    desk.accepted_by("b");
-    desk.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    let first = fixture.group.hard().term;
+    fixture.with(|group, cx, _| group.move_to_term(cx, first.next()));
+    fixture.lead('b');
+    fixture.accepted_by("b");
+    fixture.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
     let beat = |fact: &Fact| match fact {
         Fact::Ask { message: AgreementMessage::Heartbeat(beat), .. } => Some(beat.round),
         _ => None,
     };
-    let round = desk.facts.iter().rev().find_map(beat).unwrap();
-    let term = desk.group.hard().term;
+    let round = fixture.facts.iter().rev().find_map(beat).unwrap();
+    let term = fixture.group.hard().term;
     for (term, confirmed) in [(first, false), (term, true)] {
-        let ack = HeartbeatAck { group: desk.group.id().clone(), term, round, voter: voter('b'), holds: None };
-        desk.with(|group, cx, _| group.on_heartbeat_ack(cx, &ack));
-        assert_eq!(desk.facts.iter().any(|fact| matches!(fact, Fact::ReadReady { .. })), confirmed);
+        let ack = HeartbeatAck { group: fixture.group.id().clone(), term, round, voter: voter('b'), holds: None };
+        fixture.with(|group, cx, _| group.on_heartbeat_ack(cx, &ack));
+        assert_eq!(fixture.facts.iter().any(|fact| matches!(fact, Fact::ReadReady { .. })), confirmed);
     }
 }
 
 #[test]
 fn nothing_is_read_from_a_leader_that_has_committed_nothing_in_its_term() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
-    let confirmed = |desk: &mut Fixture| {
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.with(|group, cx, _| group.read_latest(cx, RequestId(7)));
+    let confirmed = |fixture: &mut Fixture| {
         let beat = |fact: &Fact| match fact {
             Fact::Ask { message: AgreementMessage::Heartbeat(beat), .. } => Some(beat.round),
             _ => None,
         };
-        let round = desk.facts.iter().rev().find_map(beat).unwrap_or(Round(0));
-        let (group, term) = (desk.group.id().clone(), desk.group.hard().term);
+        let round = fixture.facts.iter().rev().find_map(beat).unwrap_or(Round(0));
+        let (group, term) = (fixture.group.id().clone(), fixture.group.hard().term);
         let ack = HeartbeatAck { group, term, round, voter: voter('b'), holds: None };
-        desk.with(|group, cx, _| group.on_heartbeat_ack(cx, &ack));
-        desk.facts.iter().any(|fact| matches!(fact, Fact::ReadReady { .. }))
+        fixture.with(|group, cx, _| group.on_heartbeat_ack(cx, &ack));
+        fixture.facts.iter().any(|fact| matches!(fact, Fact::ReadReady { .. }))
     };
-    assert!(!confirmed(&mut desk), "what was committed before it may not have come to it");
-    desk.accepted_by("b");
-    assert!(confirmed(&mut desk), "the same read, once a document of its own is committed");
+    assert!(!confirmed(&mut fixture), "what was committed before it may not have come to it");
+    fixture.accepted_by("b");
+    assert!(confirmed(&mut fixture), "the same read, once a document of its own is committed");
 }
 
 #[test]
 fn a_refused_pre_vote_teaches_its_term_and_a_granted_one_does_not() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.time_out();
-    let (id, accepted) = (desk.group.id().clone(), desk.group.hard().accepted);
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.time_out();
+    let (id, accepted) = (fixture.group.id().clone(), fixture.group.hard().accepted);
     let mut after = |granted: bool| {
         let (group, voter, reason) = (id.clone(), voter('b'), (!granted).then_some(Refusal::StaleTerm));
         let vote = ElectionVote { group, term: Term(9), voter, pre: true, granted, reason, accepted };
-        desk.with(|group, cx, shelf| group.on_election_vote(cx, shelf, &vote));
-        (desk.group.hard().term, desk.group.role())
+        fixture.with(|group, cx, shelf| group.on_election_vote(cx, shelf, &vote));
+        (fixture.group.hard().term, fixture.group.role())
     };
     assert_eq!(after(true), (Term(0), Role::Candidate), "nobody has entered that term");
     assert_eq!(after(false), (Term(9), Role::Follower));
@@ -647,12 +655,12 @@ fn a_document_is_awaited_from_when_it_is_asked_for_until_it_is_here() {
     refused.time_out();
     refused.vote('c', true, false, Some(Refusal::Behind), newer);
     follower.with(|group, cx, shelf| group.learn(cx, shelf, committed, &from));
-    let awaits = |desk: &Fixture| [newer.hash, Hash::of(b"another")].map(|hash| desk.group.awaits(&hash));
-    for mut desk in [refused, follower] {
-        assert_eq!(awaits(&desk), [true, false]);
-        desk.shelf.0.extend(leader.shelf.0.iter().cloned());
-        desk.with(|group, cx, shelf| group.on_content(cx, shelf, &from));
-        assert_eq!(awaits(&desk), [false, false]);
+    let awaits = |fixture: &Fixture| [newer.hash, Hash::of(b"another")].map(|hash| fixture.group.awaits(&hash));
+    for mut fixture in [refused, follower] {
+        assert_eq!(awaits(&fixture), [true, false]);
+        fixture.shelf.0.extend(leader.shelf.0.iter().cloned());
+        fixture.with(|group, cx, shelf| group.on_content(cx, shelf, &from));
+        assert_eq!(awaits(&fixture), [false, false]);
     }
 }
 
@@ -678,27 +686,27 @@ fn encoded(group: &Group, writes: &Writes) -> (Vec<Token>, Vec<Vec<Token>>) {
 
 #[test]
 fn what_is_committed_is_encoded() {
-    let mut desk = Fixture::new('a', "abc");
-    let genesis = desk.group.hard().accepted;
-    let mut heard = |committed: Option<Position>| {
-        let (group, leader) = (desk.group.id().clone(), voter('b').node);
+    let mut fixture = Fixture::new('a', "abc");
+    let genesis = fixture.group.hard().accepted;
+    let mut last_seen = |committed: Option<Position>| {
+        let (group, leader) = (fixture.group.id().clone(), voter('b').node);
         let beat = Heartbeat { group, term: Term(1), leader, round: Round(1), committed };
-        desk.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
-        (desk.group.hard().committed, encoded(&desk.group, &desk.writes))
+        fixture.with(|group, cx, shelf| group.on_heartbeat(cx, shelf, &beat));
+        (fixture.group.hard().committed, encoded(&fixture.group, &fixture.writes))
     };
-    let (none, before) = heard(None);
-    assert_eq!(heard(None), (none, before.clone()), "nothing has happened");
-    let (committed, after) = heard(Some(Position { index: genesis.index, hash: genesis.hash }));
+    let (none, before) = last_seen(None);
+    assert_eq!(last_seen(None), (none, before.clone()), "nothing has happened");
+    let (committed, after) = last_seen(Some(Position { index: genesis.index, hash: genesis.hash }));
     assert!(none.is_none() && committed.is_some());
     assert_ne!(after, before);
 }
 
 #[test]
-fn what_waits_for_the_disk_is_encoded_once() {
+fn deferred_actions_are_encoded_once() {
     let asked_by = |candidates: &str| {
-        let (mut desk, mut seen) = (Fixture::new('a', "abc"), None);
-        let (id, accepted) = (desk.group.id().clone(), desk.group.hard().accepted);
-        desk.with(|group, cx, _| {
+        let (mut fixture, mut seen) = (Fixture::new('a', "abc"), None);
+        let (id, accepted) = (fixture.group.id().clone(), fixture.group.hard().accepted);
+        fixture.with(|group, cx, _| {
             for candidate in candidates.chars().map(voter) {
                 let request = ElectionRequest { group: id.clone(), term: Term(1), candidate, accepted, pre: false };
                 group.on_election_request(cx, &request);

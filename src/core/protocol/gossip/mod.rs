@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;
-use crate::gossip::push::{Offer, Passing, Push};
+use crate::gossip::push::{Offer, Push, SharedEntry};
 use crate::gossip::repair::{Merged, Repair};
 use crate::gossip::uplink::Uplinks;
 use crate::hlc::Hlc;
@@ -228,7 +228,7 @@ impl Gossip {
                 && suits_shared_tree(&key.channel)
                 && let Some(entry) = replica.held(key)
             {
-                let passing = Passing { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
+                let passing = SharedEntry { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
                 self.push.offer_shared(cx.now.mono, passing, (*scope, offer), |_| false);
             } else {
                 self.push.offer(key, *scope, offer, |_| false)
@@ -292,8 +292,8 @@ impl Gossip {
     /// A peer wants these origins from us.
     fn on_graft(&mut self, now: Mono, link: LinkId, graft: &Graft) {
         if graft.origins.contains(&self.params.node) && self.overlay.is_temporary(link) {
-            self.overlay.on_staying(link);
-            self.push.on_staying(link);
+            self.overlay.on_permanent(link);
+            self.push.on_permanent(link);
         }
         self.push.on_graft(now, link, graft);
     }
@@ -361,11 +361,11 @@ impl Gossip {
                         self.push.on_start(&origin, info.start);
                     }
                     if way == Mechanism::Uplink {
-                        self.push.on_entered(&origin);
+                        self.push.on_uplink_entry(&origin);
                     } else if marked.is_some() {
                         // The shared tree says nothing about the origin's own (P17).
                     } else if !repaired && !own {
-                        self.push.on_news(cx.now.mono, link, &origin, lag);
+                        self.push.on_new_entry(cx.now.mono, link, &origin, lag);
                     } else if !own {
                         self.push.on_repaired(cx.now.mono, &origin, lag);
                     }
@@ -374,7 +374,7 @@ impl Gossip {
                         SystemValue::Node(info) => info.region != self.params.region,
                         _ => self.overlay.is_foreign(&origin),
                     };
-                    let passing = Passing { key: &key, stamp: entry.stamp, lag, marked_on };
+                    let passing = SharedEntry { key: &key, stamp: entry.stamp, lag, marked_on };
                     let route = if !is_reading && self.push.marks_foreign(way == Mechanism::Repair) && is_foreign() {
                         Route::Foreign
                     } else if is_suitable {
@@ -396,8 +396,10 @@ impl Gossip {
                     });
                 }
                 Outcome::Duplicate if let Some((key, stamp)) = &marked => {
-                    self.push
-                        .on_marked_copy(cx.now.mono, Passing { key, stamp: *stamp, lag: Duration::ZERO, marked_on });
+                    self.push.on_marked_copy(
+                        cx.now.mono,
+                        SharedEntry { key, stamp: *stamp, lag: Duration::ZERO, marked_on },
+                    );
                 }
                 Outcome::Duplicate if way == Mechanism::Push => {
                     // Copies between regions, or off their trees, go on when all trees are learned.
@@ -421,7 +423,7 @@ impl Gossip {
     fn forward(
         &mut self,
         now: Mono,
-        (passing, scope, route): (Passing<'_>, Scope, Route),
+        (passing, scope, route): (SharedEntry<'_>, Scope, Route),
         (link, way): (LinkId, Mechanism),
         repaired: bool,
     ) {
@@ -494,8 +496,8 @@ impl Gossip {
     /// Acts on whatever is due.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         self.overlay.on_deadline(cx);
-        let staying = self.overlay.take_staying();
-        staying.into_iter().for_each(|link| self.push.on_staying(link));
+        let staying = self.overlay.take_made_permanent();
+        staying.into_iter().for_each(|link| self.push.on_permanent(link));
         let seen = self.overlay.take_last_seen(cx.now.mono);
         self.facts.extend(seen.map(|addrs| Fact::LastSeen { addrs }));
         if self.push.deadline() <= cx.now.mono {

@@ -43,7 +43,7 @@ const SYMBOL_BYTES: u64 = 19;
 /// Bytes of a filter on the wire for each entry.
 const FILTER_BYTES: u64 = 2;
 /// Up to this many bytes symbols are preferred even to a shorter filter, since they miss no entry.
-const SYMBOLS_WORTH: u64 = 4096;
+const SYMBOLS_PREFERRED_BYTES: u64 = 4096;
 /// A replica this many times smaller than the other is sent whole, since that is shorter than the other's filter.
 const MUCH_SMALLER: u64 = 64;
 /// Bytes of the entries in one chunk, roughly.
@@ -54,7 +54,7 @@ const CHUNK_SCAN_MAX: usize = 20_000;
 const ANSWERS_MAX: usize = 4;
 /// Every repair with this number goes to a member without a link, so that a region that lost its links to the others is
 /// found. More of them would make up most of an idle node's traffic, since each needs a new connection.
-const AFAR_EVERY: u64 = 64;
+const UNLINKED_PARTNER_EVERY: u64 = 64;
 /// An exchange is given up once the peer has been silent for this many repair intervals.
 const SILENT_INTERVALS_MAX: u32 = 5;
 /// A lagging node delays its next repair by this multiple of its lag.
@@ -75,7 +75,7 @@ pub(super) struct Repair {
     /// No exchange with another region is opened before this (R11).
     cross_due: Mono,
     /// New links whose first repair is still to begin.
-    owed: BTreeSet<LinkId>,
+    awaiting_first: BTreeSet<LinkId>,
 }
 
 /// The repairs with one linked peer.
@@ -118,7 +118,7 @@ struct Open {
 #[derive(Debug)]
 struct Answer {
     session: u64,
-    terms: Terms,
+    selection: Selection,
     remaining: Remaining,
 }
 
@@ -143,7 +143,7 @@ pub(super) struct Merged<'a> {
 
 /// Which entries may be sent.
 #[derive(Clone, Copy, Debug)]
-struct Terms {
+struct Selection {
     share: Share,
     /// Entries stamped before this have expired at one of the two.
     horizon: Wall,
@@ -151,7 +151,7 @@ struct Terms {
     settled_by: Wall,
 }
 
-impl Terms {
+impl Selection {
     fn allow(&self, entry: &Entry) -> bool {
         let at = entry.stamp.wall();
         self.share.includes(entry.scope) && self.horizon <= at && at <= self.settled_by
@@ -174,7 +174,7 @@ impl Repair {
             rounds: 0,
             partners: VecMap::new(),
             cross_due: Mono::ZERO,
-            owed: BTreeSet::new(),
+            awaiting_first: BTreeSet::new(),
         }
     }
 
@@ -199,14 +199,14 @@ impl Repair {
     /// A link is no longer in use.
     pub fn on_link_down(&mut self, cx: &Cx<'_>, link: LinkId) {
         self.partners.remove(&link);
-        self.owed.remove(&link);
-        self.pay_soon(cx);
+        self.awaiting_first.remove(&link);
+        self.schedule_first_repair(cx);
     }
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
     pub fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         if self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
-            self.owed.insert(link);
+            self.awaiting_first.insert(link);
         } else {
             self.open(cx, replica, link, true);
         }
@@ -215,7 +215,7 @@ impl Repair {
     fn open(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, young: bool) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         self.session += 1;
-        self.owed.remove(&link);
+        self.awaiting_first.remove(&link);
         let mine = Vec::new();
         let horizon = Wall::default();
         let session = self.session;
@@ -283,12 +283,12 @@ impl Repair {
         let in_all = replica.symbols_len(partner.share);
         let common = ours.len().min(run.symbols.len());
         if let Some(difference) = sketch::difference(&ours[..common], &run.symbols[..common]) {
-            return self.mend(cx, replica, link, theirs.horizon, difference);
+            return self.request_missing(cx, replica, link, theirs.horizon, difference);
         }
         let guess = sketch::distance(&ours, &run.all_counts()).saturating_mul(GUESS_MARGIN.0) / GUESS_MARGIN.1;
         let wanted = sketch::symbols_for(guess).max(if open.requested == 0 { 0 } else { run.symbols.len() * 2 });
         let filters = (theirs.count + replica.summary_of(partner.share).0).saturating_mul(FILTER_BYTES);
-        let too_many = wanted as u64 * SYMBOL_BYTES > filters.max(SYMBOLS_WORTH);
+        let too_many = wanted as u64 * SYMBOL_BYTES > filters.max(SYMBOLS_PREFERRED_BYTES);
         // A peer that sends fewer symbols than were asked for has no more.
         if too_many || wanted > in_all || run.symbols.len() < open.requested {
             return self.exchange_filters(cx, replica, link, theirs);
@@ -300,7 +300,14 @@ impl Repair {
     }
 
     /// The differences are known: asks for the entries that we lack. Afterwards the peer gets those that it lacks.
-    fn mend(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, horizon: Wall, difference: Difference) {
+    fn request_missing(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replica: &Replica,
+        link: LinkId,
+        horizon: Wall,
+        difference: Difference,
+    ) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = &mut partner.open else { return };
         open.mine = difference.ours;
@@ -317,15 +324,20 @@ impl Repair {
     fn finish(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         let Some(open) = partner.open.take() else { return };
-        let terms = self.params.terms(cx, replica, partner.share, open.horizon, open.young);
-        let (keys, settled) = self.params.find(cx, replica, &terms, &open.mine);
+        let selection = self.params.selection(cx, replica, partner.share, open.horizon, open.young);
+        let (keys, settled) = self.params.find(cx, replica, &selection, &open.mine);
         partner.equal = Some(!partner.missed && !settled);
         partner.equal_at = open.summary;
         partner.missed = false;
         if !keys.is_empty() {
-            self.answer(cx, replica, link, Answer { session: open.session, terms, remaining: Remaining::Keys(keys) });
+            self.answer(
+                cx,
+                replica,
+                link,
+                Answer { session: open.session, selection, remaining: Remaining::Keys(keys) },
+            );
         }
-        self.pay_soon(cx);
+        self.schedule_first_repair(cx);
     }
 
     /// Too many entries differ: each end sends those that are not in the other's filter (R5).
@@ -342,9 +354,9 @@ impl Repair {
         let request = StateRequest { rest: Some(rest), young, ..request(cx, replica, share, session) };
         cx.send(link, GossipMessage::StateRequest(request));
         if all {
-            let terms = self.params.terms(cx, replica, share, theirs.horizon, young);
+            let selection = self.params.selection(cx, replica, share, theirs.horizon, young);
             let remaining = Remaining::Rest { from: Cursor::start(), filter: Filter::default(), both: None };
-            self.answer(cx, replica, link, Answer { session, terms, remaining });
+            self.answer(cx, replica, link, Answer { session, selection, remaining });
         }
     }
 
@@ -356,7 +368,7 @@ impl Repair {
         }
         let session = asked.session;
         let share = partner.share;
-        let terms = self.params.terms(cx, replica, share, asked.horizon, asked.young);
+        let selection = self.params.selection(cx, replica, share, asked.horizon, asked.young);
         if let Some(symbols) = asked.symbols {
             let run = Run::of(&replica.symbols_of(share, symbols as usize), symbols as usize, 0);
             let digest = digest(cx, replica, share, session, &run);
@@ -365,17 +377,17 @@ impl Repair {
         if !asked.want.is_empty() {
             let mut wanted: Vec<u64> = asked.want.chunks_exact(8).map(le_u64).collect();
             wanted.sort_unstable();
-            let (keys, settled) = self.params.find(cx, replica, &terms, &wanted);
+            let (keys, settled) = self.params.find(cx, replica, &selection, &wanted);
             if settled {
                 partner.equal = Some(false);
             }
-            self.answer(cx, replica, link, Answer { session, terms, remaining: Remaining::Keys(keys) });
+            self.answer(cx, replica, link, Answer { session, selection, remaining: Remaining::Keys(keys) });
         }
         if let Some(Rest { filter, salt, both }) = asked.rest {
             let likewise = StateRequest { young: asked.young, ..request(cx, replica, share, session) };
             let filter = Filter::from_bytes(filter, salt);
             let remaining = Remaining::Rest { from: Cursor::start(), filter, both: both.then_some(likewise) };
-            self.answer(cx, replica, link, Answer { session, terms, remaining });
+            self.answer(cx, replica, link, Answer { session, selection, remaining });
         }
     }
 
@@ -397,7 +409,7 @@ impl Repair {
         }
         partner.equal = Some(!partner.missed);
         partner.missed = false;
-        self.pay_soon(cx);
+        self.schedule_first_repair(cx);
     }
 
     /// The last chunk on a link has been handed to the network.
@@ -457,9 +469,9 @@ impl Repair {
         if self.partners.keys().any(|link| self.is_filled(now, *link)) {
             return false;
         }
-        if let Some(link) = self.owed.pop_first() {
+        if let Some(link) = self.awaiting_first.pop_first() {
             self.open(cx, replica, link, true);
-            self.pay_soon(cx);
+            self.schedule_first_repair(cx);
             return false;
         }
         let is_free = |link: &LinkId| !self.is_busy(now, *link) && self.is_worth_comparing(now, replica, *link);
@@ -473,7 +485,7 @@ impl Repair {
             return false;
         }
         self.rounds += 1;
-        self.rounds.is_multiple_of(AFAR_EVERY)
+        self.rounds.is_multiple_of(UNLINKED_PARTNER_EVERY)
     }
 
     /// False for a link to another region while nothing has changed since the two were equal, and for a while after any such
@@ -486,8 +498,8 @@ impl Repair {
     }
 
     /// Lets the first repair of a new link begin as soon as no other exchange is under way.
-    fn pay_soon(&mut self, cx: &Cx<'_>) {
-        if !self.owed.is_empty() && !self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
+    fn schedule_first_repair(&mut self, cx: &Cx<'_>) {
+        if !self.awaiting_first.is_empty() && !self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
             self.due = cx.now.mono;
         }
     }
@@ -545,7 +557,7 @@ impl Answer {
                 while let Some(key) = keys.pop_front() {
                     // An entry written since then is young, and on its way by push.
                     let entries =
-                        replica.shared_entries(&key, self.terms.share).filter(|entry| self.terms.allow(entry));
+                        replica.shared_entries(&key, self.selection.share).filter(|entry| self.selection.allow(entry));
                     let mut full = false;
                     for entry in entries {
                         full |= add(key.borrowed(), entry);
@@ -559,8 +571,8 @@ impl Answer {
             }
             Remaining::Rest { from, filter, .. } => {
                 let mut reached = None;
-                for (scanned, (fingerprint, key, entry)) in replica.stream(self.terms.share, from).enumerate() {
-                    let sent = self.terms.allow(entry) && !filter.holds(fingerprint);
+                for (scanned, (fingerprint, key, entry)) in replica.stream(self.selection.share, from).enumerate() {
+                    let sent = self.selection.allow(entry) && !filter.holds(fingerprint);
                     if (sent && add(key, entry)) || scanned >= CHUNK_SCAN_MAX {
                         reached = Some(Cursor::after(key));
                         break;
@@ -578,25 +590,25 @@ impl Params {
     /// Which entries may be sent to a peer whose entries expire before `theirs`.
     ///
     /// The later limit of the two counts (R8), unless the peer's is so late that its clock must be wrong.
-    fn terms(&self, cx: &Cx<'_>, replica: &Replica, share: Share, theirs: Wall, young: bool) -> Terms {
+    fn selection(&self, cx: &Cx<'_>, replica: &Replica, share: Share, theirs: Wall, young: bool) -> Selection {
         let own = replica.horizon(cx.now.wall);
         let latest = replica.horizon(cx.now.wall + self.clock_skew_max);
         let horizon = if theirs <= latest { own.max(theirs) } else { own };
         let settled_by = if young { Wall::from_millis(u64::MAX) } else { cx.now.wall - self.gossip.settle_after };
-        Terms { share, horizon, settled_by }
+        Selection { share, horizon, settled_by }
     }
 
     /// Keys of the `wanted` fingerprints (in rising order) that may be sent, and whether any of them is older than
     /// `settle_after`.
-    fn find(&self, cx: &Cx<'_>, replica: &Replica, terms: &Terms, wanted: &[u64]) -> (VecDeque<Key>, bool) {
+    fn find(&self, cx: &Cx<'_>, replica: &Replica, selection: &Selection, wanted: &[u64]) -> (VecDeque<Key>, bool) {
         let mut keys = VecDeque::new();
         let mut settled = false;
         if wanted.is_empty() {
             return (keys, settled);
         }
         let settled_by = cx.now.wall - self.gossip.settle_after;
-        for (key, entry) in replica.with_fingerprints(terms.share, wanted) {
-            if terms.allow(entry) {
+        for (key, entry) in replica.with_fingerprints(selection.share, wanted) {
+            if selection.allow(entry) {
                 settled |= entry.stamp.wall() < settled_by;
                 keys.push_back(key.to_key());
             }

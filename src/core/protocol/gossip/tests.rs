@@ -81,7 +81,7 @@ fn links_between_regions_that_founding_alone_needs_are_given_up_before_anything_
     assert!((3..=12).contains(&pushed), "its own region's two and a few abroad: {pushed}");
 }
 
-/// What a node of eu says or dials with links 1, 2, … to peers of these regions.
+/// What a node of eu sends or dials with links 1, 2, … to peers of these regions.
 fn linked(regions: &[&str], act: impl FnOnce(&mut Gossip, &mut Cx<'_>, &mut Replica)) -> Vec<Effect> {
     let (me, eu) = (NodeId::new("me").unwrap(), RegionId::new("eu").unwrap());
     let params = Params::new("lab", me, eu, "a:1".into());
@@ -101,7 +101,7 @@ fn linked(regions: &[&str], act: impl FnOnce(&mut Gossip, &mut Cx<'_>, &mut Repl
     fx
 }
 
-fn said(fx: &[Effect]) -> Vec<(u64, &'static str)> {
+fn sent_kinds(fx: &[Effect]) -> Vec<(u64, &'static str)> {
     let sent = |effect: &Effect| match effect {
         Effect::Send { link, message, .. } => Some((link.get(), message.type_name())),
         _ => None,
@@ -152,7 +152,7 @@ fn held(gossip: &Gossip) -> (usize, usize) {
 }
 
 #[test]
-fn what_a_repair_brings_late_grafts_its_origins_tree_and_what_is_young_does_not() {
+fn only_old_repaired_entries_graft_their_origins_tree() {
     for (age_s, grafts) in [(60, 1), (0, 0)] {
         let fx = linked(&["eu", "eu"], |gossip, cx, replica| {
             for link in [1, 2] {
@@ -161,7 +161,7 @@ fn what_a_repair_brings_late_grafts_its_origins_tree_and_what_is_young_does_not(
             let update = StateUpdate { session: 1, entries: of_z("b", age_s), more: false };
             gossip.on_state_update(cx, replica, LinkId(2), update);
         });
-        let said = said(&fx);
+        let said = sent_kinds(&fx);
         assert!(said.contains(&(2, "PRUNE")), "{said:?}");
         assert_eq!(said.iter().filter(|what| **what == (2, "GRAFT")).count(), grafts, "{age_s} s old");
     }
@@ -178,12 +178,12 @@ fn what_a_repair_brought_to_a_peer_gives_it_no_claim_to_be_the_parent() {
             cx.fx.clear();
             gossip.on_sensor_update(cx, replica, LinkId(1), SensorUpdate { entries: of_z("b", 0) });
         });
-        assert_eq!(said(&fx), told, "repaired: {repaired}");
+        assert_eq!(sent_kinds(&fx), told, "repaired: {repaired}");
     }
 }
 
 #[test]
-fn a_peer_that_wants_nothing_even_of_us_is_here_for_a_moment() {
+fn a_peer_that_prunes_even_our_entries_is_temporary() {
     for (origin, passing) in [("me", true), ("z", false)] {
         linked(&["eu"], |gossip, _, _| {
             gossip.on_prune(LINK, &Prune { origins: vec![NodeId::new(origin).unwrap()], all_but: None });
@@ -205,10 +205,11 @@ fn a_link_for_a_moment_stays_for_both_ends_when_one_asks() {
         gossip.on_graft(Mono::ZERO, LINK, &Graft { origins: me() });
         gossip.on_deadline(cx, replica);
     });
-    let to_it =
-        |fx: &[Effect]| said(fx).into_iter().filter(|(link, _)| *link == 1).map(|(_, kind)| kind).collect::<Vec<_>>();
-    assert_eq!(to_it(&fx).iter().filter(|kind| **kind == "GRAFT").count(), 1, "{:?}", said(&fx));
-    assert!(to_it(&fx).contains(&"SENSOR_UPDATE"), "{:?}", said(&fx));
+    let to_it = |fx: &[Effect]| {
+        sent_kinds(fx).into_iter().filter(|(link, _)| *link == 1).map(|(_, kind)| kind).collect::<Vec<_>>()
+    };
+    assert_eq!(to_it(&fx).iter().filter(|kind| **kind == "GRAFT").count(), 1, "{:?}", sent_kinds(&fx));
+    assert!(to_it(&fx).contains(&"SENSOR_UPDATE"), "{:?}", sent_kinds(&fx));
 }
 
 #[test]
@@ -232,12 +233,12 @@ fn what_a_repair_brought_goes_on_as_such_but_to_the_parent_that_is_about_to_brin
             }
             _ => None,
         };
-        assert_eq!(fx.iter().filter_map(pushed).collect::<Vec<_>>(), to, "{age_s} s old: {:?}", said(&fx));
+        assert_eq!(fx.iter().filter_map(pushed).collect::<Vec<_>>(), to, "{age_s} s old: {:?}", sent_kinds(&fx));
     }
 }
 
 #[test]
-fn an_origin_first_heard_of_by_repair_is_grafted_where_it_may_be_pruned_unheard_of_however_young_it_is() {
+fn an_origin_discovered_by_repair_is_grafted_where_it_may_be_pruned() {
     for (way, grafted) in [(Mechanism::Repair, true), (Mechanism::Push, false)] {
         let fx = linked(&["eu"], |gossip, cx, replica| {
             for n in 0..40 {
@@ -259,7 +260,7 @@ fn an_origin_first_heard_of_by_repair_is_grafted_where_it_may_be_pruned_unheard_
                 }
             }
         });
-        assert_eq!(said(&fx).contains(&(2, "GRAFT")), grafted, "{:?}", said(&fx));
+        assert_eq!(sent_kinds(&fx).contains(&(2, "GRAFT")), grafted, "{:?}", sent_kinds(&fx));
     }
 }
 
@@ -270,7 +271,7 @@ fn what_stays_in_its_region_is_pushed_there_and_nowhere_else() {
         replica.insert_own(key.clone(), entry);
         gossip.on_local(cx, replica, &[(key, Scope::Region)], false);
     });
-    assert_eq!(said(&fx), [(1, "SENSOR_UPDATE")]);
+    assert_eq!(sent_kinds(&fx), [(1, "SENSOR_UPDATE")]);
 }
 
 #[test]
@@ -280,11 +281,11 @@ fn the_peer_that_is_to_confirm_is_asked() {
         replica.insert_own(key.clone(), entry);
         gossip.confirm_with(cx, replica, LinkId(1), &[key]);
     });
-    assert_eq!(said(&fx), [(1, "SENSOR_UPDATE")]);
+    assert_eq!(sent_kinds(&fx), [(1, "SENSOR_UPDATE")]);
 }
 
 #[test]
-fn who_has_left_is_not_dialed_and_of_the_forgotten_nothing_is_kept() {
+fn departed_members_are_not_dialed_and_forgotten_ones_leave_no_state() {
     let z = NodeId::new("z").unwrap();
     let dials = |region: &str, votes: bool, life: Life| {
         let fx = linked(&[], |gossip, cx, replica| {

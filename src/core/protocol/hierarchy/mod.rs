@@ -57,7 +57,7 @@ pub struct Lead {
 
 /// Request kinds. A response takes the return path of the latest request of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Question {
+enum RequestKind {
     Heartbeat,
     Election,
     Proposal,
@@ -66,7 +66,7 @@ enum Question {
 
 /// The return path to a requester.
 #[derive(Clone, Debug)]
-struct Return {
+struct ReturnPath {
     /// The relay, which may be this node.
     via: NodeId,
     /// The requester's sequence number.
@@ -85,7 +85,7 @@ const UNANSWERED_MAX: u32 = 4;
 /// After this many, a leader of a later region that has no link to the region steps down (H11).
 const UNANSWERED_LEADING_MAX: u32 = 20;
 /// Maximum number of stored return paths. Only region leaders send requests, and few at a time.
-const RETURNS_MAX: usize = 256;
+const RETURN_PATHS_MAX: usize = 256;
 
 /// One node's part in the top level.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ pub struct Hierarchy {
     relays: Relays,
     regions: Regions,
     routes: VecMap<RegionId, Route>,
-    returns: VecMap<(NodeId, Question), Return>,
+    return_paths: VecMap<(NodeId, RequestKind), ReturnPath>,
     seq: u64,
     facts: Vec<Fact>,
 }
@@ -131,7 +131,7 @@ impl Hierarchy {
             relays: Relays::default(),
             regions: Regions::default(),
             routes: VecMap::new(),
-            returns: VecMap::new(),
+            return_paths: VecMap::new(),
             seq: 0,
             facts: Vec::new(),
         }
@@ -227,7 +227,7 @@ impl Hierarchy {
 
     /// Number of requests being relayed and of stored return paths.
     pub fn under_way(&self) -> usize {
-        self.relays.len() + self.returns.len()
+        self.relays.len() + self.return_paths.len()
     }
 
     /// The top level's next deadline.
@@ -247,13 +247,13 @@ impl Hierarchy {
     /// Sends back our region's responses whose collection deadline has passed.
     pub fn pass_back_due(&mut self, now: Mono) {
         self.relays.on_deadline(now);
-        self.pass_back();
+        self.relay_response();
     }
 
     /// A request arrived directly from the requester. The response uses the same link.
     pub fn asked_directly(&mut self, asker: &NodeId, message: &AgreementMessage) {
-        if let Turn::Asks(question, _) = turn_in_agreement(message) {
-            self.returns.remove(&(asker.clone(), question));
+        if let Direction::Request(question, _) = agreement_direction(message) {
+            self.return_paths.remove(&(asker.clone(), question));
         }
     }
 
@@ -266,7 +266,7 @@ impl Hierarchy {
         relay: &Relay,
         reaches: &impl Fn(&NodeId) -> bool,
     ) -> Option<Carried> {
-        let Turn::Asks(question, named) = turn(&relay.message) else { return None };
+        let Direction::Request(question, named) = direction(&relay.message) else { return None };
         let first_hand = from.node == relay.asker;
         let forged =
             named.is_some_and(|named| *named != relay.asker) || (first_hand && !relay.message.is_said_by(from));
@@ -283,15 +283,15 @@ impl Hierarchy {
                 self.facts.push(Fact::Send { to: to.clone(), message });
             }
             let waiting = others.into_iter().chain(mine.then(|| self.me.node.clone()));
-            self.relays.pass(now, &relay.asker, relay.seq, waiting.collect());
+            self.relays.on_forwarded(now, &relay.asker, relay.seq, waiting.collect());
         }
         if !mine {
             return None;
         }
-        while self.returns.len() >= RETURNS_MAX {
-            self.returns.pop_first_if(|_| true);
+        while self.return_paths.len() >= RETURN_PATHS_MAX {
+            self.return_paths.pop_first_if(|_| true);
         }
-        self.returns.insert((relay.asker.clone(), question), Return { via: via.clone(), seq: relay.seq });
+        self.return_paths.insert((relay.asker.clone(), question), ReturnPath { via: via.clone(), seq: relay.seq });
         Some(relay.message.clone())
     }
 
@@ -306,7 +306,7 @@ impl Hierarchy {
         for message in own {
             self.relays.gather(now, &answer.asker, answer.seq, &from.node, message);
         }
-        self.pass_back();
+        self.relay_response();
         Vec::new()
     }
 
@@ -319,7 +319,7 @@ impl Hierarchy {
                 None => false,
             },
             ContentMessage::CheckpointBody(_) => {
-                let was_requested = self.returns.contains_key(&(to.clone(), Question::Content));
+                let was_requested = self.return_paths.contains_key(&(to.clone(), RequestKind::Content));
                 if was_requested {
                     self.answer(to.clone(), message.into());
                 }
@@ -374,16 +374,16 @@ impl Hierarchy {
 
     /// Sends a response along the request's return path.
     fn answer(&mut self, to: NodeId, message: Carried) {
-        let back = match turn(&message) {
-            Turn::Answers(question) => self.returns.get(&(to.clone(), question)).cloned(),
-            Turn::Asks(..) => None,
+        let back = match direction(&message) {
+            Direction::Response(question) => self.return_paths.get(&(to.clone(), question)).cloned(),
+            Direction::Request(..) => None,
         };
         match back {
             None => self.facts.push(Fact::Send { to, message: message.into() }),
             Some(back) if back.via == self.me.node => {
                 // We relay this request ourselves, so our response is batched with the others.
                 self.relays.gather(Mono::ZERO, &to, back.seq, &self.me.node.clone(), message);
-                self.pass_back();
+                self.relay_response();
             }
             Some(back) => {
                 let message = self.answers(to, back.seq, vec![message]);
@@ -393,7 +393,7 @@ impl Hierarchy {
     }
 
     /// Sends the collected responses to their requesters.
-    fn pass_back(&mut self) {
+    fn relay_response(&mut self) {
         for (asker, seq, answers) in self.relays.take_ready() {
             let message = self.answers(asker.clone(), seq, answers);
             self.facts.push(Fact::Send { to: asker, message });
@@ -416,31 +416,31 @@ impl Hierarchy {
 }
 
 /// A message, as a relay sees it.
-enum Turn<'a> {
+enum Direction<'a> {
     /// A request, and the requester if the message names it.
-    Asks(Question, Option<&'a NodeId>),
+    Request(RequestKind, Option<&'a NodeId>),
     /// A response.
-    Answers(Question),
+    Response(RequestKind),
 }
 
-fn turn(message: &Carried) -> Turn<'_> {
+fn direction(message: &Carried) -> Direction<'_> {
     match message {
-        Carried::Agreement(message) => turn_in_agreement(message),
+        Carried::Agreement(message) => agreement_direction(message),
         Carried::Content(message) => match **message {
-            ContentMessage::CheckpointFetch(_) => Turn::Asks(Question::Content, None),
-            ContentMessage::CheckpointBody(_) => Turn::Answers(Question::Content),
+            ContentMessage::CheckpointFetch(_) => Direction::Request(RequestKind::Content, None),
+            ContentMessage::CheckpointBody(_) => Direction::Response(RequestKind::Content),
         },
     }
 }
 
-fn turn_in_agreement(message: &AgreementMessage) -> Turn<'_> {
+fn agreement_direction(message: &AgreementMessage) -> Direction<'_> {
     match message {
-        AgreementMessage::Heartbeat(m) => Turn::Asks(Question::Heartbeat, Some(&m.leader)),
-        AgreementMessage::ElectionRequest(m) => Turn::Asks(Question::Election, Some(&m.candidate.node)),
-        AgreementMessage::CheckpointPropose(m) => Turn::Asks(Question::Proposal, Some(&m.leader)),
-        AgreementMessage::HeartbeatAck(_) => Turn::Answers(Question::Heartbeat),
-        AgreementMessage::ElectionVote(_) => Turn::Answers(Question::Election),
-        AgreementMessage::CheckpointAck(_) => Turn::Answers(Question::Proposal),
+        AgreementMessage::Heartbeat(m) => Direction::Request(RequestKind::Heartbeat, Some(&m.leader)),
+        AgreementMessage::ElectionRequest(m) => Direction::Request(RequestKind::Election, Some(&m.candidate.node)),
+        AgreementMessage::CheckpointPropose(m) => Direction::Request(RequestKind::Proposal, Some(&m.leader)),
+        AgreementMessage::HeartbeatAck(_) => Direction::Response(RequestKind::Heartbeat),
+        AgreementMessage::ElectionVote(_) => Direction::Response(RequestKind::Election),
+        AgreementMessage::CheckpointAck(_) => Direction::Response(RequestKind::Proposal),
     }
 }
 

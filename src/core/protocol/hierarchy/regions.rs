@@ -35,7 +35,7 @@ pub struct Regions {
     /// Regions that have a gateway of an older version (H12).
     outdated: BTreeSet<RegionId>,
     /// Whether a region wants to be metered, as far as that is known (M1).
-    wishes: VecMap<RegionId, bool>,
+    metering_wanted: VecMap<RegionId, bool>,
 }
 
 /// Regions with their voters.
@@ -58,7 +58,7 @@ impl Regions {
         if self.claims.get(&claim.region).is_some_and(|known| known.term > claim.term) {
             return;
         }
-        self.set_wish(claim.region.clone(), claim.metered);
+        self.set_wants_metering(claim.region.clone(), claim.metered);
         if claim.quiet {
             self.outdated.remove(&claim.region)
         } else {
@@ -67,8 +67,8 @@ impl Regions {
     }
 
     /// Sets whether a region wants to be metered.
-    pub(crate) fn set_wish(&mut self, region: RegionId, metered: bool) {
-        self.wishes.insert(region, metered);
+    pub(crate) fn set_wants_metering(&mut self, region: RegionId, metered: bool) {
+        self.metering_wanted.insert(region, metered);
     }
 
     /// True unless a region of this global document is known to have a gateway of an older version (H12).
@@ -192,7 +192,7 @@ impl Regions {
         for (region, had) in header.metered.iter().filter(|(region, _)| !self.removed.contains(*region)) {
             let voters = self.voters(region).unwrap_or(had);
             listed.insert(region.clone(), voters.clone());
-            if self.wishes.get(region) == Some(&false) && (may_vote(region) || !is_quiet) {
+            if self.metering_wanted.get(region) == Some(&false) && (may_vote(region) || !is_quiet) {
                 voting.insert(region.clone(), voters.clone());
             } else {
                 voting.remove(region);
@@ -203,7 +203,7 @@ impl Regions {
 
     /// True if the region's leader has said that all its gateways are metered.
     pub(crate) fn wants_metering(&self, region: &RegionId) -> bool {
-        self.wishes.get(region) == Some(&true)
+        self.metering_wanted.get(region) == Some(&true)
     }
 
     /// A region that has no leader yet has a gateway of an older version (H12).
@@ -291,13 +291,13 @@ mod tests {
     fn the_top_follows_the_regions_own_voters_and_what_operators_ask() {
         let present = genesis().header().voters.clone();
         let mut regions = Regions::default();
-        let said = |index, names: &[&str]| RegionVoters {
+        let report = |index, names: &[&str]| RegionVoters {
             region: region("eu"),
             index: Index(index),
             voters: names.iter().map(|n| voter(n)).collect(),
         };
-        regions.voting(said(5, &["a", "c"]));
-        regions.voting(said(4, &["a"]));
+        regions.voting(report(5, &["a", "c"]));
+        regions.voting(report(4, &["a"]));
         assert_eq!(regions.wanted(&present)[&region("eu")].len(), 2, "the newest word counts");
         regions.add(region("asia"), BTreeSet::from([voter("d")]));
         regions.remove(region("us"));

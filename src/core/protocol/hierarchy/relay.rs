@@ -18,18 +18,18 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_millis(200);
 /// Late answers are passed on for this long.
 const LIFETIME: Duration = Duration::from_secs(10);
 /// Maximum number of requests in flight. Beyond it the oldest is dropped.
-const PASSING_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// All requests in flight.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relays {
-    passing: VecMap<(NodeId, u64), Passing>,
+    in_flight: VecMap<(NodeId, u64), InFlight>,
     ready: Vec<(NodeId, u64, Vec<Carried>)>,
 }
 
 /// A request in flight.
 #[derive(Clone, Debug)]
-struct Passing {
+struct InFlight {
     requested_at: Mono,
     /// When the answers so far are sent back.
     due: Mono,
@@ -42,40 +42,40 @@ struct Passing {
 
 impl Relays {
     /// A request was forwarded to the `waiting` nodes.
-    pub(super) fn pass(&mut self, now: Mono, asker: &NodeId, seq: u64, waiting: BTreeSet<NodeId>) {
+    pub(super) fn on_forwarded(&mut self, now: Mono, asker: &NodeId, seq: u64, waiting: BTreeSet<NodeId>) {
         if waiting.is_empty() {
             return;
         }
-        while self.passing.len() >= PASSING_MAX {
+        while self.in_flight.len() >= IN_FLIGHT_MAX {
             let oldest =
-                self.passing.iter().min_by_key(|(_, passing)| passing.requested_at).map(|(key, _)| key.clone());
-            oldest.map(|key| self.passing.remove(&key));
+                self.in_flight.iter().min_by_key(|(_, in_flight)| in_flight.requested_at).map(|(key, _)| key.clone());
+            oldest.map(|key| self.in_flight.remove(&key));
         }
         let total = waiting.len();
         let due = now + MAJORITY_TIMEOUT;
-        self.passing
-            .insert((asker.clone(), seq), Passing { requested_at: now, due, total, waiting, answers: Vec::new() });
+        self.in_flight
+            .insert((asker.clone(), seq), InFlight { requested_at: now, due, total, waiting, answers: Vec::new() });
     }
 
     /// Adds the answer of a node. It is dropped if the node was not asked, or has answered already.
     pub(super) fn gather(&mut self, now: Mono, asker: &NodeId, seq: u64, by: &NodeId, message: Carried) {
         let key = (asker.clone(), seq);
-        let Some(passing) = self.passing.get_mut(&key) else { return };
-        if !passing.waiting.remove(by) {
+        let Some(in_flight) = self.in_flight.get_mut(&key) else { return };
+        if !in_flight.waiting.remove(by) {
             return;
         }
-        passing.answers.push(message);
-        if passing.waiting.is_empty() {
-            let answers = self.passing.remove(&key).map(|passing| passing.answers).unwrap_or_default();
+        in_flight.answers.push(message);
+        if in_flight.waiting.is_empty() {
+            let answers = self.in_flight.remove(&key).map(|in_flight| in_flight.answers).unwrap_or_default();
             self.ready.push((key.0, seq, answers));
-        } else if 2 * (passing.total - passing.waiting.len()) > passing.total {
-            passing.due = passing.due.min(now.max(passing.requested_at) + GRACE);
+        } else if 2 * (in_flight.total - in_flight.waiting.len()) > in_flight.total {
+            in_flight.due = in_flight.due.min(now.max(in_flight.requested_at) + GRACE);
         }
     }
 
     /// Number of requests in flight.
     pub(super) fn len(&self) -> usize {
-        self.passing.len()
+        self.in_flight.len()
     }
 
     /// Takes the responses to send back, with the requester and its sequence number.
@@ -84,20 +84,20 @@ impl Relays {
     }
 
     pub(super) fn deadline(&self) -> Mono {
-        self.passing.values().map(|passing| passing.due).min().unwrap_or(Mono::NEVER)
+        self.in_flight.values().map(|in_flight| in_flight.due).min().unwrap_or(Mono::NEVER)
     }
 
     /// Marks responses as ready once their deadline has passed.
     pub(super) fn on_deadline(&mut self, now: Mono) {
-        for ((asker, seq), passing) in &mut self.passing {
-            if passing.due <= now {
-                passing.due = (now + MAJORITY_TIMEOUT).min(passing.requested_at + LIFETIME);
-                if !passing.answers.is_empty() {
-                    self.ready.push((asker.clone(), *seq, std::mem::take(&mut passing.answers)));
+        for ((asker, seq), in_flight) in &mut self.in_flight {
+            if in_flight.due <= now {
+                in_flight.due = (now + MAJORITY_TIMEOUT).min(in_flight.requested_at + LIFETIME);
+                if !in_flight.answers.is_empty() {
+                    self.ready.push((asker.clone(), *seq, std::mem::take(&mut in_flight.answers)));
                 }
             }
         }
-        self.passing.retain(|_, passing| now < passing.requested_at + LIFETIME);
+        self.in_flight.retain(|_, in_flight| now < in_flight.requested_at + LIFETIME);
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
 
     fn asked(names: &[&str]) -> (Relays, Mono) {
         let (mut relays, now) = (Relays::default(), Mono::from_micros(5_000_000));
-        relays.pass(now, &name("asker"), 1, names.iter().map(|n| name(n)).collect());
+        relays.on_forwarded(now, &name("asker"), 1, names.iter().map(|n| name(n)).collect());
         (relays, now)
     }
 

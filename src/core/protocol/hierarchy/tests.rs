@@ -1,4 +1,4 @@
-//! What the top leader sends and hears, by the number of regions; who may say what, and what is believed of regions.
+//! The top leader's traffic by the number of regions, sender checks, and the tracked state of regions.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,7 @@ const LEADS: Lead = Lead { leads: true, term: Term(1) };
 struct Traffic {
     frames: usize,
     sent: usize,
-    heard: usize,
+    received: usize,
 }
 
 fn bytes(message: &Message) -> usize {
@@ -135,9 +135,9 @@ impl Leader {
                 region_term: Term(1),
                 answers: answers.collect(),
             };
-            traffic.heard += bytes(&Message::Relay(RelayMessage::RelayAnswer(back.clone())));
-            let heard = self.top.on_relay_answer(self.now, &voter(1, 0), back);
-            self.act(|top, archive, cx| heard.into_iter().for_each(|said| hear(cx, top, archive, said)));
+            traffic.received += bytes(&Message::Relay(RelayMessage::RelayAnswer(back.clone())));
+            let received = self.top.on_relay_answer(self.now, &voter(1, 0), back);
+            self.act(|top, archive, cx| received.into_iter().for_each(|said| deliver(cx, top, archive, said)));
         }
         traffic
     }
@@ -175,7 +175,7 @@ fn answer(question: &AgreementMessage, voter: Voter) -> Option<AgreementMessage>
 }
 
 /// Gives the top group what a relay has carried to it.
-fn hear(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, said: Carried) {
+fn deliver(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, said: Carried) {
     let Carried::Agreement(message) = said else { panic!("{said:?}") };
     top.group_mut(cx, LEADS).on_message(cx, archive, &message);
 }
@@ -213,7 +213,7 @@ fn measured(regions: usize) -> (Traffic, Traffic, usize) {
     leader.propose(regions, 0);
     leader.round();
     assert!(leader.top.group().is_settled());
-    // It says at once what is committed.
+    // The commit is announced at once.
     leader.round();
     leader.propose(regions, 2);
     let proposal = leader.round();
@@ -235,7 +235,7 @@ fn checkpoint(n: usize, regions: usize, ahead: u64) -> CheckpointRef {
 }
 
 /// What the leader of ten regions proposes to a voter that holds the parent.
-fn told() -> (Document, CheckpointPropose, Document) {
+fn proposal_fixture() -> (Document, CheckpointPropose, Document) {
     let mut leader = Leader::new(10);
     leader.now = leader.now + std::time::Duration::from_secs(6);
     leader.act(|top, _, cx| top.on_deadline(cx, LEADS));
@@ -259,17 +259,17 @@ fn told() -> (Document, CheckpointPropose, Document) {
 
 #[test]
 fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_else() {
-    let (parent, propose, document) = told();
+    let (parent, propose, document) = proposal_fixture();
     assert!(propose.document.is_empty() && propose.difference.len() < document.bytes().len() / 3);
     let (mut rng, mut fx) = (Rng::new(1), Vec::new());
     let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1) };
     let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
-    let voter = |holds: &[&Document], heard: std::ops::Range<usize>| {
+    let voter = |holds: &[&Document], received: std::ops::Range<usize>| {
         let mut archive = Archive::recover(&region(0), 100, holds.iter().copied().cloned().collect(), Vec::new(), &[]);
-        heard.for_each(|r| archive.hear_checkpoint(&checkpoint(r, 10, 2)));
+        received.for_each(|r| archive.hear_checkpoint(&checkpoint(r, 10, 2)));
         archive
     };
-    // The youngest one was told in full: it need not have been heard of.
+    // The newest one was sent in full, since the receiver may not know it.
     let whole = voter(&[&parent], 1..10).whole(&cx, &propose).expect("it holds the parent and has heard the rest");
     assert_eq!((&*whole.document, whole.difference.len()), (document.bytes(), 0));
     let cases = [(voter(&[], 0..10), "no parent"), (voter(&[&parent], 2..10), "a region not heard of")];
@@ -299,7 +299,7 @@ fn grows_with_regions(sizes: &[usize]) {
         assert_eq!(beat.frames, regions - 1 + 2, "one frame a region, and one to each voter of its own");
         if let Some((last, size)) = before {
             let ratio = |now: usize, then: usize| now as f64 / then as f64;
-            assert!(ratio(beat.sent + beat.heard, last.sent + last.heard) < 11.5);
+            assert!(ratio(beat.sent + beat.received, last.sent + last.received) < 11.5);
             assert!(ratio(document, size) < 11.0);
         }
         assert!(proposal.sent / (regions - 1) < document / 4 + 3_000, "whoever holds the parent is told what differs");
@@ -314,7 +314,7 @@ fn heartbeats_of_the_top_leader_and_documents_grow_with_regions_and_not_faster()
 
 #[test]
 #[ignore = "takes half a minute: `cargo test --release -- --ignored --nocapture thousand`"]
-fn they_do_so_up_to_a_thousand_regions() {
+fn heartbeats_and_documents_grow_linearly_up_to_a_thousand_regions() {
     grows_with_regions(&[10, 100, 1_000]);
 }
 
@@ -332,7 +332,7 @@ fn a_voter_that_has_answered_relays_to_those_that_have_not() {
 }
 
 #[test]
-fn whoever_votes_in_a_region_and_not_at_the_top_relays_to_those_who_do() {
+fn a_node_that_votes_in_a_region_and_not_at_the_top_relays_to_those_who_do() {
     let mut leader = Leader::new(3);
     let linked = voter(1, 3);
     let own = [voter(1, 0), voter(1, 1), linked.clone()];
@@ -349,28 +349,28 @@ fn whoever_votes_in_a_region_and_not_at_the_top_relays_to_those_who_do() {
 }
 
 #[test]
-fn what_the_parent_says_of_a_region_stays_until_something_newer_is_heard() {
-    let (_, _, parent) = told();
+fn a_region_keeps_its_state_from_the_parent_document_until_a_newer_report() {
+    let (_, _, parent) = proposal_fixture();
     let indices = |regions: &BTreeMap<RegionId, RegionCheckpoint>| -> Vec<(RegionId, Index)> {
         regions.iter().map(|(region, at)| (region.clone(), at.index)).collect()
     };
     let (now, fresh) = (Wall::from_millis(1_700_000_060_000), std::time::Duration::from_secs(10));
-    let mut heard = Regions::default();
-    heard.committed(checkpoint(3, 10, 1));
-    let next = heard.contents(&parent, now, fresh);
+    let mut received = Regions::default();
+    received.committed(checkpoint(3, 10, 1));
+    let next = received.contents(&parent, now, fresh);
     assert_eq!(indices(&next), indices(&parent.header().regions), "what is older is no news, and who is silent stays");
     assert!(next.values().all(|at| at.stale_ms.is_some()), "each with its age");
-    heard.committed(checkpoint(3, 10, 5));
-    let next = heard.contents(&parent, now, fresh);
+    received.committed(checkpoint(3, 10, 5));
+    let next = received.contents(&parent, now, fresh);
     assert_eq!(next[&region(3)].index, checkpoint(3, 10, 5).index);
 }
 
 #[test]
 fn a_voter_speaks_for_itself_and_for_nobody_else() {
-    let (me, other, document) = (voter(1, 0), voter(1, 1), told().0);
+    let (me, other, document) = (voter(1, 0), voter(1, 1), proposal_fixture().0);
     let (term, round, index, hash) = (Term(3), Round(1), Index(1), document.hash());
     let accepted = Accepted { ballot: term, index, hash };
-    let said = |by: &Voter| {
+    let message_from = |by: &Voter| {
         let (voter, leader) = (by.clone(), by.node.clone());
         [
             AgreementMessage::Heartbeat(Heartbeat { group: GroupId::Top, term, leader, round, committed: None }),
@@ -397,7 +397,10 @@ fn a_voter_speaks_for_itself_and_for_nobody_else() {
                 reason: None,
                 accepted,
             }),
-            AgreementMessage::CheckpointPropose(CheckpointPropose { leader: voter.node.clone(), ..told().1 }),
+            AgreementMessage::CheckpointPropose(CheckpointPropose {
+                leader: voter.node.clone(),
+                ..proposal_fixture().1
+            }),
             AgreementMessage::CheckpointAck(CheckpointAck {
                 group: GroupId::Top,
                 term,
@@ -409,7 +412,7 @@ fn a_voter_speaks_for_itself_and_for_nobody_else() {
             }),
         ]
     };
-    for (own, forged) in said(&me).iter().zip(&said(&other)) {
+    for (own, forged) in message_from(&me).iter().zip(&message_from(&other)) {
         assert!(own.is_said_by(&me) && !forged.is_said_by(&me), "{}", own.type_name());
     }
 }
@@ -431,7 +434,7 @@ fn the_newest_claim_to_a_region_and_to_the_top_stands() {
 }
 
 #[test]
-fn what_an_operator_wants_of_regions_ends_when_it_is_done_or_another_leads() {
+fn a_region_change_request_ends_on_completion_or_leader_change() {
     let present = |names: &[usize]| {
         let of = |r: &usize| (region(*r), BTreeSet::from([voter(*r, 0)]));
         Voters::try_from(names.iter().map(of).collect::<BTreeMap<_, _>>()).unwrap()
@@ -492,11 +495,11 @@ fn settled(regions: usize) -> Leader {
 }
 
 #[test]
-fn a_relayed_question_is_heard_and_passed_on_only_in_its_askers_own_name() {
+fn a_relayed_request_is_heard_and_passed_on_only_in_its_requesters_own_name() {
     let mut leader = Leader::new(3);
     let (me, near, asker) = (voter(0, 0), voter(0, 1), voter(1, 0));
     let (now, accepted) = (leader.now, leader.top.group().hard().accepted);
-    let mut heard = |from: &Voter, asker: &Voter, candidate: Voter| {
+    let mut received = |from: &Voter, asker: &Voter, candidate: Voter| {
         let question = ElectionRequest { group: GroupId::Top, term: Term(9), candidate, accepted, pre: true };
         let message = AgreementMessage::ElectionRequest(question).into();
         let to = vec![me.node.clone(), near.node.clone()];
@@ -504,17 +507,17 @@ fn a_relayed_question_is_heard_and_passed_on_only_in_its_askers_own_name() {
         let for_us = leader.top.on_relay(now, from, &relay, &|_| true).is_some();
         (for_us, leader.facts().len())
     };
-    assert_eq!(heard(&asker, &asker, asker.clone()), (true, 1));
-    assert_eq!(heard(&near, &asker, asker.clone()), (true, 0), "who gets it from a relay passes it on to nobody");
-    assert_eq!(heard(&near, &asker, voter(2, 0)), (false, 0), "the question is another's");
-    assert_eq!(heard(&asker, &asker, voter(2, 0)), (false, 0));
+    assert_eq!(received(&asker, &asker, asker.clone()), (true, 1));
+    assert_eq!(received(&near, &asker, asker.clone()), (true, 0), "who gets it from a relay passes it on to nobody");
+    assert_eq!(received(&near, &asker, voter(2, 0)), (false, 0), "the question is another's");
+    assert_eq!(received(&asker, &asker, voter(2, 0)), (false, 0));
     let former = Voter { store: StoreId(99), ..asker.clone() };
-    assert_eq!(heard(&asker, &asker, former), (false, 0), "that store's owner is not who brings it");
-    assert_eq!(heard(&near, &me, me.clone()), (false, 0), "our own comes back");
+    assert_eq!(received(&asker, &asker, former), (false, 0), "that store's owner is not who brings it");
+    assert_eq!(received(&near, &me, me.clone()), (false, 0), "our own comes back");
 }
 
 #[test]
-fn an_answer_goes_the_way_that_the_newest_question_came() {
+fn a_response_takes_the_path_of_the_newest_request() {
     let mut leader = Leader::new(3);
     let (me, near, asker) = (voter(0, 0), voter(0, 1), voter(1, 0));
     let (now, term, round) = (leader.now, Term(1), Round(1));
@@ -537,22 +540,22 @@ fn an_answer_goes_the_way_that_the_newest_question_came() {
 fn voters_of_a_region_with_a_new_leader_are_told_through_it_at_once() {
     let mut leader = settled(3);
     leader.facts();
-    let mut told = |r: usize, term: u64, n: usize| {
+    let mut route = |r: usize, term: u64, n: usize| {
         leader.top.on_region_leader(&region(r), Term(term), &voter(r, n).node);
         let known = leader.top.regions().leader(&region(r)).map(|claim| claim.node.clone());
         (known, leader.facts())
     };
-    let there: Vec<NodeId> = (0..3).map(|n| voter(1, n).node).collect();
-    let (known, sent) = told(1, 2, 1);
-    assert_eq!(known.as_ref(), Some(&there[1]));
+    let live_nodes: Vec<NodeId> = (0..3).map(|n| voter(1, n).node).collect();
+    let (known, sent) = route(1, 2, 1);
+    assert_eq!(known.as_ref(), Some(&live_nodes[1]));
     let beat =
         |carried: &Carried| matches!(carried, Carried::Agreement(m) if matches!(**m, AgreementMessage::Heartbeat(_)));
-    let beats = |relay: &Relay| relay.to == there && beat(&relay.message);
-    assert!(relay_in(&sent).is_some_and(|(to, relay)| *to == there[1] && beats(relay)), "{sent:?}");
+    let beats = |relay: &Relay| relay.to == live_nodes && beat(&relay.message);
+    assert!(relay_in(&sent).is_some_and(|(to, relay)| *to == live_nodes[1] && beats(relay)), "{sent:?}");
     for (term, n) in [(2, 1), (1, 0)] {
-        assert_eq!(told(1, term, n), (known.clone(), Vec::new()), "no news");
+        assert_eq!(route(1, term, n), (known.clone(), Vec::new()), "no news");
     }
-    assert_eq!(told(0, 2, 1), (Some(voter(0, 1).node), Vec::new()), "its own region needs no relay");
+    assert_eq!(route(0, 2, 1), (Some(voter(0, 1).node), Vec::new()), "its own region needs no relay");
 }
 
 #[test]
@@ -583,7 +586,7 @@ fn a_regions_only_voter_stays_until_another_is_there() {
 }
 
 #[test]
-fn questions_that_pass_through_a_node_and_ways_back_are_counted() {
+fn relayed_requests_and_return_paths_are_counted() {
     let mut leader = Leader::new(3);
     let (me, near, first, second) = (voter(0, 0), voter(0, 1), voter(1, 0), voter(2, 0));
     let (now, accepted) = (leader.now, leader.top.group().hard().accepted);

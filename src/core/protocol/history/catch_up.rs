@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 
 impl History {
     /// True if we are a replica of this gateway, and it has died a short time ago.
-    fn keeps_dead(&self, node: &NodeId) -> bool {
+    fn replicates_dead(&self, node: &NodeId) -> bool {
         !self.ring.has(node) && self.steady.has(node) && self.steady.keepers_of(node).any(|it| *it == self.me.node)
     }
 
@@ -32,7 +32,7 @@ impl History {
             return;
         }
         let chains: Vec<Voter> =
-            self.held().into_iter().filter(|chain| self.keeps_dead(&chain.node)).cloned().collect();
+            self.held().into_iter().filter(|chain| self.replicates_dead(&chain.node)).cloned().collect();
         for chain in chains {
             let part = Part::After(self.newest_stored(&chain));
             for to in self.ring.keepers_of(&chain.node).filter(|keeper| **keeper != self.me.node) {
@@ -61,9 +61,9 @@ impl History {
     pub(super) fn on_copy(&mut self, cx: &Cx<'_>, from: &NodeId, chain: &Voter, mut segments: Vec<Arc<Segment>>) {
         let newest = self.newest_stored(chain);
         segments.retain(|segment| segment.place > newest);
-        if !segments.is_empty() && self.ring.has(from) && self.keeps_dead(&chain.node) {
+        if !segments.is_empty() && self.ring.has(from) && self.replicates_dead(&chain.node) {
             self.extend_copy(chain, segments);
-            self.keep_soon(cx);
+            self.schedule_store(cx);
         }
     }
 }

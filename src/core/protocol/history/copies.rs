@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::history::backlog::DROP_BYTES;
-use crate::history::fetch::HEADER_ALONE;
+use crate::history::fetch::HEADER_ONLY;
 use crate::history::keepers::COPIES;
 use crate::history::{Fact, History, MESSAGE_BYTES, REPLACED_AFTER};
 use crate::hlc::Hlc;
@@ -21,7 +21,7 @@ use crate::series;
 use crate::time::Mono;
 
 /// After this time missing segments are asked for again.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const REQUEST_RETRY: Duration = Duration::from_secs(5);
 /// Bytes of one gateway's tail that are held at most. It is sealed long before.
 const COPY_BYTES_MAX: usize = DROP_BYTES + (4 << 20);
 
@@ -220,12 +220,12 @@ impl History {
         if copy.ask_due <= cx.now.mono
             && let Some(after) = gap
         {
-            copy.ask_due = cx.now.mono + ASK_AGAIN;
+            copy.ask_due = cx.now.mono + REQUEST_RETRY;
             let fetch = HistoryFetch { chain: chain.clone(), part: Part::After(after) };
             self.facts.push(Fact::Send { to: from.clone(), message: HistoryMessage::HistoryFetch(fetch) });
         }
         if !copy.unwritten.is_empty() {
-            self.keep_soon(cx);
+            self.schedule_store(cx);
         }
         self.returns.add(cx.now.mono, &chain, &forgotten);
         if positions.is_empty() {
@@ -236,7 +236,7 @@ impl History {
         let confirm = HistoryConfirm { chain, places: positions, medium };
         match medium {
             Medium::Memory => self.facts.push(Fact::Send { to, message: HistoryMessage::HistoryConfirm(confirm) }),
-            Medium::Disk => self.keep_copies(cx, (to, confirm)),
+            Medium::Disk => self.store_copies(cx, (to, confirm)),
         }
     }
 
@@ -276,7 +276,7 @@ impl History {
     /// Asks gateways for which we were a substitute replica what they have recovered: after a crash they notify only
     /// their current replicas, and we may have the only copy of what they lost. Also asks what their blocks cover,
     /// since we do not fetch those.
-    pub(super) fn ask_former(&mut self, now: Mono) {
+    pub(super) fn query_former_origins(&mut self, now: Mono) {
         for (chain, copy) in &mut self.copies {
             let is_keeper = self.ring.keepers_of(&chain.node).any(|keeper| *keeper == self.me.node);
             let is_former = !is_keeper && self.ring.has(&chain.node);
@@ -295,7 +295,7 @@ impl History {
             }
             if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {
                 copy.compared = number;
-                ask(Part::Block(number, HEADER_ALONE));
+                ask(Part::Block(number, HEADER_ONLY));
             }
         }
     }

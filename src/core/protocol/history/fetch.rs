@@ -23,7 +23,7 @@ const PAYLOAD_BYTES_MAX: u64 = 16 << 20;
 /// After this time without an answer another holder is asked.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// The offset by which a block is asked for without its payload.
-pub(super) const HEADER_ALONE: u64 = u64::MAX;
+pub(super) const HEADER_ONLY: u64 = u64::MAX;
 /// Maximum number of requests waiting for our disk.
 const REQUESTS_MAX: usize = 64;
 
@@ -32,7 +32,7 @@ const REQUESTS_MAX: usize = 64;
 pub(super) struct Fetching {
     /// How far each chain goes at each gateway that holds it.
     holders: BTreeMap<Voter, BTreeMap<NodeId, u64>>,
-    under_way: Option<UnderWay>,
+    in_flight: Option<InFlight>,
     due: Mono,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(Voter, u64), Hash>,
@@ -50,7 +50,7 @@ impl Default for Fetching {
         let damaged = BTreeMap::new();
         Self {
             holders,
-            under_way: None,
+            in_flight: None,
             due: Mono::NEVER,
             damaged,
             postponed: BTreeSet::new(),
@@ -62,7 +62,7 @@ impl Default for Fetching {
 
 /// A block that is being fetched.
 #[derive(Debug)]
-struct UnderWay {
+struct InFlight {
     chain: Voter,
     number: u64,
     from: NodeId,
@@ -146,8 +146,8 @@ impl History {
     /// Gateways have died or come back. No answer of a dead one is waited for.
     pub(super) fn on_holders_changed(&mut self) {
         self.fetching.postponed.clear();
-        if self.fetching.under_way.as_ref().is_some_and(|it| !it.is_whole && !self.is_reachable(&it.from)) {
-            self.fetching.under_way = None;
+        if self.fetching.in_flight.as_ref().is_some_and(|it| !it.is_whole && !self.is_reachable(&it.from)) {
+            self.fetching.in_flight = None;
         }
     }
 
@@ -160,9 +160,9 @@ impl History {
     }
 
     /// Another holder is asked if one does not answer.
-    pub(super) fn fetch_on(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn tick_fetch(&mut self, cx: &mut Cx<'_>) {
         if self.fetching.due <= cx.now.mono {
-            self.fetching.under_way = None;
+            self.fetching.in_flight = None;
             self.fetch_next(cx);
         }
     }
@@ -177,17 +177,17 @@ impl History {
     pub(super) fn fetch_next(&mut self, cx: &mut Cx<'_>) {
         if self
             .fetching
-            .under_way
+            .in_flight
             .as_ref()
-            .is_some_and(|under_way| under_way.is_whole && self.has(&under_way.chain, under_way.number))
+            .is_some_and(|in_flight| in_flight.is_whole && self.has(&in_flight.chain, in_flight.number))
         {
-            self.fetching.under_way = None;
+            self.fetching.in_flight = None;
         }
-        if self.fetching.under_way.is_some() {
+        if self.fetching.in_flight.is_some() {
             return;
         }
         self.fetching.due = Mono::NEVER;
-        let chains = self.fetching.holders.keys().filter(|chain| self.keeps_chain(chain));
+        let chains = self.fetching.holders.keys().filter(|chain| self.replicates_chain(chain));
         let missing = chains.map(|chain| (chain, self.number_of(chain) + 1));
         let damaged = self.fetching.damaged.keys().map(|(chain, number)| (chain, *number));
         let all = missing
@@ -202,34 +202,34 @@ impl History {
         // A metered link is the last choice.
         let near: Vec<NodeId> = holders.iter().filter(|holder| !self.is_guest(holder)).cloned().collect();
         let Some(from) = cx.rng.pick(if near.is_empty() { &holders } else { &near }).cloned() else { return };
-        self.fetching.under_way = Some(UnderWay { chain, number, from, thinned, payload: Vec::new(), is_whole: false });
+        self.fetching.in_flight = Some(InFlight { chain, number, from, thinned, payload: Vec::new(), is_whole: false });
         self.ask_chunk(cx);
     }
 
     fn ask_chunk(&mut self, cx: &mut Cx<'_>) {
-        let Some(under_way) = &self.fetching.under_way else { return };
-        let part = Part::Block(under_way.number, under_way.payload.len() as u64);
-        let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: under_way.chain.clone(), part });
-        self.facts.push(Fact::Send { to: under_way.from.clone(), message });
+        let Some(in_flight) = &self.fetching.in_flight else { return };
+        let part = Part::Block(in_flight.number, in_flight.payload.len() as u64);
+        let message = HistoryMessage::HistoryFetch(HistoryFetch { chain: in_flight.chain.clone(), part });
+        self.facts.push(Fact::Send { to: in_flight.from.clone(), message });
         self.fetching.due = cx.now.mono + ANSWER_MAX;
     }
 
     /// A chunk has come.
     pub(super) fn on_block(&mut self, cx: &mut Cx<'_>, from: &NodeId, chunk: HistoryBlock) {
-        if chunk.offset == HEADER_ALONE {
+        if chunk.offset == HEADER_ONLY {
             let block = if chunk.chain.node == *from { chunk.block } else { None };
             return block.map_or((), |block| self.on_covered(cx, &chunk.chain, block.covers));
         }
-        let Some(mut under_way) = self.fetching.under_way.take_if(|under_way| {
-            under_way.from == *from
-                && !under_way.is_whole
-                && (&under_way.chain, under_way.number) == (&chunk.chain, chunk.number)
-                && under_way.payload.len() as u64 == chunk.offset
+        let Some(mut in_flight) = self.fetching.in_flight.take_if(|in_flight| {
+            in_flight.from == *from
+                && !in_flight.is_whole
+                && (&in_flight.chain, in_flight.number) == (&chunk.chain, chunk.number)
+                && in_flight.payload.len() as u64 == chunk.offset
         }) else {
             return;
         };
-        let chain = under_way.chain.clone();
-        let number = under_way.number;
+        let chain = in_flight.chain.clone();
+        let number = in_flight.number;
         let damaged = self.fetching.damaged.get(&(chain.clone(), number)).copied();
         let parent = self.heads.get(&chain).map_or(Header::no_parent(), |head| head.id);
         let is_sought = |block: &Block| match damaged {
@@ -244,12 +244,12 @@ impl History {
             return self.fetch_next(cx);
         };
         if chunk.thinned {
-            under_way.thinned.insert(from.clone());
+            in_flight.thinned.insert(from.clone());
             let others =
-                self.fetching.with(&chain, number).into_iter().filter(|node| !under_way.thinned.contains(node));
+                self.fetching.with(&chain, number).into_iter().filter(|node| !in_flight.thinned.contains(node));
             let (alive, dead): (Vec<_>, Vec<_>) = others.partition(|node| self.is_reachable(node));
             if !alive.is_empty() {
-                return self.ask_for(cx, chain, number, alive, under_way.thinned);
+                return self.ask_for(cx, chain, number, alive, in_flight.thinned);
             }
             // Later blocks do not wait for a repair, so that one can wait as long as it takes.
             if dead.iter().any(|node| damaged.is_some() || self.steady.has(node)) {
@@ -257,28 +257,28 @@ impl History {
                 return self.fetch_next(cx);
             }
             // Nobody has the payload any more.
-            return self.on_whole(cx, under_way, *block);
+            return self.on_block_complete(cx, in_flight, *block);
         }
-        under_way.payload.extend_from_slice(&chunk.data);
-        let length = under_way.payload.len() as u64;
+        in_flight.payload.extend_from_slice(&chunk.data);
+        let length = in_flight.payload.len() as u64;
         if length < block.header.len && !chunk.data.is_empty() {
-            self.fetching.under_way = Some(under_way);
+            self.fetching.in_flight = Some(in_flight);
             return self.ask_chunk(cx);
         }
-        if !block.header.holds(&under_way.payload) {
+        if !block.header.holds(&in_flight.payload) {
             if let Some(holders) = self.fetching.holders.get_mut(&chain) {
                 holders.remove(from);
             }
             return self.fetch_next(cx);
         }
-        let payload = Some(std::mem::take(&mut under_way.payload));
-        self.on_whole(cx, under_way, Block { payload, ..*block });
+        let payload = Some(std::mem::take(&mut in_flight.payload));
+        self.on_block_complete(cx, in_flight, Block { payload, ..*block });
     }
 
-    fn on_whole(&mut self, cx: &mut Cx<'_>, under_way: UnderWay, block: Block) {
-        self.fetching.under_way = Some(UnderWay { is_whole: true, ..under_way });
+    fn on_block_complete(&mut self, cx: &mut Cx<'_>, in_flight: InFlight, block: Block) {
+        self.fetching.in_flight = Some(InFlight { is_whole: true, ..in_flight });
         self.fetching.due = cx.now.mono + ANSWER_MAX;
-        self.keep_blocks(cx, &[Arc::new(block)], None);
+        self.store_blocks(cx, &[Arc::new(block)], None);
     }
 
     /// A peer requests a chunk.

@@ -38,7 +38,7 @@ impl History {
         let sealed = series::seal([series::pack(samples).as_slice()], |_| None);
         // Before every position of a real tail, so that it covers none.
         let covers = TailPosition { number: number + 1, ..TailPosition::default() };
-        self.keep_blocks(cx, &self.next_blocks(&chain, sealed, covers), None);
+        self.store_blocks(cx, &self.next_blocks(&chain, sealed, covers), None);
         self.correcting = Some((self.seq, request));
         Ok(())
     }

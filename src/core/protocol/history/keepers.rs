@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_two_keepers_and_a_lost_one_moves_only_what_it_kept() {
+    fn each_has_two_replicas_and_a_lost_one_moves_only_what_it_kept() {
         let whole = Ring::new((0..50).map(name));
         let lost = Ring::new((0..50).map(name).filter(|node| *node != name(7)));
         let mut moved = 0;

@@ -95,7 +95,7 @@ pub struct History {
     fresh_text_bytes: usize,
     segment_due: Mono,
     /// When the newest segment goes to the replicas once more.
-    again_due: Mono,
+    resend_due: Mono,
     /// Segments that no durable block covers.
     tail: VecDeque<Arc<Segment>>,
     tail_bytes: usize,
@@ -121,7 +121,7 @@ pub struct History {
     /// Whether the tail is to be sealed as soon as the chain is free.
     is_seal_waiting: bool,
     /// Whether a rollup of our chain is in progress.
-    sums_up: bool,
+    is_rollup_running: bool,
     /// The last block of each write that the driver has not answered.
     pending_blocks: VecMap<u64, Arc<Block>>,
     seq: u64,
@@ -177,7 +177,7 @@ impl History {
             fresh_len: 0,
             fresh_text_bytes: 0,
             segment_due: Mono::NEVER,
-            again_due: Mono::NEVER,
+            resend_due: Mono::NEVER,
             tail,
             tail_bytes: bytes,
             tail_samples,
@@ -194,7 +194,7 @@ impl History {
             seal_due: Mono::NEVER,
             sealing: None,
             is_seal_waiting: false,
-            sums_up: false,
+            is_rollup_running: false,
             pending_blocks: VecMap::new(),
             seq: 0,
             heads: found.heads,
@@ -256,7 +256,7 @@ impl History {
 
     /// When something is due.
     pub fn deadline(&self) -> Mono {
-        let own = [self.members_due, self.segment_due, self.again_due, self.seal_due];
+        let own = [self.members_due, self.segment_due, self.resend_due, self.seal_due];
         let parts = [self.storing.due, self.writers.due, self.returns.due, self.fetching.deadline()];
         own.into_iter().chain(parts).fold(Mono::NEVER, Mono::min)
     }
@@ -266,14 +266,14 @@ impl History {
         if self.segment_due <= cx.now.mono {
             self.cut(cx);
         }
-        if self.again_due <= cx.now.mono {
+        if self.resend_due <= cx.now.mono {
             self.send_newest(cx, self.params.keep_interval);
         }
         if self.storing.due <= cx.now.mono {
             self.keep_tail(cx);
         }
         if self.writers.due <= cx.now.mono {
-            self.remind_keepers(cx, false);
+            self.remind_replicas(cx, false);
         }
         if self.returns.due <= cx.now.mono {
             self.return_segments(cx);
@@ -281,7 +281,7 @@ impl History {
         if self.seal_due <= cx.now.mono {
             self.seal(cx);
         }
-        self.fetch_on(cx);
+        self.tick_fetch(cx);
     }
 
     /// Makes a segment of the newest samples, and sends it to the replicas.
@@ -320,7 +320,7 @@ impl History {
         self.tail_samples += series::count(&segment.samples);
         self.tail.push_back(Arc::new(segment));
         self.notify_host();
-        self.again_due = cx.now.mono + RESEND_AFTER;
+        self.resend_due = cx.now.mono + RESEND_AFTER;
         // The first is written immediately, so that no later incarnation reuses its position.
         let keep_after = if self.last.number == 1 { Duration::ZERO } else { self.params.keep_interval };
         self.storing.due = self.storing.due.min(cx.now.mono + keep_after);
@@ -340,13 +340,13 @@ impl History {
     /// Sends the newest segment to the replicas. If it was lost on its way and no other follows, they learn of it only
     /// when it comes again.
     fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
-        self.again_due = Mono::NEVER;
+        self.resend_due = Mono::NEVER;
         let Some(piece) = self.tail.back().cloned() else { return };
         let keepers: Vec<NodeId> = self.keepers().cloned().collect();
         for to in keepers {
             self.send_tail(to, self.me.clone(), vec![Arc::clone(&piece)]);
         }
-        self.again_due = cx.now.mono + again_after;
+        self.resend_due = cx.now.mono + again_after;
     }
 
     fn send_tail(&mut self, to: NodeId, chain: Voter, segments: Vec<Arc<Segment>>) {
@@ -403,7 +403,7 @@ impl History {
     }
 
     /// True if this node is to hold that chain.
-    fn keeps_chain(&self, chain: &Voter) -> bool {
+    fn replicates_chain(&self, chain: &Voter) -> bool {
         let node = &chain.node;
         if *node == self.me.node || self.is_guest(node) {
             return true;
@@ -476,12 +476,12 @@ impl History {
         // A new replica gets the whole tail.
         let new: Vec<NodeId> = self.keepers().filter(|keeper| !before.contains(*keeper)).cloned().collect();
         new.iter().for_each(|keeper| self.on_tail_request(keeper, TailPosition::default()));
-        self.remind_keepers(cx, !new.is_empty());
+        self.remind_replicas(cx, !new.is_empty());
         self.guests.retain(|_, until| cx.now.mono < *until);
         let guests: BTreeSet<Voter> = self.guests.keys().cloned().collect();
         self.review_copies(cx, |chain| !guests.contains(chain) && is_lost(chain));
         self.catch_up(cx.now.mono);
-        self.ask_former(cx.now.mono);
+        self.query_former_origins(cx.now.mono);
         self.fetch_next(cx);
     }
 

@@ -17,7 +17,7 @@ use crate::series;
 use crate::time::Mono;
 
 /// Segments that their gateway has not confirmed are sent again after this time.
-const SEND_AGAIN: Duration = Duration::from_secs(3);
+const RESEND_INTERVAL: Duration = Duration::from_secs(3);
 /// They are adopted after this time if their gateway is gone, or cannot take them. One that has just started is known by then.
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
 /// They are adopted after this time in any case.
@@ -67,7 +67,7 @@ impl History {
         if self.has_begun {
             self.adopt_overdue(cx);
         }
-        self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + SEND_AGAIN };
+        self.returns.due = if self.returns.chains.is_empty() { Mono::NEVER } else { cx.now.mono + RESEND_INTERVAL };
         let can_take =
             |node: &NodeId| *node != self.me.node && self.ring.has(node) && self.writers.confirming.contains(node);
         for (chain, pending) in self.returns.chains.iter().filter(|(chain, _)| can_take(&chain.node)) {
@@ -129,7 +129,7 @@ impl History {
         }
         self.take_pieces(cx, &chain, &pieces, Some(from));
         let positions = pieces.iter().map(|segment| segment.place).collect();
-        self.keep_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
+        self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
     }
 
     /// A gateway has on its disk what was given back to it.

@@ -39,9 +39,9 @@ impl History {
 
     /// Makes a block of the tail.
     pub(super) fn seal(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_some() || self.sums_up || self.is_behind() {
+        if self.sealing.is_some() || self.is_rollup_running || self.is_behind() {
             self.seal_due = cx.now.mono + self.params.try_again;
-            self.is_seal_waiting |= self.sums_up;
+            self.is_seal_waiting |= self.is_rollup_running;
             return;
         }
         self.seal_due = Mono::NEVER;
@@ -96,7 +96,7 @@ impl History {
     fn append(&mut self, cx: &mut Cx<'_>, blocks: Vec<Sealed>, up_to: TailPosition) {
         let blocks = self.next_blocks(&self.me, blocks, up_to);
         let inventory = self.record_sealed(up_to);
-        self.keep_blocks(cx, &blocks, inventory);
+        self.store_blocks(cx, &blocks, inventory);
     }
 
     /// Adds the tail up to here to the inventory. Returns that if it says more than the head of the chain will.
@@ -139,8 +139,8 @@ impl History {
 
     /// Requests the next rollup. Meanwhile no other block is appended, since a rollup covers all blocks before it.
     fn sum_up(&mut self, cx: &mut Cx<'_>) {
-        if self.sealing.is_none() && !self.sums_up && !self.is_behind() {
-            self.sums_up = true;
+        if self.sealing.is_none() && !self.is_rollup_running && !self.is_behind() {
+            self.is_rollup_running = true;
             cx.fx.push(Effect::SumUp { now: cx.now.wall });
         }
     }
@@ -153,7 +153,7 @@ impl History {
                 self.append(cx, vec![sums], covers);
             }
             None => {
-                self.sums_up = false;
+                self.is_rollup_running = false;
                 if self.is_seal_waiting {
                     self.seal(cx);
                 }

@@ -68,7 +68,7 @@ impl History {
             items.push(Keep::Release { chain, places });
         }
         if !self.storing.releases.is_empty() {
-            self.keep_soon(cx);
+            self.schedule_store(cx);
         }
         if !items.is_empty() {
             self.write(cx, items, None);
@@ -77,19 +77,19 @@ impl History {
     }
 
     /// Writes the own tail. `confirm` is sent once it is durable.
-    pub(super) fn keep_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
+    pub(super) fn store_own(&mut self, cx: &mut Cx<'_>, confirm: Option<(NodeId, HistoryConfirm)>) {
         let items = self.unwritten_tail(cx);
         self.write(cx, items, confirm);
     }
 
     /// Writes the copies. `confirm` is sent once they are durable.
-    pub(super) fn keep_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
+    pub(super) fn store_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
         let items = self.unwritten_copies();
         self.write(cx, items, Some(confirm));
     }
 
     /// Something is not on disk yet, and is written within the interval.
-    pub(super) fn keep_soon(&mut self, cx: &Cx<'_>) {
+    pub(super) fn schedule_store(&mut self, cx: &Cx<'_>) {
         self.storing.due = self.storing.due.min(cx.now.mono + self.params.keep_interval);
     }
 
@@ -97,7 +97,7 @@ impl History {
     pub(super) fn release(&mut self, cx: &Cx<'_>, chain: &Voter, positions: Vec<TailPosition>) {
         if !positions.is_empty() {
             self.storing.releases.push(Release { after: self.newest(), chain: chain.clone(), places: positions });
-            self.keep_soon(cx);
+            self.schedule_store(cx);
         }
     }
 
@@ -134,7 +134,7 @@ impl History {
     }
 
     /// Writes consecutive blocks of one chain atomically, so that none is stored without its predecessors.
-    pub(super) fn keep_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
+    pub(super) fn store_blocks(&mut self, cx: &mut Cx<'_>, blocks: &[Arc<Block>], inventory: Option<Inventory>) {
         self.seq += 1;
         let items = blocks.iter().cloned().map(Keep::Block).chain(inventory.map(Keep::Inventory)).collect();
         if let Some(last) = blocks.last() {
@@ -176,7 +176,7 @@ impl History {
             self.pending_blocks.retain(|_, other| other.chain() != block.chain());
             if block.chain() == self.me {
                 self.sealing = None;
-                self.sums_up = false;
+                self.is_rollup_running = false;
                 self.seal_due = cx.now.mono + self.params.try_again;
             }
         }
@@ -194,7 +194,7 @@ impl History {
         if chain == self.me {
             self.storing.durable = self.storing.durable.max(head.covers);
             self.drop_covered(head.covers);
-            self.sums_up &= block.header.kind == Kind::Raw;
+            self.is_rollup_running &= block.header.kind == Kind::Raw;
             self.inventory.insert_up_to((chain.store, head.covers));
             self.continue_chain(cx);
         } else {

@@ -16,7 +16,7 @@ use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
 use crate::time::Mono;
 
 /// Replicas that have not confirmed are asked again after this time, which doubles up to the second.
-const ASK_AGAIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
+const REQUEST_RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 /// No client waits longer than this.
 const WAIT_MAX: Duration = Duration::from_secs(200);
 
@@ -54,12 +54,16 @@ struct Writer {
 }
 
 impl Writer {
-    fn is_with(&self, keeper: &NodeId) -> bool {
+    fn is_confirmed_by(&self, keeper: &NodeId) -> bool {
         self.confirmed.get(keeper).is_some_and(|positions| positions.len() == self.pieces.len())
     }
 
     fn copies(&self) -> usize {
-        if self.pieces.is_empty() { COPIES } else { self.confirmed.keys().filter(|it| self.is_with(it)).count() }
+        if self.pieces.is_empty() {
+            COPIES
+        } else {
+            self.confirmed.keys().filter(|it| self.is_confirmed_by(it)).count()
+        }
     }
 }
 
@@ -90,12 +94,12 @@ impl History {
         let confirmed = BTreeMap::new();
         let writer = Writer { safety, pieces: segments, last: self.last, confirmed, began, ask_due: began };
         self.writers.waiting.insert(request, writer);
-        self.ask_keepers(cx, request);
+        self.request_confirmations(cx, request);
         self.answer_writers(cx);
     }
 
     /// Asks replicas again if that is due, or in any case if they are `new`.
-    pub(super) fn remind_keepers(&mut self, cx: &mut Cx<'_>, new: bool) {
+    pub(super) fn remind_replicas(&mut self, cx: &mut Cx<'_>, new: bool) {
         let now = cx.now.mono;
         for (request, _) in self.writers.waiting.extract_if(.., |_, writer| now.since(writer.began) >= WAIT_MAX) {
             let outcome = Err("too few of the gateways that keep copies have confirmed it".to_owned());
@@ -103,20 +107,20 @@ impl History {
         }
         let due = self.writers.waiting.iter().filter(|(_, writer)| new || writer.ask_due <= now);
         for request in due.map(|(request, _)| *request).collect::<Vec<_>>() {
-            self.ask_keepers(cx, request);
+            self.request_confirmations(cx, request);
         }
         self.writers.due = self.writers.waiting.values().map(|writer| writer.ask_due).fold(Mono::NEVER, Mono::min);
         self.answer_writers(cx);
     }
 
-    fn ask_keepers(&mut self, cx: &Cx<'_>, request: RequestId) {
+    fn request_confirmations(&mut self, cx: &Cx<'_>, request: RequestId) {
         let Some(writer) = self.writers.waiting.get_mut(&request) else { return };
-        writer.ask_due = cx.now.mono + cx.now.mono.since(writer.began).clamp(ASK_AGAIN[0], ASK_AGAIN[1]);
+        writer.ask_due = cx.now.mono + cx.now.mono.since(writer.began).clamp(REQUEST_RETRY[0], REQUEST_RETRY[1]);
         self.writers.due = self.writers.due.min(writer.ask_due);
         if writer.copies() >= writer.safety.copies {
             return;
         }
-        for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_with(keeper)) {
+        for to in self.ring.keepers_of(&self.me.node).filter(|keeper| !writer.is_confirmed_by(keeper)) {
             let segments = writer.pieces.clone();
             let confirm = Some(writer.safety.medium);
             let tail = HistoryTail { chain: self.me.clone(), before: self.before, pieces: segments, confirm };
@@ -161,7 +165,7 @@ impl History {
             self.writers.due = Mono::NEVER;
         }
         if wanted > self.storing.requested {
-            self.keep_own(cx, None);
+            self.store_own(cx, None);
         }
     }
 

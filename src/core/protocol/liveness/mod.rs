@@ -49,7 +49,7 @@ const REDIAL_GRACE: Duration = Duration::from_secs(1);
 /// Longest wait before a suspicion, for a node that was wrong several times (L7).
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Longer than a peer waits for signs of life on the older of two links (T9).
-const HURRIED_FOR: Duration = Duration::from_secs(3);
+const FAST_KEEPALIVES_FOR: Duration = Duration::from_secs(3);
 
 /// The state of all members, as this node sees it.
 #[derive(Debug)]
@@ -72,18 +72,18 @@ struct MemberState {
     known: Hlc,
     announced_at: Mono,
     /// Silence that it tolerates on a cross-region link, in milliseconds; 0 if not announced.
-    bears_ms: u32,
+    tolerated_silence_ms: u32,
     /// True if it is of another region.
     is_foreign: bool,
     /// True if its uplink is metered.
     is_metered: bool,
     /// Suspicions and the like. Most members have none.
-    trouble: Option<Box<Trouble>>,
+    evidence: Option<Box<FailureEvidence>>,
 }
 
 /// Signs that a member may be dead.
 #[derive(Debug)]
-struct Trouble {
+struct FailureEvidence {
     /// The suspicions of its neighbours.
     suspicions: VecMap<NodeId, Suspicion>,
     /// When our link to it broke, or a dial failed; `None` after we have acted on that.
@@ -91,28 +91,35 @@ struct Trouble {
     /// How many times in a row it has refuted our suspicion.
     refuted: u32,
     /// True once we have contacted the suspect directly, in case its refutation was lost.
-    sought: bool,
+    is_probed: bool,
     /// When another node last suspected it while we had a link to it (L5).
-    kept: Option<Mono>,
+    suspected_while_linked: Option<Mono>,
     /// Its deadline, as it stands in [`Liveness::due`].
     due: Mono,
 }
 
-impl Default for Trouble {
+impl Default for FailureEvidence {
     fn default() -> Self {
-        Self { suspicions: VecMap::new(), broken: None, refuted: 0, sought: false, kept: None, due: Mono::NEVER }
+        Self {
+            suspicions: VecMap::new(),
+            broken: None,
+            refuted: 0,
+            is_probed: false,
+            suspected_while_linked: None,
+            due: Mono::NEVER,
+        }
     }
 }
 
-impl Trouble {
+impl FailureEvidence {
     /// When the peer of a broken link is suspected.
     fn broken_at(&self) -> Mono {
         self.broken.map_or(Mono::NEVER, |at| at + suspicion_delay(self.refuted))
     }
 
     /// When our working link to a member counts more than the suspicions of others (L5).
-    fn outlived_at(&self, timeout: Duration) -> Mono {
-        self.kept.map_or(Mono::NEVER, |at| at + timeout)
+    fn overruled_at(&self, timeout: Duration) -> Mono {
+        self.suspected_while_linked.map_or(Mono::NEVER, |at| at + timeout)
     }
 }
 
@@ -127,12 +134,12 @@ struct Watched {
     kind: LinkKind,
     timers: Timers,
     /// Until then keepalives are as frequent as within a region, since the peer wants to see that the link lives (T9).
-    hurried_until: Mono,
+    fast_keepalives_until: Mono,
 }
 
 impl Watched {
     fn keepalive_due(&self, params: &Params) -> Mono {
-        let is_hurried = self.sent < self.hurried_until;
+        let is_hurried = self.sent < self.fast_keepalives_until;
         self.sent + if is_hurried { params.liveness.keepalive_interval } else { self.timers.keepalive }
     }
 }
@@ -153,7 +160,7 @@ impl Liveness {
     /// Counts members and suspects.
     pub fn count(&self, footprint: &mut Footprint) {
         let suspected =
-            |member: &&MemberState| member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
+            |member: &&MemberState| member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
         footprint.members = footprint.members.max(self.members.count());
         footprint.doubted = self.members.items().iter().map(|(_, member)| member).filter(suspected).count();
     }
@@ -180,18 +187,18 @@ impl Liveness {
                 since: now,
                 known: Hlc::ZERO,
                 announced_at: now,
-                bears_ms: 0,
+                tolerated_silence_ms: 0,
                 is_foreign: false,
                 is_metered: false,
-                trouble: None,
+                evidence: None,
             };
             self.members.insert(node.clone(), unknown);
         }
-        self.members.get_mut(node).expect("it was put in above")
+        self.members.get_mut(node).expect("the member was inserted above")
     }
 
-    fn trouble(&mut self, now: Mono, node: &NodeId) -> &mut Trouble {
-        self.member(now, node).trouble.get_or_insert_default()
+    fn evidence(&mut self, now: Mono, node: &NodeId) -> &mut FailureEvidence {
+        self.member(now, node).evidence.get_or_insert_default()
     }
 
     fn set(&mut self, now: Mono, node: &NodeId, state: Life, why: SuspicionCause) {
@@ -199,8 +206,8 @@ impl Liveness {
         if member.state != state {
             member.state = state;
             member.since = now;
-            if let Some(problem) = &mut member.trouble {
-                problem.sought = false;
+            if let Some(evidence) = &mut member.evidence {
+                evidence.is_probed = false;
             }
             for watched in self.links.values_mut().filter(|watched| watched.node == *node) {
                 watched.is_suspected = state != Life::Alive;
@@ -214,12 +221,12 @@ impl Liveness {
     fn schedule(&mut self, node: &NodeId) {
         let due = self.members.get(node).map_or(Mono::NEVER, |member| self.overdue(member));
         let Some(member) = self.members.get_mut(node) else { return };
-        let Some(problem) = &mut member.trouble else { return };
-        let old = std::mem::replace(&mut problem.due, due);
+        let Some(evidence) = &mut member.evidence else { return };
+        let old = std::mem::replace(&mut evidence.due, due);
         let over =
-            due == Mono::NEVER && problem.suspicions.is_empty() && problem.broken.is_none() && problem.refuted == 0;
+            due == Mono::NEVER && evidence.suspicions.is_empty() && evidence.broken.is_none() && evidence.refuted == 0;
         if over {
-            member.trouble = None;
+            member.evidence = None;
         }
         if old != due {
             self.due.remove(&(old, node.clone()));
@@ -239,22 +246,30 @@ impl Liveness {
         let kind = if peer.region == self.params.region { LinkKind::Near } else { LinkKind::Cross };
         let node = peer.node.clone();
         let timers = self.timers(kind, &peer.node);
-        let hurried_until = Mono::ZERO;
-        let watched =
-            Watched { node, up: now, last_seen: now, sent: now, is_suspected: false, kind, timers, hurried_until };
+        let fast_keepalives_until = Mono::ZERO;
+        let watched = Watched {
+            node,
+            up: now,
+            last_seen: now,
+            sent: now,
+            is_suspected: false,
+            kind,
+            timers,
+            fast_keepalives_until,
+        };
         self.links.insert(peer.link, watched);
         self.first.take();
-        if let Some(problem) = &mut self.member(now, &peer.node).trouble {
-            problem.broken = None;
+        if let Some(evidence) = &mut self.member(now, &peer.node).evidence {
+            evidence.broken = None;
             // The `@node` of a new start ends a suspicion of the one before, so nothing needs to be taken back.
-            problem.suspicions.retain(|_, suspicion| suspicion.of >= peer.start);
+            evidence.suspicions.retain(|_, suspicion| suspicion.of >= peer.start);
         }
-        self.believe(now, &peer.node);
+        self.mark_alive(now, &peer.node);
     }
 
     fn timers(&self, kind: LinkKind, node: &NodeId) -> Timers {
         let reported = self.members.get(node).filter(|member| member.known != Hlc::ZERO);
-        Timers::of(&self.params, kind, reported.map(|member| Duration::from_millis(member.bears_ms.into())))
+        Timers::of(&self.params, kind, reported.map(|member| Duration::from_millis(member.tolerated_silence_ms.into())))
     }
 
     /// The link is the uplink of a metered region.
@@ -267,9 +282,9 @@ impl Liveness {
     }
 
     /// The peer has repeated HELLO: it has met another gateway with our name, and checks that we are alive (T9).
-    pub(crate) fn hurry(&mut self, now: Mono, link: LinkId) {
+    pub(crate) fn speed_up_keepalives(&mut self, now: Mono, link: LinkId) {
         if let Some(watched) = self.links.get_mut(&link) {
-            watched.hurried_until = now + HURRIED_FOR;
+            watched.fast_keepalives_until = now + FAST_KEEPALIVES_FOR;
             self.first.take();
         }
     }
@@ -282,9 +297,10 @@ impl Liveness {
     }
 
     /// We have heard from this node ourselves. That overrides what others suspect.
-    fn believe(&mut self, now: Mono, node: &NodeId) {
+    fn mark_alive(&mut self, now: Mono, node: &NodeId) {
         let own = self.params.node.clone();
-        let suspicions = self.member(now, node).trouble.as_mut().map(|problem| std::mem::take(&mut problem.suspicions));
+        let suspicions =
+            self.member(now, node).evidence.as_mut().map(|evidence| std::mem::take(&mut evidence.suspicions));
         if suspicions.is_some_and(|suspicions| suspicions.contains_key(&own)) {
             let withdrawn = Suspicion { of: Hlc::ZERO, refused: false };
             self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&withdrawn) });
@@ -318,14 +334,14 @@ impl Liveness {
         let now = cx.now.mono;
         if !parted {
             let stood = now.since(watched.up);
-            let problem = self.trouble(now, &watched.node);
-            problem.broken = Some(now);
+            let evidence = self.evidence(now, &watched.node);
+            evidence.broken = Some(now);
             if stood >= SUSPICION_DELAY_MAX {
-                problem.refuted = 0;
+                evidence.refuted = 0;
             }
         }
         let member = self.member(now, &watched.node);
-        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
+        let suspected = member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
         if suspected && member.state == Life::Alive {
             self.set(now, &watched.node, Life::Suspect, SuspicionCause::Broken)
         } else {
@@ -339,10 +355,10 @@ impl Liveness {
     pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, own: &NodeId, node: &NodeId, since: Mono, refused: bool) {
         let now = cx.now.mono;
         if !self.is_linked(node) && self.member(now, node).announced_at <= since {
-            let problem = self.trouble(now, node);
-            if !refused && problem.refuted > 0 && problem.broken.is_none() {
+            let evidence = self.evidence(now, node);
+            if !refused && evidence.refuted > 0 && evidence.broken.is_none() {
                 // We were wrong about it before, so it gets more time (L7).
-                problem.broken = Some(now);
+                evidence.broken = Some(now);
                 return self.schedule(node);
             }
             let why = if refused { SuspicionCause::Refused } else { SuspicionCause::Broken };
@@ -354,7 +370,7 @@ impl Liveness {
     /// they have not.
     pub(crate) fn on_remote_dial_failed(&mut self, now: Mono, node: &NodeId, since: Mono) {
         if !self.is_linked(node) && self.member(now, node).announced_at <= since {
-            self.trouble(now, node).broken.get_or_insert(now);
+            self.evidence(now, node).broken.get_or_insert(now);
             self.schedule(node);
         }
     }
@@ -367,32 +383,32 @@ impl Liveness {
         }
         let known = member.known;
         let refused = why == SuspicionCause::Refused;
-        let problem = self.trouble(now, node);
+        let evidence = self.evidence(now, node);
         // The machine of a live process does not refuse connections, so there is no need to wait.
-        let wait = if refused || problem.refuted == 0 { Duration::ZERO } else { suspicion_delay(problem.refuted) };
-        let waited = problem.broken.is_none_or(|at| at + wait <= now);
-        let news = problem.suspicions.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
+        let wait = if refused || evidence.refuted == 0 { Duration::ZERO } else { suspicion_delay(evidence.refuted) };
+        let waited = evidence.broken.is_none_or(|at| at + wait <= now);
+        let news = evidence.suspicions.get(own).is_none_or(|doubt| doubt.of < known || (refused && !doubt.refused));
         if !waited || !news {
             return self.schedule(node);
         }
         let suspicion = Suspicion { of: known, refused };
         self.facts.push(Fact::Publish { channel: system::suspect_channel(node), value: Value::of(&suspicion) });
-        self.take_doubt(now, own, node, suspicion, (why, true));
+        self.record_suspicion(now, own, node, suspicion, (why, true));
     }
 
     /// Records a suspicion. With `at_once`, the member is dead if two neighbours suspect it and its machine refused one
     /// of them (L4).
-    fn take_doubt(
+    fn record_suspicion(
         &mut self,
         now: Mono,
-        doubter: &NodeId,
+        accuser: &NodeId,
         node: &NodeId,
         suspicion: Suspicion,
         (why, at_once): (SuspicionCause, bool),
     ) {
-        let problem = self.trouble(now, node);
-        problem.suspicions.insert(doubter.clone(), suspicion);
-        let agreed = problem.suspicions.len() > 1 && problem.suspicions.values().any(|doubt| doubt.refused);
+        let evidence = self.evidence(now, node);
+        evidence.suspicions.insert(accuser.clone(), suspicion);
+        let agreed = evidence.suspicions.len() > 1 && evidence.suspicions.values().any(|doubt| doubt.refused);
         if self.state_of(node) == Some(Life::Alive) {
             self.set(now, node, Life::Suspect, why);
         }
@@ -408,7 +424,7 @@ impl Liveness {
         &mut self,
         cx: &mut Cx<'_>,
         own: (&NodeId, Option<Hlc>),
-        doubter: &NodeId,
+        accuser: &NodeId,
         node: &NodeId,
         suspicion: Suspicion,
         is_news: bool,
@@ -420,7 +436,7 @@ impl Liveness {
             return;
         }
         if suspicion.of == Hlc::ZERO {
-            return self.on_withdrawn(cx.now.mono, doubter, node);
+            return self.on_withdrawn(cx.now.mono, accuser, node);
         }
         let member = self.member(cx.now.mono, node);
         if suspicion.of < member.known || matches!(member.state, Life::Dead | Life::Left) {
@@ -428,20 +444,20 @@ impl Liveness {
         }
         if self.is_linked(node) {
             // Our link works, but it may only be the last one to break. So the suspicion is kept (L5).
-            let problem = self.trouble(cx.now.mono, node);
-            problem.suspicions.insert(doubter.clone(), suspicion);
-            problem.kept = Some(cx.now.mono);
+            let evidence = self.evidence(cx.now.mono, node);
+            evidence.suspicions.insert(accuser.clone(), suspicion);
+            evidence.suspected_while_linked = Some(cx.now.mono);
             self.schedule(node);
         } else {
             let why = if suspicion.refused { SuspicionCause::Refused } else { SuspicionCause::Silent };
-            self.take_doubt(cx.now.mono, doubter, node, suspicion, (why, is_news));
+            self.record_suspicion(cx.now.mono, accuser, node, suspicion, (why, is_news));
         }
     }
 
     /// A node has reached its suspect after all, and takes back the suspicion.
-    fn on_withdrawn(&mut self, now: Mono, doubter: &NodeId, node: &NodeId) {
-        let Some(problem) = self.members.get_mut(node).and_then(|member| member.trouble.as_mut()) else { return };
-        let was_last = problem.suspicions.remove(doubter).is_some() && problem.suspicions.is_empty();
+    fn on_withdrawn(&mut self, now: Mono, accuser: &NodeId, node: &NodeId) {
+        let Some(evidence) = self.members.get_mut(node).and_then(|member| member.evidence.as_mut()) else { return };
+        let was_last = evidence.suspicions.remove(accuser).is_some() && evidence.suspicions.is_empty();
         if was_last && self.state_of(node) != Some(Life::Left) {
             self.set(now, node, Life::Alive, SuspicionCause::Broken);
         } else {
@@ -459,7 +475,7 @@ impl Liveness {
         if let Some(node) = suspected
             && self.state_of(&node) != Some(Life::Left)
         {
-            self.believe(now, &node);
+            self.mark_alive(now, &node);
         }
     }
 
@@ -476,19 +492,19 @@ impl Liveness {
         let known = member.known;
         member.is_foreign = is_foreign;
         member.is_metered = info.metered.is_some();
-        member.bears_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
-        if let Some(problem) = &mut member.trouble {
+        member.tolerated_silence_ms = info.cross_ms.map_or(0, |(_, silence)| silence);
+        if let Some(evidence) = &mut member.evidence {
             if newborn {
                 // It was dead and has restarted, so the suspicion was correct (L8).
-                problem.refuted = 0;
-            } else if problem.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
-                problem.refuted += 1;
+                evidence.refuted = 0;
+            } else if evidence.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
+                evidence.refuted += 1;
             }
             // It lives, whether we have a link to it or not.
-            problem.broken = None;
-            problem.suspicions.retain(|_, suspicion| suspicion.of >= known);
+            evidence.broken = None;
+            evidence.suspicions.retain(|_, suspicion| suspicion.of >= known);
         }
-        let suspected = member.trouble.as_ref().is_some_and(|problem| !problem.suspicions.is_empty());
+        let suspected = member.evidence.as_ref().is_some_and(|evidence| !evidence.suspicions.is_empty());
         if is_foreign {
             let timers = self.timers(LinkKind::Cross, node);
             for watched in self.links.values_mut().filter(|it| it.kind == LinkKind::Cross && it.node == *node) {
@@ -507,42 +523,42 @@ impl Liveness {
 
     /// A node's entries were forgotten, or are too old to be kept.
     pub fn on_forgotten(&mut self, node: &NodeId) {
-        if let Some(problem) = self.members.remove(node).and_then(|member| member.trouble) {
-            self.due.remove(&(problem.due, node.clone()));
+        if let Some(evidence) = self.members.remove(node).and_then(|member| member.evidence) {
+            self.due.remove(&(evidence.due, node.clone()));
         }
     }
 
     fn overdue(&self, member: &MemberState) -> Mono {
-        let Some(problem) = &member.trouble else { return Mono::NEVER };
+        let Some(evidence) = &member.evidence else { return Mono::NEVER };
         match member.state {
             Life::Suspect => {
                 let timeout = self.params.liveness.suspicion_timeout;
                 // A site may be switching hubs just when the refutation arrives, and has no link to another site (M7).
-                let is_indirect = member.is_metered || !problem.suspicions.contains_key(&self.params.node);
+                let is_indirect = member.is_metered || !evidence.suspicions.contains_key(&self.params.node);
                 let waits = self.params.uplink.metered && member.is_foreign && is_indirect;
                 let longer = if waits { BATCH_INTERVAL } else { Duration::ZERO };
-                member.since + if problem.sought { timeout + longer } else { timeout / 2 }
+                member.since + if evidence.is_probed { timeout + longer } else { timeout / 2 }
             }
-            Life::Alive => problem.broken_at().min(problem.outlived_at(self.params.liveness.suspicion_timeout)),
+            Life::Alive => evidence.broken_at().min(evidence.overruled_at(self.params.liveness.suspicion_timeout)),
             Life::Dead | Life::Left => Mono::NEVER,
         }
     }
 
     /// True if the link to a member broke and was not re-established in time.
     fn is_overdue(&self, now: Mono, node: &NodeId) -> bool {
-        let problem = self.members.get(node).and_then(|member| member.trouble.as_ref());
-        problem.is_some_and(|problem| problem.broken_at() <= now)
+        let evidence = self.members.get(node).and_then(|member| member.evidence.as_ref());
+        evidence.is_some_and(|evidence| evidence.broken_at() <= now)
     }
 
     /// Drops suspicions that our working link has outlived (L5).
-    fn drop_outlived(&mut self, now: Mono, node: &NodeId) {
+    fn drop_overruled(&mut self, now: Mono, node: &NodeId) {
         let is_linked = self.is_linked(node);
         let timeout = self.params.liveness.suspicion_timeout;
-        let problem = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
-        if let Some(problem) = problem.filter(|problem| problem.outlived_at(timeout) <= now) {
-            problem.kept = None;
+        let evidence = self.members.get_mut(node).and_then(|member| member.evidence.as_mut());
+        if let Some(evidence) = evidence.filter(|evidence| evidence.overruled_at(timeout) <= now) {
+            evidence.suspected_while_linked = None;
             if is_linked {
-                problem.suspicions.clear();
+                evidence.suspicions.clear();
             }
         }
     }
@@ -562,15 +578,15 @@ impl Liveness {
         let now = cx.now.mono;
         while let Some((due, node)) = self.due.first().cloned().filter(|(due, _)| *due <= now) {
             if self.state_of(&node) == Some(Life::Suspect) {
-                self.seek_or_bury(now, &node);
+                self.probe_or_declare_dead(now, &node);
             } else {
-                self.drop_outlived(now, &node);
+                self.drop_overruled(now, &node);
                 if self.is_overdue(now, &node) {
                     self.raise_suspicion(now, own, &node, SuspicionCause::Broken);
                     // If the member is not suspected, the next failed dial starts this anew.
                     let alive = self.members.get_mut(&node).filter(|member| member.state == Life::Alive);
-                    if let Some(problem) = alive.and_then(|member| member.trouble.as_mut()) {
-                        problem.broken = None;
+                    if let Some(evidence) = alive.and_then(|member| member.evidence.as_mut()) {
+                        evidence.broken = None;
                     }
                 }
                 self.schedule(&node);
@@ -581,11 +597,11 @@ impl Liveness {
 
     /// Handles an unrefuted suspicion: contacts the suspect directly at half the timeout (L3), and declares it dead at
     /// the end (L4).
-    fn seek_or_bury(&mut self, now: Mono, node: &NodeId) {
-        let problem = self.members.get_mut(node).and_then(|member| member.trouble.as_mut());
-        match problem.filter(|problem| !problem.sought) {
-            Some(problem) => {
-                problem.sought = true;
+    fn probe_or_declare_dead(&mut self, now: Mono, node: &NodeId) {
+        let evidence = self.members.get_mut(node).and_then(|member| member.evidence.as_mut());
+        match evidence.filter(|evidence| !evidence.is_probed) {
+            Some(evidence) => {
+                evidence.is_probed = true;
                 self.facts.push(Fact::Seek { node: node.clone() });
                 self.schedule(node);
             }

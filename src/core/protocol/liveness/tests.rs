@@ -85,11 +85,11 @@ impl World {
         self.live.state_of(&name(node))
     }
 
-    fn doubts(&mut self, doubter: &str, node: &str, of: u64, refused: bool) {
+    fn doubts(&mut self, accuser: &str, node: &str, of: u64, refused: bool) {
         let suspicion = Suspicion { of: stamp(of), refused };
         let is_news = self.is_news;
         self.with(|live, cx| {
-            live.on_suspicion(cx, (&name("me"), Some(stamp(9))), &name(doubter), &name(node), suspicion, is_news);
+            live.on_suspicion(cx, (&name("me"), Some(stamp(9))), &name(accuser), &name(node), suspicion, is_news);
         });
     }
 }
@@ -97,7 +97,7 @@ impl World {
 const SECONDS: fn(u64) -> Duration = Duration::from_secs;
 
 #[test]
-fn a_broken_link_makes_a_doubt_then_a_death_and_a_newer_word_refutes_both() {
+fn a_broken_link_makes_a_suspicion_then_a_death_and_a_newer_entry_refutes_both() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
@@ -105,8 +105,8 @@ fn a_broken_link_makes_a_doubt_then_a_death_and_a_newer_word_refutes_both() {
     assert_eq!(world.state("a"), Some(Life::Alive), "it may come back at once");
     world.pass(SECONDS(2));
     assert_eq!(world.state("a"), Some(Life::Suspect));
-    let said = |world: &mut World| world.live.take_facts().into_iter().any(|f| matches!(f, Fact::Publish { .. }));
-    assert!(said(&mut world), "in public");
+    let facts = |world: &mut World| world.live.take_facts().into_iter().any(|f| matches!(f, Fact::Publish { .. }));
+    assert!(facts(&mut world), "in public");
     world.known("a", 6);
     assert_eq!(world.state("a"), Some(Life::Alive));
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));
@@ -119,7 +119,7 @@ fn a_broken_link_makes_a_doubt_then_a_death_and_a_newer_word_refutes_both() {
 }
 
 #[test]
-fn two_doubters_and_a_refusal_make_a_death_at_once() {
+fn two_accusers_and_a_refusal_make_a_death_at_once() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
@@ -131,7 +131,7 @@ fn two_doubters_and_a_refusal_make_a_death_at_once() {
 }
 
 #[test]
-fn a_doubt_that_comes_before_our_own_link_breaks_counts_from_then_on() {
+fn a_suspicion_that_comes_before_our_own_link_breaks_counts_from_then_on() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
@@ -155,7 +155,7 @@ fn a_doubt_that_a_link_outlives_is_dropped() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
-    // Of a word that it took back when its clock was set back: nothing that it says now refutes that.
+    // A suspicion of a stamp that was retracted in a clock reset: no new stamp can refute it.
     world.doubts("b", "a", 7, true);
     for _ in 0..8 {
         world.pass(Duration::from_millis(500));
@@ -178,7 +178,7 @@ fn a_doubt_that_a_link_outlives_is_dropped() {
 }
 
 #[test]
-fn what_a_newcomer_is_filled_with_makes_nobody_dead_at_once() {
+fn an_initial_sync_declares_no_member_dead_at_once() {
     let mut world = World::new();
     world.known("a", 5);
     world.is_news = false;
@@ -204,7 +204,7 @@ fn a_silent_link_is_closed_and_its_peer_doubted() {
 }
 
 #[test]
-fn a_doubt_of_us_is_refuted_unless_it_is_void() {
+fn a_suspicion_of_us_is_refuted_unless_it_is_void() {
     let mut world = World::new();
     world.doubts("b", "me", 8, false);
     assert!(world.live.take_facts().is_empty(), "an older word of ours is doubted: that is void");
@@ -213,7 +213,7 @@ fn a_doubt_of_us_is_refuted_unless_it_is_void() {
 }
 
 #[test]
-fn a_link_given_up_on_purpose_is_no_reason_for_doubt() {
+fn a_link_given_up_on_purpose_is_no_reason_for_suspicion() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
@@ -242,13 +242,13 @@ fn a_keepalive_goes_where_nothing_else_went() {
 }
 
 #[test]
-fn a_new_life_is_no_refutation() {
+fn a_new_incarnation_is_no_refutation() {
     let mut world = World::new();
     world.known("a", 5);
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
     world.known("a", 6);
     let refuted =
-        |world: &World| world.live.members.get("a").unwrap().trouble.as_ref().map_or(0, |trouble| trouble.refuted);
+        |world: &World| world.live.members.get("a").unwrap().evidence.as_ref().map_or(0, |evidence| evidence.refuted);
     assert_eq!(refuted(&world), 1);
     let mut info = world.info("a");
     info.start = stamp(7);
@@ -267,7 +267,7 @@ fn members_that_are_forgotten_leave_nothing_behind() {
 }
 
 #[test]
-fn a_void_doubt_is_ignored() {
+fn a_void_suspicion_is_ignored() {
     let mut world = World::new();
     world.known("a", 5);
     world.doubts("b", "a", 4, true);
@@ -288,7 +288,7 @@ fn a_refusal_says_nothing_of_a_process_that_has_started_since() {
 }
 
 #[test]
-fn a_doubter_that_reaches_the_suspect_takes_its_word_back() {
+fn reaching_the_suspect_withdraws_a_suspicion() {
     let mut world = World::new();
     world.known("a", 5);
     world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, true));
@@ -304,23 +304,23 @@ fn a_doubter_that_reaches_the_suspect_takes_its_word_back() {
 }
 
 #[test]
-fn a_suspect_that_has_not_refuted_is_sought_once_before_it_is_taken_for_dead() {
+fn a_suspect_is_probed_once_before_it_is_declared_dead() {
     let mut world = World::new();
     world.known("a", 5);
     world.doubts("b", "a", 5, false);
     world.live.take_facts();
-    let sought = |facts: &[Fact]| facts.iter().filter(|fact| matches!(fact, Fact::Seek { .. })).count();
+    let is_probed = |facts: &[Fact]| facts.iter().filter(|fact| matches!(fact, Fact::Seek { .. })).count();
     let timeout = world.live.params.liveness.suspicion_timeout;
     world.now = world.now + timeout / 2;
     world.with(|live, cx| live.on_deadline(cx, &name("me")));
-    assert_eq!((sought(&world.live.take_facts()), world.state("a")), (1, Some(Life::Suspect)));
+    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (1, Some(Life::Suspect)));
     world.now = world.now + timeout / 2;
     world.with(|live, cx| live.on_deadline(cx, &name("me")));
-    assert_eq!((sought(&world.live.take_facts()), world.state("a")), (0, Some(Life::Dead)));
+    assert_eq!((is_probed(&world.live.take_facts()), world.state("a")), (0, Some(Life::Dead)));
 }
 
 #[test]
-fn whoever_was_taken_for_dead_lives_again_once_its_last_doubter_has_reached_it() {
+fn a_node_that_was_declared_dead_lives_again_once_its_last_accuser_has_reached_it() {
     let mut world = World::new();
     world.known("a", 5);
     world.doubts("b", "a", 5, true);
@@ -333,7 +333,7 @@ fn whoever_was_taken_for_dead_lives_again_once_its_last_doubter_has_reached_it()
 }
 
 #[test]
-fn the_last_words_of_one_that_leaves_do_not_bring_it_back() {
+fn late_messages_do_not_revive_a_departed_member() {
     let mut world = World::new();
     world.known("a", 5);
     world.linked("a", 1);
@@ -346,7 +346,7 @@ fn the_last_words_of_one_that_leaves_do_not_bring_it_back() {
 }
 
 #[test]
-fn one_whose_link_breaks_before_it_has_said_who_it_is_is_not_doubted() {
+fn an_unannounced_peer_is_not_suspected_when_its_link_breaks() {
     let mut world = World::new();
     world.linked("a", 1);
     world.cut(1);
@@ -367,7 +367,7 @@ fn a_state_counts_from_when_it_changed() {
 }
 
 #[test]
-fn whoever_was_wrong_waits_unless_the_host_refuses() {
+fn a_refuted_suspicion_delays_the_next_unless_the_host_refuses() {
     for (refused, state) in [(false, Life::Alive), (true, Life::Suspect)] {
         let mut world = World::new();
         world.known("a", 5);
@@ -381,7 +381,7 @@ fn whoever_was_wrong_waits_unless_the_host_refuses() {
 }
 
 #[test]
-fn whoever_is_watched_is_counted_and_whoever_is_doubted() {
+fn monitored_and_suspected_members_are_counted() {
     let mut world = World::new();
     ["a", "b", "c"].into_iter().for_each(|node| world.known(node, 5));
     world.linked("b", 1);
@@ -398,7 +398,7 @@ fn a_link_that_has_stood_for_the_longest_delay_ends_it_and_a_shorter_one_does_no
         let mut world = World::new();
         world.known("a", 5);
         world.with(|live, cx| live.on_dial_failed(cx, &name("me"), &name("a"), cx.now.mono, false));
-        // It refutes that: the next doubt would wait for twice as long.
+        // The member refutes it, which doubles the delay of the next suspicion.
         world.known("a", 6);
         world.linked("a", 1);
         world.now = world.now + stood;

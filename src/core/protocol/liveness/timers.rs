@@ -50,7 +50,7 @@ mod tests {
     use crate::id::{NodeId, RegionId};
 
     #[test]
-    fn keepalives_are_rare_only_towards_a_peer_that_is_known_to_bear_it() {
+    fn keepalives_are_rare_only_towards_a_peer_that_is_known_to_tolerate_it() {
         let params = Params::new("lab", NodeId::new("a").unwrap(), RegionId::new("eu").unwrap(), "a".into());
         let ms = |bears: Option<u64>| {
             let timers = Timers::of(&params, LinkKind::Cross, bears.map(Duration::from_secs));

@@ -49,7 +49,7 @@ pub(crate) struct Probes {
 
 /// A probe that this gateway has got or written.
 struct ProbeState {
-    got: Mono,
+    received_at: Mono,
     until: Mono,
     /// The link that brought it; `None` at its origin.
     parent: Option<LinkId>,
@@ -98,8 +98,8 @@ impl Probes {
         awaited: Vec<NodeId>,
     ) {
         let seen = ProbeState::new(cx.now.mono, timeout, None);
-        self.requests.open(request, stamp, (seen.got, seen.until), awaited);
-        self.requests.on_arrivals(cx, stamp, seen.got, vec![self.own_arrival(&self.me, stamp)]);
+        self.requests.open(request, stamp, (seen.received_at, seen.until), awaited);
+        self.requests.on_arrivals(cx, stamp, seen.received_at, vec![self.own_arrival(&self.me, stamp)]);
         self.remember(self.me.clone(), stamp, seen);
     }
 
@@ -171,7 +171,7 @@ impl Probes {
         let Some(hop) = seen.hops.get_mut(&(link, by_repair)) else { return };
         let now = cx.now.mono;
         let round_trip_us = *hop.round_trip_us.get_or_insert(micros(hop.sent, now).saturating_sub(held_us));
-        let waited_us = micros(seen.got, hop.sent);
+        let waited_us = micros(seen.received_at, hop.sent);
         let one_way_us = round_trip_us.div_ceil(2);
         arrivals.truncate(ARRIVALS_PER_PROBE - seen.taken);
         seen.taken += arrivals.len();
@@ -185,7 +185,7 @@ impl Probes {
             arrival.repaired |= by_repair;
         }
         if seen.parent.is_none() {
-            return self.requests.on_arrivals(cx, stamp, seen.got, arrivals);
+            return self.requests.on_arrivals(cx, stamp, seen.received_at, arrivals);
         }
         seen.unsent.append(&mut arrivals);
         seen.send_due = seen.send_due.min(now + COLLECT);
@@ -210,7 +210,7 @@ impl Probes {
                 && let Some(link) = seen.parent
             {
                 let by_repair = seen.by_repair;
-                let held_us = micros(seen.got, now);
+                let held_us = micros(seen.received_at, now);
                 for part in std::mem::take(&mut seen.unsent).chunks(ARRIVALS_PER_MESSAGE) {
                     answers.push((
                         link,
@@ -241,7 +241,7 @@ impl ProbeState {
     fn new(now: Mono, timeout: Duration, parent: Option<LinkId>) -> Self {
         let until = now + timeout.min(TIMEOUT_MAX);
         Self {
-            got: now,
+            received_at: now,
             until,
             parent,
             by_repair: false,

@@ -39,12 +39,13 @@ impl Requests {
     /// True if there is room for a probe that waits for this many gateways. It then counts as started.
     pub fn admit(&mut self, now: Mono, awaited: usize) -> bool {
         self.starts.retain(|start| now < *start + Duration::from_secs(1));
-        let has_room = self.starts.len() < PER_SECOND_MAX && self.open.len() < OPEN_MAX && awaited < self.room();
+        let has_room =
+            self.starts.len() < PER_SECOND_MAX && self.open.len() < OPEN_MAX && awaited < self.remaining_capacity();
         self.starts.extend(has_room.then_some(now));
         has_room
     }
 
-    fn room(&self) -> usize {
+    fn remaining_capacity(&self) -> usize {
         GATEWAYS_MAX.saturating_sub(self.open.values().map(|open| open.awaited.len() + open.arrivals.len()).sum())
     }
 
@@ -56,7 +57,7 @@ impl Requests {
     /// The probe that was `written` with this stamp has reached these gateways. So have the earlier ones that it replaced on
     /// the way (E4).
     pub fn on_arrivals(&mut self, cx: &mut Cx<'_>, stamp: Hlc, written: Mono, arrivals: Vec<Arrival>) {
-        let mut room = self.room();
+        let mut room = self.remaining_capacity();
         for (own, request) in self.open.range_mut(..=stamp) {
             for arrival in arrivals.iter().filter(|arrival| arrival.previous.is_none_or(|previous| previous < *own)) {
                 if request.awaited.remove(&arrival.node) {

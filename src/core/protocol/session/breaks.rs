@@ -9,7 +9,7 @@ use crate::time::Mono;
 /// Breaks are counted over this time.
 const WINDOW: Duration = Duration::from_secs(60);
 /// A restart or short outage breaks a link once or twice. This many breaks within [`WINDOW`] indicate a network fault.
-const MANY: usize = 5;
+const FLAPPING_MIN: usize = 5;
 
 /// When the links to each peer broke lately.
 #[derive(Debug, Default)]
@@ -21,14 +21,14 @@ impl Breaks {
         self.0.retain(|_, breaks| breaks.back().is_some_and(|last| now.since(*last) < WINDOW));
         let breaks = self.0.entry(peer.clone()).or_default();
         breaks.push_back(now);
-        if breaks.len() > MANY {
+        if breaks.len() > FLAPPING_MIN {
             breaks.pop_front();
         }
     }
 
     /// The peers whose links break again and again.
     pub fn many(&self, now: Mono) -> Vec<NodeId> {
-        let is_many = |breaks: &VecDeque<Mono>| breaks.len() == MANY && now.since(breaks[0]) < WINDOW;
+        let is_many = |breaks: &VecDeque<Mono>| breaks.len() == FLAPPING_MIN && now.since(breaks[0]) < WINDOW;
         self.0.iter().filter(|(_, breaks)| is_many(breaks)).map(|(peer, _)| peer.clone()).collect()
     }
 }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_breaks_within_a_minute_are_told_and_few_or_old_ones_are_not() {
+    fn many_breaks_within_a_minute_are_reported_and_few_or_old_ones_are_not() {
         let (mut breaks, peer) = (Breaks::default(), NodeId::new("gw-2").unwrap());
         let at = |seconds: u64| Mono::from_micros(seconds * 1_000_000);
         (0..4).for_each(|n| breaks.note(at(100 + n * 14), &peer));

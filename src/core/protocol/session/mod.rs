@@ -81,13 +81,13 @@ pub enum Standing {
 /// A link is closed if no HELLO has come after this time.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// HELLO is repeated this often on a link that is not in use yet, since nothing else is sent there.
-const GREET_AGAIN: Duration = Duration::from_secs(2);
+const HELLO_RETRY: Duration = Duration::from_secs(2);
 /// If such a link is silent for this long, it is half open and is closed.
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
 /// A frame proves the older link alive only if it arrives this long after the competing link's HELLO.
 const TRIAL_GRACE: Duration = Duration::from_millis(600);
 /// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link lives.
-const TRIAL_APART: Duration = Duration::from_millis(400);
+const TRIAL_FRAME_GAP: Duration = Duration::from_millis(400);
 /// A slow link may deliver the frames of a dead peer one by one. So a peer with the same store and address is refused only if
 /// the older link still lives this long after it has won its first trial.
 const RESTART_GRACE: Duration = Duration::from_secs(15);
@@ -106,7 +106,7 @@ pub struct Sessions {
     committed: bool,
     links: VecMap<LinkId, Link>,
     /// Links that are neither in use nor closing, ordered by their earliest possible deadline.
-    dues: BTreeSet<(Mono, LinkId)>,
+    deadlines: BTreeSet<(Mono, LinkId)>,
     /// Links in [`State::Trial`].
     trials: BTreeSet<LinkId>,
     /// The link in use for each peer.
@@ -136,7 +136,7 @@ struct Link {
     state: State,
     /// When the link first won a trial against what may be the same peer after a restart.
     contested: Option<Mono>,
-    /// Its time in [`Sessions::dues`]; `NEVER` if it is not there.
+    /// Its time in [`Sessions::deadlines`]; `NEVER` if it is not there.
     queued: Mono,
 }
 
@@ -166,7 +166,7 @@ impl Sessions {
             cluster,
             committed: false,
             links: VecMap::new(),
-            dues: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
             trials: BTreeSet::new(),
             in_use: VecMap::new(),
             awaited: None,
@@ -347,7 +347,7 @@ impl Sessions {
     /// A connection is gone.
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(gone) = self.links.remove(&link) else { return };
-        self.dues.remove(&(gone.queued, link));
+        self.deadlines.remove(&(gone.queued, link));
         self.trials.remove(&link);
         if gone.state == State::Ready {
             self.retire(cx, link, &gone);
@@ -406,7 +406,7 @@ impl Sessions {
             if *rival != older || now.since(*since) < TRIAL_GRACE {
                 continue;
             }
-            if now.since(*heard.get_or_insert(now)) >= TRIAL_APART {
+            if now.since(*heard.get_or_insert(now)) >= TRIAL_FRAME_GAP {
                 losers.push(*on_trial);
             }
         }
@@ -442,9 +442,9 @@ impl Sessions {
         state.founding |= hello.cluster.is_none();
         state.peer = Some(hello.clone());
         if hello.node == self.params.node {
-            return self.on_namesake(cx, link, dialed, &hello);
+            return self.on_same_name(cx, link, dialed, &hello);
         }
-        if let Some((code, why)) = self.objection(&hello) {
+        if let Some((code, why)) = self.refusal_reason(&hello) {
             let is_namesake = hello.name == self.params.cluster;
             if hello.committed
                 && is_namesake
@@ -468,7 +468,7 @@ impl Sessions {
     }
 
     /// The reason to refuse this peer, if there is one.
-    fn objection(&self, hello: &Hello) -> Option<(ErrorCode, String)> {
+    fn refusal_reason(&self, hello: &Hello) -> Option<(ErrorCode, String)> {
         // Two nodes speak the highest version that both know. During a rolling upgrade there always is one.
         let (low, high) = hello.versions;
         let (lowest, highest) = self.params.versions;
@@ -503,7 +503,7 @@ impl Sessions {
     }
 
     /// A peer has our own name: it is ourselves, or another node with the same name, or a copy of our data directory.
-    fn on_namesake(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>, hello: &Hello) {
+    fn on_same_name(&mut self, cx: &mut Cx<'_>, link: LinkId, dialed: Option<Addr>, hello: &Hello) {
         let Some(start) = self.start else { return };
         let ours =
             Hello { start, life: self.incarnation, store: self.store, addr: self.params.addr.clone(), ..hello.clone() };
@@ -613,7 +613,7 @@ impl Sessions {
         let known: Vec<LinkId> =
             self.links.iter().filter(|(_, l)| l.state == State::Known).map(|(id, _)| *id).collect();
         for link in known {
-            let objection = self.links.get(&link).and_then(|l| l.peer.as_ref()).and_then(|h| self.objection(h));
+            let objection = self.links.get(&link).and_then(|l| l.peer.as_ref()).and_then(|h| self.refusal_reason(h));
             match objection {
                 Some((code, why)) => self.refuse(cx, link, code, why),
                 None => self.accept(cx, link),
@@ -666,7 +666,7 @@ impl Sessions {
 
     fn refuse(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode, message: String) {
         let peer = self.links.get(&link).and_then(|link| link.peer.as_ref()).map(|p| (p.node.clone(), p.store));
-        if peer.is_none_or(|peer| self.refusals.is_news(peer)) {
+        if peer.is_none_or(|peer| self.refusals.should_log(peer)) {
             cx.notice(Notice::PeerRefused { link, why: message.clone() });
         }
         cx.send(link, SessionMessage::Error(ErrorMessage { code, message }));
@@ -693,10 +693,10 @@ impl Sessions {
     /// Updates a link's position in the deadline queue.
     fn queue(&mut self, link: LinkId) {
         let Some(current) = self.links.get_mut(&link) else { return };
-        self.dues.remove(&(current.queued, link));
+        self.deadlines.remove(&(current.queued, link));
         current.queued = due(current);
         if current.queued < Mono::NEVER {
-            self.dues.insert((current.queued, link));
+            self.deadlines.insert((current.queued, link));
         }
     }
 
@@ -706,13 +706,14 @@ impl Sessions {
 
     /// When to call [`Sessions::on_deadline`] next. It may turn out that nothing is due.
     pub fn deadline(&self) -> Mono {
-        self.dues.first().map_or(Mono::NEVER, |(due, _)| *due)
+        self.deadlines.first().map_or(Mono::NEVER, |(due, _)| *due)
     }
 
     /// Closes links without HELLO, repeats our own, and ends trials in which the older link stayed silent.
     pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
-        let now_due: Vec<LinkId> = self.dues.iter().take_while(|(due, _)| *due <= now).map(|(_, link)| *link).collect();
+        let now_due: Vec<LinkId> =
+            self.deadlines.iter().take_while(|(due, _)| *due <= now).map(|(_, link)| *link).collect();
         for link in now_due {
             let Some(current) = self.links.get(&link) else { continue };
             match current.state {
@@ -735,7 +736,7 @@ fn due(link: &Link) -> Mono {
     match link.state {
         State::Greeting => link.opened + GREETING_TIMEOUT,
         State::Trial { since, .. } => since + TRIAL_TIMEOUT,
-        State::Known => (link.greeted + GREET_AGAIN).min(link.last_seen + KNOWN_SILENCE_MAX),
+        State::Known => (link.greeted + HELLO_RETRY).min(link.last_seen + KNOWN_SILENCE_MAX),
         State::Ready | State::Closing => Mono::NEVER,
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Refusals {
 
 impl Refusals {
     /// Whether the refusal of this peer is new to the log.
-    pub fn is_news(&mut self, peer: (NodeId, StoreId)) -> bool {
+    pub fn should_log(&mut self, peer: (NodeId, StoreId)) -> bool {
         self.logged.insert(peer)
     }
 

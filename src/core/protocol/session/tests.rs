@@ -59,16 +59,16 @@ impl World {
         }
     }
 
-    fn say(&mut self, link: u64, hello: &Hello) -> Vec<Effect> {
+    fn receive_hello(&mut self, link: u64, hello: &Hello) -> Vec<Effect> {
         self.fx.clear();
         self.with(|sessions, cx| sessions.on_hello(cx, LinkId(link), hello.clone()));
         std::mem::take(&mut self.fx)
     }
 
     fn meet(&mut self, link: u64, dialed: bool, hello: &Hello) -> Vec<Effect> {
-        let there: Option<Addr> = dialed.then(|| "there".into());
-        self.with(|sessions, cx| sessions.on_link_up(cx, LinkId(link), there));
-        self.say(link, hello)
+        let addr: Option<Addr> = dialed.then(|| "there".into());
+        self.with(|sessions, cx| sessions.on_link_up(cx, LinkId(link), addr));
+        self.receive_hello(link, hello)
     }
 }
 
@@ -111,7 +111,7 @@ fn of_two_links_to_one_peer_both_ends_keep_that_of_the_smaller_name_or_the_newer
 }
 
 #[test]
-fn of_two_lives_of_one_name_the_later_is_refused_and_oneself_is_known() {
+fn the_later_incarnation_of_a_name_is_refused_and_self_dials_are_detected() {
     let met = |store: u128, start: u64, life: u32| {
         let mut world = World::new("a", &[], ours());
         let start = Hlc::from_bits(start);
@@ -127,7 +127,7 @@ fn of_two_lives_of_one_name_the_later_is_refused_and_oneself_is_known() {
 }
 
 #[test]
-fn what_a_dead_life_had_said_and_comes_late_is_no_proof_that_it_lives() {
+fn late_frames_do_not_prove_an_incarnation_alive() {
     let met = |frames: &[u64]| {
         let mut world = World::new("a", &[], ours());
         let hello = world.hello("b", ours());
@@ -170,7 +170,7 @@ fn a_link_does_not_change_its_owner_who_may_say_hello_again() {
         let mut hello = world.hello("b", ours());
         world.meet(1, true, &hello);
         change(&mut hello);
-        let fx = world.say(1, &hello);
+        let fx = world.receive_hello(1, &hello);
         (errors(&fx), hangups(&fx).len())
     };
     assert_eq!(met(|_| ()), (vec![], 0));
@@ -179,7 +179,7 @@ fn a_link_does_not_change_its_owner_who_may_say_hello_again() {
 }
 
 #[test]
-fn only_what_another_cluster_of_our_name_has_committed_outdoes_ours() {
+fn only_a_same_named_cluster_with_commits_supersedes_ours() {
     let theirs = Hash::of(b"theirs");
     let outdone_by = |peer: &str, committed: bool, of: &str| {
         let mut world = World::new("a", &["a", "b"], ours());
@@ -219,7 +219,7 @@ fn a_link_is_of_the_founding_if_either_end_had_no_cluster_when_they_met() {
             world.with(|sessions, cx| sessions.join(cx, Hash::of(b"ours")));
         }
         let again = world.hello("b", ours());
-        world.say(1, &again);
+        world.receive_hello(1, &again);
         world.sessions.peer_on(LinkId(1)).map(|peer| peer.founding)
     };
     assert_eq!(up(None, None), Some(true));
@@ -237,18 +237,18 @@ fn why_a_peer_refuses_us_is_kept_until_one_accepts_and_a_copy_stops() {
     let hello = world.hello("b", ours());
     world.meet(1, true, &hello);
     assert_eq!(world.sessions.refused(), None);
-    let heard = |node: &str| world.sessions.heard(&name(node));
-    assert_eq!((heard("b"), heard("c")), (Some(Mono::from_micros(1)), None));
+    let last_seen = |node: &str| world.sessions.heard(&name(node));
+    assert_eq!((last_seen("b"), last_seen("c")), (Some(Mono::from_micros(1)), None));
     world.with(|sessions, cx| sessions.on_error(cx, LinkId(1), &error(ErrorCode::Duplicate)));
     assert!(stops(&world.fx));
 }
 
 #[test]
-fn a_known_link_is_greeted_every_two_seconds_and_closed_after_seven_without_a_word() {
+fn a_known_link_is_greeted_every_two_seconds_and_closed_after_seven_without_a_message() {
     let mut world = World::new("a", &["a", "b", "c"], None);
     let hello = world.hello("b", None);
     world.meet(1, true, &hello);
-    // How often HELLO is said, and how many links are closed.
+    // How often HELLO is sent, and how many links are closed.
     let due = |world: &mut World, ms: u64| {
         world.fx.clear();
         world.with_at(ms, |sessions, cx| sessions.on_deadline(cx));

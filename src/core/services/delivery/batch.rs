@@ -63,15 +63,15 @@ impl Batch {
             if count >= BATCH_READINGS {
                 return batch;
             }
-            let place = position(segment.place);
+            let segment_position = position(segment.place);
             let is_missing = |sample: &Sample| {
-                task.progress.position_at(sample.time) < place && !task.has_original(segment, sample.time)
+                task.progress.position_at(sample.time) < segment_position && !task.has_original(segment, sample.time)
             };
             match decode(&segment.samples, selection, is_missing, &mut batch.readings) {
                 Ok(added) => count += added,
                 Err(_) => batch.lost += 1,
             }
-            batch.covers = place;
+            batch.covers = segment_position;
         }
         Self { is_last: true, ..batch }
     }

@@ -178,8 +178,8 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
 fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
     let newest = history.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place);
-    let place = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
-    ChainProgress::at(chain, position(place))
+    let start = table.since.map_or(newest, |incarnation| newest.min(TailPosition { life: incarnation, number: 0 }));
+    ChainProgress::at(chain, position(start))
 }
 
 /// The region's gateways whose sensors match, but whose readings no gateway is configured to send.

@@ -153,7 +153,7 @@ impl Delivery {
         let start = node.start()?;
         let mut table = Table::of(node, &self.channel);
         if self.published.as_ref().is_some_and(|(published, _)| published.reaches) {
-            table.count_on(node, start);
+            table.include_self(node, start);
         }
         if let Some(stored) = node.serving(&self.channel) {
             table.add(stored, node.cluster());

@@ -126,7 +126,7 @@ impl Table {
 
     /// This gateway has published that it reaches the target. It sends even if the replica lacks that entry, as it may after a
     /// reset of the clock: duplicates are better than a gap.
-    pub(super) fn count_on(&mut self, node: &Node, start: Hlc) {
+    pub(super) fn include_self(&mut self, node: &Node, start: Hlc) {
         let me = &node.params().node;
         if self.entries.get(me).is_none_or(|entry| entry.start != Some(start) || entry.reaches) {
             self.reaching.insert(me.clone());
@@ -226,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn one_of_those_that_are_there_and_reach_the_target_sends() {
+    fn one_live_gateway_that_reaches_the_target_sends() {
         let mut entries = [("gw-1", true, 5, None, true), ("gw-2", true, 5, None, true), ("gw-3", true, 5, None, true)];
         let first = table(&entries).sender.unwrap();
-        let place = entries.iter().position(|(node, ..)| *node == first.as_str()).unwrap();
-        entries[place].1 = false;
+        let rank = entries.iter().position(|(node, ..)| *node == first.as_str()).unwrap();
+        entries[rank].1 = false;
         let second = table(&entries).sender.unwrap();
         assert_ne!(first, second);
-        entries[place].1 = true;
-        entries[place].4 = false;
+        entries[rank].1 = true;
+        entries[rank].4 = false;
         assert_eq!(table(&entries).sender, Some(second), "it died");
         entries.iter_mut().for_each(|entry| entry.1 = false);
         assert_eq!(table(&entries).sender, None);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_comes_later_goes_on_where_the_others_are() {
+    fn a_later_sender_resumes_at_the_shared_position() {
         assert_eq!(table(&[]).position(), None);
         assert_eq!(table(&[("gw-1", false, 5, None, true), ("gw-2", true, 90, None, true)]).position(), Some(Index(5)));
         let died = ("gw-1", true, 5, Some(70), false);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_cluster_begins_anew_and_has_its_history() {
+    fn a_recovered_cluster_begins_again_and_has_its_history() {
         let [old, new] = ["old", "new"].map(|text| Hash::of(text.as_bytes()));
         let serving =
             OutputProgress { cluster: Some(old), taken: Some(Index(70)), readings: vec![passed(3)], ..idle() };

@@ -4,7 +4,7 @@ use std::f64::consts::TAU;
 
 use super::*;
 
-/// What a sensor says at an hour, counted from the midnight before the simulation begins.
+/// A sensor's value at an hour, counted from the midnight before the simulation begins.
 type Says = Box<dyn FnMut(f64, &mut Rng) -> f64>;
 
 /// A group of sensors that measure the same quantity.
@@ -16,7 +16,7 @@ struct Group {
     sensors: Vec<Says>,
 }
 
-/// What was said of a sensor: how many readings were marked, why the first, and the first fault that stood, with the hour.
+/// A sensor's diagnosis: the number of marked readings, the first reason, and the first active fault with its hour.
 #[derive(Clone, Default)]
 struct Marks {
     marked: u64,
@@ -32,11 +32,11 @@ fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Marks>
     let mut all = vec![Marks::default(); group.sensors.len()];
     for minute in hours.start * 60..hours.end * 60 {
         let hour = minute as f64 / 60.0;
-        let values: Vec<f64> = group.sensors.iter_mut().map(|says| says(hour, &mut rng)).collect();
+        let values: Vec<f64> = group.sensors.iter_mut().map(|signal| signal(hour, &mut rng)).collect();
         let peers = (values.len() > 2).then(|| estimate(&values, group.sigma.unwrap_or(0.0)));
         for ((value, watched), marks) in values.iter().zip(&mut watched).zip(&mut all) {
             let at = Wall::from_millis(BEGAN_MS + minute * 60_000);
-            let heard = Observation {
+            let observation = Observation {
                 channel: group.name,
                 kind: group.kind,
                 unit: group.unit,
@@ -44,8 +44,8 @@ fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Marks>
                 time: at,
                 arrived: at,
             };
-            let diagnosis = watched.get_or_insert_with(|| Diagnosis::new(&heard));
-            if let Some(verdict) = diagnosis.observe(&heard, &limits, peers) {
+            let diagnosis = watched.get_or_insert_with(|| Diagnosis::new(&observation));
+            if let Some(verdict) = diagnosis.observe(&observation, &limits, peers) {
                 marks.marked += 1;
                 marks.first.get_or_insert((hour, verdict));
             }
@@ -225,7 +225,7 @@ fn healthy() -> Vec<Group> {
 }
 
 #[test]
-fn no_healthy_sensor_is_condemned_in_three_days() {
+fn no_healthy_sensor_is_marked_faulty_in_three_days() {
     for (seed, mut group) in healthy().into_iter().enumerate() {
         for (sensor, marks) in play(&mut group, 0..72, seed as u64).iter().enumerate() {
             let name = format!("{} {:?} {sensor}", group.name, group.unit);
@@ -236,7 +236,7 @@ fn no_healthy_sensor_is_condemned_in_three_days() {
     }
 }
 
-/// The hours from the third noon until a fault stands in the first of four rooms, and what is said of it.
+/// The hours from the third noon until a fault is active in the first of four rooms, and its explanation.
 fn found(sigma: Option<f64>, mut fault: impl FnMut(f64, f64, &mut Rng) -> f64 + 'static) -> (f64, Fault, String) {
     const NOON: f64 = 60.0;
     let mut healthy = room(0.0);

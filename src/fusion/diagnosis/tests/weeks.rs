@@ -67,12 +67,15 @@ impl Place {
                 let right = (self.truth)(hour) + offset + 0.1 * self.rng.unit();
                 let right = if kind == Kind::Direction { right.rem_euclid(360.0) } else { right };
                 let value = if i == 0 { wrong(right, since as f64 / READINGS_AN_HOUR as f64) } else { right };
-                let heard =
+                let observation =
                     Observation { kind, unit: unit.as_deref(), ..Observation::live(channel.as_str(), value, at) };
-                let resumed =
-                    || self.stored[i].take().map_or(Diagnosis::new(&heard), |all| Diagnosis::resume(&heard, all));
+                let resumed = || {
+                    self.stored[i]
+                        .take()
+                        .map_or(Diagnosis::new(&observation), |all| Diagnosis::resume(&observation, all))
+                };
                 let fault =
-                    self.diagnoses[i].get_or_insert_with(resumed).observe(&heard, &LIMITS, None).map(|v| v.fault);
+                    self.diagnoses[i].get_or_insert_with(resumed).observe(&observation, &LIMITS, None).map(|v| v.fault);
                 let (quality, note) =
                     fault.map_or((Quality::Good, None), |f| (Quality::Uncertain, Some(f.as_str().into())));
                 self.groups.put(

@@ -11,9 +11,9 @@ const HOUR: u64 = 3600;
 const TTL: u64 = 300;
 
 /// The second, the value, and whether it is good.
-type Said = Vec<(u64, f64, bool)>;
+type Samples = Vec<(u64, f64, bool)>;
 
-fn said(values: impl Strategy<Value = f64>) -> impl Strategy<Value = Said> {
+fn sample_values(values: impl Strategy<Value = f64>) -> impl Strategy<Value = Samples> {
     let pause = prop_oneof![1..40u64, 1..900u64];
     prop::collection::vec((pause, values, prop::bool::weighted(0.85)), 1..60).prop_map(|mut all| {
         (1..all.len()).for_each(|at| all[at].0 += all[at - 1].0);
@@ -27,14 +27,14 @@ fn at(second: u64) -> Wall {
 }
 
 /// The value that holds in each second of the second hour.
-fn held(said: &Said) -> Vec<f64> {
+fn held(said: &Samples) -> Vec<f64> {
     let holding =
         |second| said.iter().rfind(|(at, ..)| *at <= second).filter(|(at, _, good)| *good && second < at + TTL);
     (HOUR..2 * HOUR).filter_map(holding).map(|(_, value, _)| *value).collect()
 }
 
 /// The second hour from samples, from minutes and from hours. `written` gives a value its unit.
-fn summed_up(said: &Said, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'static str)) -> [Row; 3] {
+fn summed_up(said: &Samples, kind: Kind, written: impl Fn(u64, f64) -> (f64, &'static str)) -> [Row; 3] {
     let sample = |&(second, value, good): &(u64, f64, bool)| {
         let ((value, unit), quality) = (written(second, value), if good { Quality::Good } else { Quality::Uncertain });
         Sample { time: at(second), value: Some(value), sigma: None, unit: Some(unit.into()), quality, note: None }
@@ -56,7 +56,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
-    fn a_mean_is_that_of_the_good_values_by_time_whatever_their_unit(said in said((0..4000).prop_map(f64::from))) {
+    fn a_mean_is_that_of_the_good_values_by_time_whatever_their_unit(said in sample_values((0..4000).prop_map(f64::from))) {
         let (held, within) = (held(&said), || said.iter().filter(|(at, ..)| *at >= HOUR));
         for row in summed_up(&said, Kind::Amount, |at, watts| if at % 7 == 0 { (watts / 1000.0, "kW") } else { (watts, "W") }) {
             prop_assert_eq!(row.missing as usize, within().filter(|(.., good)| !good).count());
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn a_switch_is_on_for_its_share_of_the_time(said in said((0..2).prop_map(f64::from))) {
+    fn a_switch_is_on_for_its_share_of_the_time(said in sample_values((0..2).prop_map(f64::from))) {
         let held = held(&said);
         for values in summed_up(&said, Kind::State, |_, value| (value, "")).into_iter().filter_map(|row| row.values) {
             prop_assert!((values.mean - held.iter().sum::<f64>() / held.len() as f64).abs() < 0.001);
@@ -79,7 +79,7 @@ proptest! {
     }
 
     #[test]
-    fn directions_are_added_as_vectors(said in said((-60..60).prop_map(|degrees| f64::from(degrees).rem_euclid(360.0)))) {
+    fn directions_are_added_as_vectors(said in sample_values((-60..60).prop_map(|degrees| f64::from(degrees).rem_euclid(360.0)))) {
         let sum = |part: fn(f64) -> f64| held(&said).iter().map(|degrees| part(degrees.to_radians())).sum::<f64>();
         let mean = sum(f64::sin).atan2(sum(f64::cos)).to_degrees();
         for values in summed_up(&said, Kind::Amount, |_, value| (value, "°")).into_iter().filter_map(|row| row.values) {
@@ -89,8 +89,8 @@ proptest! {
     }
 
     #[test]
-    fn a_counter_increases_by_all_its_steps_also_across_resets(steps in said((0..50).prop_map(f64::from))) {
-        let (mut said, mut counted, mut increase) = (Said::new(), 1000.0, 0.0);
+    fn a_counter_increases_by_all_its_steps_also_across_resets(steps in sample_values((0..50).prop_map(f64::from))) {
+        let (mut said, mut counted, mut increase) = (Samples::new(), 1000.0, 0.0);
         for (at, step, _) in steps {
             counted = if at % 5 == 0 && counted > 100.0 { step } else { counted + step };
             increase += if at >= HOUR && !said.is_empty() { step } else { 0.0 };

@@ -84,7 +84,7 @@ proptest! {
 }
 
 #[test]
-fn places_are_as_dense_as_the_paper_says() {
+fn symbol_indices_have_the_published_density() {
     let (n, mut hits) = (20_000, [0u32; 400]);
     let mut rng = Rng::new(1);
     for _ in 0..n {
@@ -98,7 +98,7 @@ fn places_are_as_dense_as_the_paper_says() {
 }
 
 #[test]
-fn places_and_checks_are_the_same_on_every_machine() {
+fn indices_and_checksums_are_platform_independent() {
     let hashed = Hashed::of(0x0123_4567_89ab_cdef);
     let places: Vec<usize> = hashed.indices.take(8).collect();
     assert_eq!((hashed.symbol.check, &places[..]), (2_760_878_749, &[0, 6, 24, 25, 67, 79, 120, 167][..]));
@@ -139,7 +139,7 @@ fn the_distance_is_guessed_from_counts() {
 }
 
 #[test]
-fn a_run_of_nothing_is_read_and_written() {
+fn an_empty_run_round_trips() {
     let run = Run { symbols: vec![Symbol::default()], counts: vec![0] };
     assert_eq!(Run::decode(0, &[0; 13], &[0]), Ok(run.clone()));
     assert_eq!(run.encode(0), (vec![0; 13], vec![0]));

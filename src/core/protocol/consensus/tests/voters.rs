@@ -1,4 +1,4 @@
-//! Who votes, and how that changes (C7).
+//! Changes of the voter set (C7).
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn reborn(name: char, since: Duration) -> Member {
     Member { voter: stored(name, 2), alive: true, since }
 }
 
-/// Who votes, who is there, whom an operator takes out, what is next, and why.
+/// Voters, members, the operator's removals, the expected next voters, and the reason.
 type Case = (&'static str, Vec<Member>, &'static str, Option<VoterChange>, &'static str);
 
 #[test]
@@ -68,119 +68,119 @@ fn voters_come_in_twos_go_when_they_are_lost_and_stay_odd() {
         ("a", all("a"), "a", None, "the last one stays"),
     ];
     for (names, members, unwanted, step, why) in table {
-        let desk = Fixture::new('a', names);
+        let fixture = Fixture::new('a', names);
         let unwanted = unwanted.chars().map(|name| voter(name).node).collect();
-        assert_eq!(desk.group.next_step(&voters(names), members, &unwanted, |_| true), *step, "{why}");
+        assert_eq!(fixture.group.next_step(&voters(names), members, &unwanted, |_| true), *step, "{why}");
     }
 }
 
 #[test]
 fn voters_are_counted_as_nodes_come_and_go() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    let there: Vec<Member> = "abcde".chars().map(alive).collect();
-    desk.plan(&there);
-    assert!(!desk.group.is_changing(), "C7: nothing is committed in this term yet");
-    desk.accepted_by("b");
-    let first = desk.group.hard().committed;
-    desk.answered_by("bc", first);
-    desk.plan(&there);
-    assert!(!desk.group.is_changing(), "the newcomer has not said what it holds");
-    desk.answered_by("d", None);
-    desk.plan(&there);
-    assert!(!desk.group.is_changing(), "and holds nothing");
-    desk.answered_by("d", first);
-    desk.plan(&there);
-    assert!(desk.group.is_changing());
-    desk.propose();
-    assert_eq!(desk.group.voters(), voters("abcd"), "C7: from when it is accepted");
-    desk.accepted_by("b");
-    assert!(!desk.group.is_settled(), "two of four are no majority");
-    desk.accepted_by("d");
-    assert!(desk.group.is_settled());
-    let second = desk.group.hard().committed;
-    desk.answered_by("bcde", second);
-    desk.plan(&there);
-    desk.propose();
-    desk.accepted_by("bc");
-    assert_eq!(desk.group.voters(), voters("abcde"));
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    let members: Vec<Member> = "abcde".chars().map(alive).collect();
+    fixture.plan(&members);
+    assert!(!fixture.group.is_changing(), "C7: nothing is committed in this term yet");
+    fixture.accepted_by("b");
+    let first = fixture.group.hard().committed;
+    fixture.answered_by("bc", first);
+    fixture.plan(&members);
+    assert!(!fixture.group.is_changing(), "the newcomer has not said what it holds");
+    fixture.answered_by("d", None);
+    fixture.plan(&members);
+    assert!(!fixture.group.is_changing(), "and holds nothing");
+    fixture.answered_by("d", first);
+    fixture.plan(&members);
+    assert!(fixture.group.is_changing());
+    fixture.propose();
+    assert_eq!(fixture.group.voters(), voters("abcd"), "C7: from when it is accepted");
+    fixture.accepted_by("b");
+    assert!(!fixture.group.is_settled(), "two of four are no majority");
+    fixture.accepted_by("d");
+    assert!(fixture.group.is_settled());
+    let second = fixture.group.hard().committed;
+    fixture.answered_by("bcde", second);
+    fixture.plan(&members);
+    fixture.propose();
+    fixture.accepted_by("bc");
+    assert_eq!(fixture.group.voters(), voters("abcde"));
     let gone: Vec<Member> =
         "abc".chars().map(alive).chain([dead('d', REPLACE_AFTER), dead('e', REPLACE_AFTER), alive('f')]).collect();
-    desk.plan(&gone);
-    desk.propose();
-    desk.accepted_by("bc");
-    assert_eq!(desk.group.voters(), voters("abce"), "one document, one voter");
+    fixture.plan(&gone);
+    fixture.propose();
+    fixture.accepted_by("bc");
+    assert_eq!(fixture.group.voters(), voters("abce"), "one document, one voter");
 }
 
 #[test]
-fn whoever_does_not_vote_in_its_region_neither_campaigns_nor_leads_on() {
+fn a_node_that_does_not_vote_in_its_region_neither_campaigns_nor_leads_on() {
     let mut observer = Fixture::new('z', "abc");
     observer.time_out();
     assert!(observer.sent().is_empty() && observer.group.role() == Role::Observer);
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.accepted_by("b");
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.accepted_by("b");
     let unwanted = BTreeSet::from([voter('a').node]);
-    let committed = desk.group.hard().committed;
-    desk.answered_by("bc", committed);
-    desk.with(|group, cx, _| group.plan_voters(cx, &[], &unwanted));
-    desk.propose();
-    assert!(desk.group.is_leader() && desk.group.voters() == voters("bc"));
-    desk.accepted_by("bc");
-    assert_eq!(desk.group.role(), Role::Observer, "its last duty is done");
+    let committed = fixture.group.hard().committed;
+    fixture.answered_by("bc", committed);
+    fixture.with(|group, cx, _| group.plan_voters(cx, &[], &unwanted));
+    fixture.propose();
+    assert!(fixture.group.is_leader() && fixture.group.voters() == voters("bc"));
+    fixture.accepted_by("bc");
+    assert_eq!(fixture.group.role(), Role::Observer, "its last duty is done");
 }
 
 #[test]
 fn nobody_is_added_until_a_quorum_with_the_newcomer_answers() {
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.accepted_by("b");
-    let there: Vec<Member> = "abcde".chars().map(alive).collect();
-    let committed = desk.group.hard().committed;
-    desk.answered_by("d", committed);
-    desk.plan(&there);
-    assert!(!desk.group.is_changing(), "two of four");
-    desk.answered_by("b", committed);
-    desk.plan(&there);
-    assert!(desk.group.is_changing());
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.accepted_by("b");
+    let members: Vec<Member> = "abcde".chars().map(alive).collect();
+    let committed = fixture.group.hard().committed;
+    fixture.answered_by("d", committed);
+    fixture.plan(&members);
+    assert!(!fixture.group.is_changing(), "two of four");
+    fixture.answered_by("b", committed);
+    fixture.plan(&members);
+    assert!(fixture.group.is_changing());
 }
 
 #[test]
-fn nobody_is_taken_out_while_the_others_could_decide_nothing_without_it() {
+fn a_voter_needed_for_the_quorum_is_not_removed() {
     let unwanted = BTreeSet::from([voter('a').node]);
-    let mut desk = Fixture::new('a', "abc");
-    desk.lead('b');
-    desk.accepted_by("b");
-    let committed = desk.group.hard().committed;
+    let mut fixture = Fixture::new('a', "abc");
+    fixture.lead('b');
+    fixture.accepted_by("b");
+    let committed = fixture.group.hard().committed;
     let members = [alive('a'), alive('b'), reborn('c', REPLACE_AFTER), alive('d')];
-    desk.answered_by("b", committed);
-    desk.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
-    assert!(!desk.group.is_changing(), "of b and c, one is nobody any more");
-    // Who is lost is replaced first.
-    desk.answered_by("bd", committed);
-    desk.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
-    desk.propose();
-    assert_eq!(desk.group.voters(), voters("abcd"));
+    fixture.answered_by("b", committed);
+    fixture.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
+    assert!(!fixture.group.is_changing(), "of b and c, one is nobody any more");
+    // A lost voter is replaced first.
+    fixture.answered_by("bd", committed);
+    fixture.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
+    fixture.propose();
+    assert_eq!(fixture.group.voters(), voters("abcd"));
 }
 
 #[test]
-fn who_answered_a_moment_ago_and_is_known_to_be_gone_does_not_count_when_another_is_taken_out() {
+fn a_dead_voters_recent_answer_does_not_count_for_a_removal() {
     let unwanted = BTreeSet::from([voter('a').node]);
     for (of_c, may_go) in [(alive('c'), true), (dead('c', Duration::ZERO), false), (reborn('c', Duration::ZERO), false)]
     {
-        let mut desk = Fixture::new('a', "abc");
-        desk.lead('b');
-        desk.accepted_by("b");
-        let committed = desk.group.hard().committed;
-        desk.answered_by("bc", committed);
+        let mut fixture = Fixture::new('a', "abc");
+        fixture.lead('b');
+        fixture.accepted_by("b");
+        let committed = fixture.group.hard().committed;
+        fixture.answered_by("bc", committed);
         let members = [alive('a'), alive('b'), of_c];
-        desk.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
-        assert_eq!(desk.group.is_changing(), may_go, "{members:?}");
+        fixture.with(|group, cx, _| group.plan_voters(cx, &members, &unwanted));
+        assert_eq!(fixture.group.is_changing(), may_go, "{members:?}");
     }
 }
 
 #[test]
-fn who_was_taken_out_by_what_it_has_never_accepted_votes_no_more() {
+fn a_voter_removed_by_a_document_it_never_accepted_stops_voting() {
     let (mut leader, mut gone) = (Fixture::new('a', "abc"), Fixture::new('c', "abc"));
     leader.lead('b');
     leader.accepted_by("b");

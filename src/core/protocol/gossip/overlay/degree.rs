@@ -32,7 +32,7 @@ impl Overlay {
     pub fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(asking) = self.links.get(link) else { return };
         let everyone = !asking.foreign && self.is_small();
-        if everyone || self.is_kept(&asking.node) || asking.parting {
+        if everyone || self.is_kept(&asking.node) || asking.is_closing {
             return;
         }
         // Among sites that only dial out, a replacement would be the same hub again.
@@ -40,7 +40,7 @@ impl Overlay {
         if is_scarce && !asking.temporary && self.count(true).0 <= self.remote_links_wanted() {
             return;
         }
-        let lasts = |other: &Neighbour| other.foreign == asking.foreign && !other.parting && !other.temporary;
+        let lasts = |other: &Neighbour| other.foreign == asking.foreign && !other.is_closing && !other.temporary;
         let same = |(id, other): (LinkId, &Neighbour)| id != link && lasts(other);
         let is_needed = !asking.foreign || self.votes;
         if !is_needed || self.links.iter().any(same) {
@@ -51,7 +51,7 @@ impl Overlay {
     /// Closes a link on purpose.
     pub fn part(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
-            neighbour.parting = true;
+            neighbour.is_closing = true;
             cx.fx.push(Effect::Hangup { link });
         }
     }
@@ -67,7 +67,7 @@ impl Overlay {
     /// Neighbours in our region, or in others if `foreign`, that count towards the wanted number: not pinned, not
     /// temporary, not being closed.
     fn free(&self, foreign: bool) -> impl Iterator<Item = (LinkId, &Neighbour)> {
-        let is_free = |n: &Neighbour| !n.temporary && !n.parting && !n.uplink && !self.is_kept(&n.node);
+        let is_free = |n: &Neighbour| !n.temporary && !n.is_closing && !n.uplink && !self.is_kept(&n.node);
         self.links.iter().filter(move |(_, n)| n.foreign == foreign && is_free(n))
     }
 
@@ -83,16 +83,16 @@ impl Overlay {
 
     /// Makes a temporary link permanent if it is pinned, if it is the only one within the region, or if the region is
     /// small enough for a full mesh.
-    pub(super) fn keep_the_last(&mut self) {
+    pub(super) fn promote_needed_links(&mut self) {
         let alone = self.free(false).next().is_none() || self.is_small();
         let stays = |n: &Neighbour| n.temporary && ((alone && !n.foreign) || self.pinned.contains(&n.node));
-        let staying: Vec<LinkId> = self.links.iter().filter(|(_, n)| stays(n)).map(|(link, _)| link).collect();
-        staying.iter().for_each(|link| self.on_staying(*link));
-        self.staying.extend(staying);
+        let made_permanent: Vec<LinkId> = self.links.iter().filter(|(_, n)| stays(n)).map(|(link, _)| link).collect();
+        made_permanent.iter().for_each(|link| self.on_permanent(*link));
+        self.made_permanent.extend(made_permanent);
     }
 
     /// Ends temporary links whose time is over, unless there are too few others.
-    pub(super) fn give_back_unwanted(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn close_expired_links(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let over: Vec<NodeId> =
             self.wanted.iter().filter(|(_, until)| **until <= now).map(|(node, _)| node.clone()).collect();
@@ -102,16 +102,16 @@ impl Overlay {
             // An intra-region link that has become permanent now carries trees, so it stays.
             let is_foreign = self.links.get(link).is_some_and(|neighbour| neighbour.foreign);
             if is_foreign && !self.is_temporary(link) && self.is_spare(link) && !self.is_kept(&node) {
-                self.ask_back(cx, link);
+                self.request_close(cx, link);
             }
         }
-        let over = |n: &Neighbour| n.temporary && n.ours && !n.parting && !self.is_kept(&n.node);
+        let over = |n: &Neighbour| n.temporary && n.ours && !n.is_closing && !self.is_kept(&n.node);
         let over: Vec<(LinkId, Mono)> =
             self.links.iter().filter(|(_, n)| over(n)).map(|(link, n)| (link, n.requested_at)).collect();
         for (link, requested_at) in over {
             // The peer may still need the link, so it is asked again later.
             if requested_at <= now {
-                self.ask_back(cx, link);
+                self.request_close(cx, link);
             }
             self.wait_for(if requested_at <= now { now + REQUESTED_FOR } else { requested_at });
         }
@@ -135,7 +135,7 @@ impl Overlay {
         let now = cx.now.mono;
         let under_way = self.dials.fresh(now, |link| self.links.get(link).is_some());
         if under_way > 0 {
-            self.wait_for(now + dials::COUNTS_FOR);
+            self.wait_for(now + dials::COUNTS_AS_NEIGHBOUR_FOR);
         }
         let near = self.missing_near(now);
         let mut far = self.remote_links_wanted().saturating_sub(self.count(true).0);
@@ -196,13 +196,13 @@ impl Overlay {
                     !foreign || n.requested_at == Mono::ZERO || n.requested_at + REMOTE_RETRY <= cx.now.mono
                 };
                 candidates.retain(|link| self.links.get(*link).is_some_and(may_ask));
-                candidates.into_iter().for_each(|link| self.ask_back(cx, link));
+                candidates.into_iter().for_each(|link| self.request_close(cx, link));
             }
             self.wait_for(self.settle_due);
         }
     }
 
-    fn ask_back(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    fn request_close(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.requested_at = cx.now.mono + REQUESTED_FOR;
             cx.send(link, GossipMessage::Release(Release {}));
@@ -212,7 +212,7 @@ impl Overlay {
     /// Gives up one neighbour that we dialed, every `swap_interval`. Then another one is picked (O5).
     pub(super) fn swap(&mut self, cx: &mut Cx<'_>) {
         if self.swap_due <= cx.now.mono {
-            self.put_off_swap(cx);
+            self.postpone_swap(cx);
             let picks: Vec<LinkId> = self.free(false).filter(|(_, n)| n.ours).map(|(link, _)| link).collect();
             let spare = !self.is_small() && self.count(false).0 >= self.params.gossip.overlay_degree;
             let near = self.members.near().len();
@@ -221,13 +221,13 @@ impl Overlay {
                 && spare
                 && is_its_turn
             {
-                self.ask_back(cx, *link);
+                self.request_close(cx, *link);
             }
         }
         self.wait_for(self.swap_due);
     }
 
-    pub(super) fn put_off_swap(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn postpone_swap(&mut self, cx: &mut Cx<'_>) {
         let interval = self.params.gossip.swap_interval;
         self.swap_due = cx.now.mono + cx.rng.between(interval / 2, interval * 3 / 2);
     }

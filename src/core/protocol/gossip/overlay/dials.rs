@@ -12,7 +12,7 @@ use crate::time::Mono;
 use crate::vec_map::VecMap;
 
 /// For this long a dial counts as a neighbour, so that no other one is dialed in its place.
-pub(super) const COUNTS_FOR: Duration = Duration::from_secs(1);
+pub(super) const COUNTS_AS_NEIGHBOUR_FOR: Duration = Duration::from_secs(1);
 
 /// Dials under way, and connections that came of them, by address.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Dials {
 
     /// Number of recent dials that may still become neighbours.
     pub fn fresh(&self, now: Mono, is_in_use: impl Fn(LinkId) -> bool) -> usize {
-        let fresh = |dial: &&Dial| dial.since + COUNTS_FOR > now && !dial.link.is_some_and(&is_in_use);
+        let fresh = |dial: &&Dial| dial.since + COUNTS_AS_NEIGHBOUR_FOR > now && !dial.link.is_some_and(&is_in_use);
         self.all.values().filter(fresh).count()
     }
 
@@ -111,7 +111,7 @@ impl Retry {
     }
 
     /// Waits about twice as long as the last time, within `least` and `most`.
-    pub fn put_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
+    pub fn back_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
         self.wait = (self.wait * 2).clamp(least, most);
         self.due = now + rng.between(self.wait / 2, self.wait * 3 / 2);
     }

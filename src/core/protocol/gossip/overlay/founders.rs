@@ -10,9 +10,9 @@ use crate::id::{Hash, NodeId};
 use crate::params::Params;
 
 /// With at most this many times `cross_links` other founders, every link stays.
-const ALL_STAY: usize = 4;
+const KEEP_ALL_FACTOR: usize = 4;
 /// Otherwise this many times `cross_links` stay for each first voter, on average.
-const STAY: usize = 2;
+const KEEP_FACTOR: usize = 2;
 
 /// The first voters of the cluster.
 #[derive(Debug)]
@@ -32,12 +32,12 @@ impl Founders {
     /// random from pair to pair.
     pub fn stays(&self, one: &NodeId, other: &NodeId) -> bool {
         let all = self.all.len();
-        if all <= self.cross_links * ALL_STAY + 1 || !self.all.contains(one) || !self.all.contains(other) {
+        if all <= self.cross_links * KEEP_ALL_FACTOR + 1 || !self.all.contains(one) || !self.all.contains(other) {
             return true;
         }
         let pair = format!("{}\n{}", one.min(other), one.max(other));
         let drawn = Hash::of(pair.as_bytes()).as_bytes().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        drawn % (all as u64) < (self.cross_links * STAY) as u64
+        drawn % (all as u64) < (self.cross_links * KEEP_FACTOR) as u64
     }
 }
 

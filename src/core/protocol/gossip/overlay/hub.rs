@@ -12,7 +12,7 @@ use crate::time::Mono;
 pub(super) struct Hubs {
     nodes: Vec<NodeId>,
     /// True if another gateway of the region has the link, or is to make it.
-    is_spared: bool,
+    is_uplink_elsewhere: bool,
     retry: Retry,
 }
 
@@ -35,15 +35,15 @@ impl Overlay {
 
     /// Sets whether a member's region is metered. Call before [`Overlay::on_member`].
     pub fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
-        self.know(node, addr, foreign);
+        self.record_addr(node, addr, foreign);
         self.members.set_metered(node, metered);
     }
 
     /// Sets whether this gateway should maintain the uplink, and which nodes it may dial.
     pub fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
         let Some(hubs) = &mut self.hubs else { return };
-        if hubs.is_spared == is_wanted || hubs.nodes != nodes {
-            hubs.is_spared = !is_wanted;
+        if hubs.is_uplink_elsewhere == is_wanted || hubs.nodes != nodes {
+            hubs.is_uplink_elsewhere = !is_wanted;
             hubs.nodes = nodes.clone();
             self.due = Mono::ZERO;
             nodes.iter().for_each(|node| self.note_seen(node));
@@ -60,8 +60,8 @@ impl Overlay {
 
     /// True if this gateway is to have the link of its metered region, and has none.
     pub fn lacks_uplink(&self) -> bool {
-        self.hubs.as_ref().is_some_and(|hubs| !hubs.is_spared)
-            && !self.links.iter().any(|(_, n)| n.uplink && !n.parting)
+        self.hubs.as_ref().is_some_and(|hubs| !hubs.is_uplink_elsewhere)
+            && !self.links.iter().any(|(_, n)| n.uplink && !n.is_closing)
     }
 
     pub(super) fn is_hub(&self, node: &NodeId) -> bool {
@@ -95,7 +95,7 @@ impl Overlay {
         // The hub that was lost is dialed first, and has a moment to answer.
         let is_due = hubs.retry.due != Mono::ZERO && hubs.retry.due <= now;
         if hubs.retry.due <= now {
-            hubs.retry.put_off(now, cx.rng, least.min(most), most);
+            hubs.retry.back_off(now, cx.rng, least.min(most), most);
         }
         let node = cx.rng.pick(&hubs.nodes).filter(|_| is_due).cloned();
         let due = hubs.retry.due;

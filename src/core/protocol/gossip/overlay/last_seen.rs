@@ -3,7 +3,7 @@
 //!
 //! Decides which addresses are kept and when they are written. The overlay decides which ones it dials.
 //!
-//! Invariants: at most [`KEPT`] addresses. A list that has not changed is not written.
+//! Invariants: at most [`ADDRS_MAX`] addresses. A list that has not changed is not written.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::system::Addr;
 use crate::time::Mono;
 
 /// Number of members whose addresses are kept.
-pub(super) const KEPT: usize = 32;
+pub(super) const ADDRS_MAX: usize = 32;
 /// Changes are collected for this long and written together, since a new node learns of many others at once.
 const WRITE_DELAY: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ impl LastSeen {
         if self.addrs.contains_key(node) {
             return self.on_moved(node, addr);
         }
-        if self.addrs.len() >= KEPT {
+        if self.addrs.len() >= ADDRS_MAX {
             let Some(gone) = self.addrs.keys().find(|existing| gives_way(existing)).cloned() else { return };
             self.addrs.remove(&gone);
         }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_written_once_and_what_does_not_never() {
+    fn addresses_are_written_once_per_change() {
         let mut seen = noted(3);
         assert_eq!(written(&mut seen, 10), None, "others may follow at once");
         assert_eq!(written(&mut seen, 11).map(|all| all.len()), Some(3));
@@ -115,16 +115,16 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_are_kept_and_some_give_way() {
-        let mut seen = noted(KEPT + 5);
-        assert_eq!(seen.addrs.len(), KEPT);
+    fn addresses_are_bounded_by_eviction() {
+        let mut seen = noted(ADDRS_MAX + 5);
+        assert_eq!(seen.addrs.len(), ADDRS_MAX);
         seen.note(&name(90), &"a:1".into(), |kept| *kept == name(4));
-        assert_eq!(seen.addrs.len(), KEPT);
+        assert_eq!(seen.addrs.len(), ADDRS_MAX);
         assert!(seen.addrs.contains_key(&name(90)) && !seen.addrs.contains_key(&name(4)));
     }
 
     #[test]
-    fn forgetting_one_takes_back_no_other_change_and_is_one_itself() {
+    fn forgetting_an_address_is_a_change_and_keeps_other_changes() {
         let mut seen = noted(2);
         seen.on_forgotten(&name(7));
         assert!(seen.is_changed());

@@ -26,7 +26,7 @@ pub(super) struct Neighbour {
     /// The link ends soon, and does not count towards `overlay_degree`.
     pub temporary: bool,
     /// True if we are closing the link on purpose.
-    pub parting: bool,
+    pub is_closing: bool,
     /// True for the link between a metered region and its hub. It counts as no neighbour.
     pub uplink: bool,
 }

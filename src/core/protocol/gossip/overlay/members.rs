@@ -12,7 +12,7 @@ use crate::rng::Rng;
 use crate::system::Addr;
 
 /// Every other attempt goes to one of this many members that died last, since these come back most often.
-const LATELY_DEAD: usize = 16;
+const RECENTLY_DEAD: usize = 16;
 /// After this many draws without success almost everyone is linked, and drawing ends.
 const DRAWS: usize = 16;
 
@@ -83,7 +83,7 @@ impl Members {
     }
 
     /// Records a member's address. Returns true if it had another one.
-    pub fn know(&mut self, node: &NodeId, addr: &Addr, foreign: bool) -> bool {
+    pub fn record_addr(&mut self, node: &NodeId, addr: &Addr, foreign: bool) -> bool {
         match self.all.get_mut(node) {
             Some(known) if known.foreign == foreign => {
                 let moved = known.addr != *addr;
@@ -93,7 +93,7 @@ impl Members {
                 moved
             }
             _ => {
-                self.place(node, Membership::Nowhere);
+                self.move_to_pool(node, Membership::Nowhere);
                 let known =
                     Candidate { addr: addr.clone(), foreign, metered: false, membership: Membership::Nowhere, at: 0 };
                 self.all.insert(node.clone(), known);
@@ -111,12 +111,12 @@ impl Members {
 
     /// Removes a member.
     pub fn forget(&mut self, node: &NodeId) {
-        self.place(node, Membership::Nowhere);
+        self.move_to_pool(node, Membership::Nowhere);
         self.all.remove(node);
     }
 
     /// Moves a member to another pool.
-    pub fn place(&mut self, node: &NodeId, membership: Membership) {
+    pub fn move_to_pool(&mut self, node: &NodeId, membership: Membership) {
         let Some((old, at)) = self.all.get(node).map(|known| (known.membership, known.at)) else { return };
         let moved = match old {
             Membership::Nowhere => None,
@@ -163,7 +163,7 @@ impl Members {
     /// Draws a dead member.
     pub fn draw_dead(&self, rng: &mut Rng) -> Option<NodeId> {
         if rng.chance(0.5) {
-            let lately: Vec<&NodeId> = self.dead.values().rev().take(LATELY_DEAD).collect();
+            let lately: Vec<&NodeId> = self.dead.values().rev().take(RECENTLY_DEAD).collect();
             return rng.pick(&lately).map(|node| (*node).clone());
         }
         let first = *self.dead.keys().next()?;
@@ -195,8 +195,8 @@ mod tests {
 
     fn put(members: &mut Members, node: &str, place: Membership) {
         let node = NodeId::new(node).unwrap();
-        members.know(&node, &"a:1".into(), place == Membership::Far);
-        members.place(&node, place);
+        members.record_addr(&node, &"a:1".into(), place == Membership::Far);
+        members.move_to_pool(&node, place);
     }
 
     /// How many of 200 draws gave a local member, and how many a remote one.
@@ -205,12 +205,12 @@ mod tests {
         (0..near).for_each(|n| put(&mut members, &format!("near-{n}"), Membership::Near));
         (0..far).for_each(|n| put(&mut members, &format!("far-{n}"), Membership::Far));
         let all: Vec<NodeId> = (0..200).filter_map(|_| members.draw_any(&mut rng, |_| false)).collect();
-        let abroad = all.iter().filter(|node| node.as_str().starts_with("far")).count();
-        (all.len() - abroad, abroad)
+        let remote = all.iter().filter(|node| node.as_str().starts_with("far")).count();
+        (all.len() - remote, remote)
     }
 
     #[test]
-    fn anybody_alive_may_be_drawn_of_any_region_and_nobody_of_none() {
+    fn any_live_member_of_any_region_may_be_drawn() {
         assert_eq!((drawn(0, 0), drawn(3, 0), drawn(0, 3)), ((0, 0), (200, 0), (0, 200)));
         for (near, far, share) in [(4, 4, 70..=130), (3, 9, 25..=75), (9, 3, 125..=175)] {
             let (of_near, of_far) = drawn(near, far);
@@ -231,15 +231,15 @@ mod tests {
     }
 
     #[test]
-    fn who_moves_to_another_region_is_drawn_there_and_no_more_where_it_was() {
+    fn a_node_that_moves_to_another_region_is_drawn_there_and_no_more_where_it_was() {
         let (mut members, mut rng) = (Members::default(), Rng::new(1));
         let a = NodeId::new("a").unwrap();
         put(&mut members, "a", Membership::Near);
-        assert!(members.know(&a, &"b:1".into(), false), "only its address is another");
+        assert!(members.record_addr(&a, &"b:1".into(), false), "only its address is another");
         assert_eq!(members.near(), std::slice::from_ref(&a));
-        members.know(&a, &"c:1".into(), true);
+        members.record_addr(&a, &"c:1".into(), true);
         assert!(members.near().is_empty());
-        members.place(&a, Membership::Far);
+        members.move_to_pool(&a, Membership::Far);
         let mut drawn = |far: bool| members.draw(&mut rng, far, |_| false);
         assert_eq!((drawn(false), drawn(true)), (None, Some(a)));
     }

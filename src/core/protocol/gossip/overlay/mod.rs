@@ -7,7 +7,7 @@
 //! - [`reach`]: nodes that must be reached, and lost and dead ones that are tried again.
 //! - [`founders`]: which of the links stay by which the cluster was founded.
 //! - [`hub`]: the one link of a metered region.
-//! - [`last_seen`] and [`untold`]: addresses of earlier neighbours, for a node that comes back when its bootstrap
+//! - [`last_seen`] and [`unmentioned`]: addresses of earlier neighbours, for a node that comes back when its bootstrap
 //!   addresses do not answer.
 //!
 //! Invariants: a node gives up neither a pinned link nor its only one. The number of dials under way is bounded.
@@ -17,7 +17,7 @@ mod members;
 mod links;
 mod dials;
 mod last_seen;
-mod untold;
+mod unmentioned;
 mod reach;
 mod degree;
 mod founders;
@@ -35,7 +35,7 @@ use crate::gossip::overlay::hub::Hubs;
 use crate::gossip::overlay::last_seen::LastSeen;
 use crate::gossip::overlay::links::{Links, Neighbour};
 use crate::gossip::overlay::members::{Members, Membership};
-use crate::gossip::overlay::untold::Untold;
+use crate::gossip::overlay::unmentioned::Unmentioned;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::params::Params;
 use crate::rng::Rng;
@@ -48,7 +48,7 @@ use crate::view::Liveness as Life;
 /// Time between rounds that correct the number of neighbours. Others dial us as well, and need this time to do so.
 const SETTLE: Duration = Duration::from_secs(1);
 /// A lost neighbour that accepts a connection and drops it is dialed again after these times.
-const AGAIN_AFTER: [Duration; 3] = [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
+const REDIAL_DELAYS: [Duration; 3] = [Duration::from_millis(10), Duration::from_millis(40), Duration::from_millis(160)];
 /// How long a temporary link is kept.
 const WANTED_FOR: Duration = Duration::from_secs(10);
 
@@ -62,7 +62,7 @@ pub(super) struct Overlay {
     bootstrap: VecMap<Addr, Contact>,
     founders: Founders,
     last_seen: LastSeen,
-    untold: Untold,
+    unmentioned: Unmentioned,
     /// Set while our region is metered.
     hubs: Option<Hubs>,
     /// Nodes to which a direct link is kept (O6).
@@ -80,7 +80,7 @@ pub(super) struct Overlay {
     /// When that check is due, if there were any.
     poll_due: Mono,
     /// Temporary links that have become permanent.
-    staying: Vec<LinkId>,
+    made_permanent: Vec<LinkId>,
     /// Neighbours whose links broke. They are dialed to learn whether they are gone or only the link (O3).
     lost: Vec<Lost>,
     votes: bool,
@@ -125,7 +125,7 @@ impl Overlay {
             dials: Dials::new(params.addr.clone()),
             bootstrap: bootstrap.map(|addr| (addr.clone(), Contact::default())).collect(),
             founders: Founders::new(params),
-            untold: Untold::new(&last_seen),
+            unmentioned: Unmentioned::new(&last_seen),
             last_seen: LastSeen::recover(last_seen),
             pinned: BTreeSet::new(),
             wanted: BTreeMap::new(),
@@ -135,7 +135,7 @@ impl Overlay {
             retries: BTreeMap::new(),
             deaths: 0,
             poll_due: Mono::NEVER,
-            staying: Vec::new(),
+            made_permanent: Vec::new(),
             lost: Vec::new(),
             votes: false,
             founding: params.initial_voters.values().flatten().any(|node| *node == params.node),
@@ -154,7 +154,7 @@ impl Overlay {
     pub fn on_link_up(&mut self, cx: &mut Cx<'_>, peer: &Peer) -> bool {
         if !self.met {
             self.met = true;
-            self.untold.on_met(cx.now.mono);
+            self.unmentioned.on_met(cx.now.mono);
         }
         let foreign = peer.region != self.params.region;
         let ours = peer.dialed.is_some();
@@ -164,23 +164,25 @@ impl Overlay {
             }
         }
         self.retries.remove(&peer.node);
-        self.know(&peer.node, &peer.addr, foreign);
+        self.record_addr(&peer.node, &peer.addr, foreign);
         let node = peer.node.clone();
         let addr = peer.addr.clone();
         let up = cx.now.mono;
         let requested_at = Mono::ZERO;
         let temporary = false;
-        let parting = false;
+        let is_closing = false;
         let uplink = false;
-        self.links
-            .insert(peer.link, Neighbour { node, addr, foreign, ours, up, requested_at, temporary, parting, uplink });
+        self.links.insert(
+            peer.link,
+            Neighbour { node, addr, foreign, ours, up, requested_at, temporary, is_closing, uplink },
+        );
         let wanted = self.wanted.contains_key(&peer.node) && !self.pinned.contains(&peer.node);
         if wanted && self.is_spare(peer.link) {
             self.on_temporary(peer.link);
         }
         self.note_seen(&peer.node);
         if self.swap_due == Mono::NEVER {
-            self.put_off_swap(cx);
+            self.postpone_swap(cx);
         }
         self.due = Mono::ZERO;
         let stays = !peer.founding || !foreign || self.founders.stays(&self.params.node, &peer.node);
@@ -199,15 +201,15 @@ impl Overlay {
     }
 
     /// Marks a link as permanent.
-    pub fn on_staying(&mut self, link: LinkId) {
+    pub fn on_permanent(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.temporary = false;
         }
     }
 
     /// Takes the temporary links that have become permanent since the last call.
-    pub fn take_staying(&mut self) -> Vec<LinkId> {
-        std::mem::take(&mut self.staying)
+    pub fn take_made_permanent(&mut self) -> Vec<LinkId> {
+        std::mem::take(&mut self.made_permanent)
     }
 
     /// True if the link is temporary.
@@ -219,7 +221,7 @@ impl Overlay {
     pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
         let now = cx.now.mono;
         let Some(gone) = self.links.remove(link) else { return true };
-        let parted = gone.requested_at > now || gone.parting;
+        let parted = gone.requested_at > now || gone.is_closing;
         if gone.foreign && !parted {
             self.far_retry = Retry::default();
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
@@ -251,7 +253,7 @@ impl Overlay {
         let used = self.links.get(link).is_some();
         if let Some((node, tries)) = self.dials.on_disconnected(link)
             && !used
-            && let Some(wait) = AGAIN_AFTER.get(tries)
+            && let Some(wait) = REDIAL_DELAYS.get(tries)
         {
             self.lost.push(Lost { node, due: now + *wait, tries: tries + 1 });
         }
@@ -267,7 +269,7 @@ impl Overlay {
         let node = node.filter(|node| self.members.get(node).is_some_and(|known| known.addr == *addr));
         if node.as_ref().and_then(|node| self.members.get(node)).is_some_and(|member| member.foreign) {
             self.remote_hold_until = cx.now.mono + degree::REMOTE_HOLD;
-            self.far_retry.put_off(cx.now.mono, cx.rng, self.params.gossip.redial_min, degree::FAR_RETRY_MAX);
+            self.far_retry.back_off(cx.now.mono, cx.rng, self.params.gossip.redial_min, degree::FAR_RETRY_MAX);
         }
         node.map(|node| (node, since))
     }
@@ -282,7 +284,7 @@ impl Overlay {
         if *node == self.params.node {
             return;
         }
-        self.know(node, addr, *region != self.params.region);
+        self.record_addr(node, addr, *region != self.params.region);
         if self.pinned.contains(node) {
             self.due = Mono::ZERO;
         }
@@ -294,10 +296,10 @@ impl Overlay {
         }
     }
 
-    fn know(&mut self, node: &NodeId, addr: &Addr, foreign: bool) {
-        self.untold.on_told(node);
+    fn record_addr(&mut self, node: &NodeId, addr: &Addr, foreign: bool) {
+        self.unmentioned.on_mentioned(node);
         self.last_seen.on_moved(node, addr);
-        if self.members.know(node, addr, foreign) {
+        if self.members.record_addr(node, addr, foreign) {
             self.retries.remove(node);
             self.due = Mono::ZERO;
         }
@@ -315,7 +317,7 @@ impl Overlay {
         };
         if membership != known.membership {
             self.deaths += usize::from(membership == Membership::Dead && !known.foreign);
-            self.members.place(node, membership);
+            self.members.move_to_pool(node, membership);
             self.due = Mono::ZERO;
         }
         self.note_seen(node);
@@ -356,7 +358,7 @@ impl Overlay {
     pub fn on_forgotten(&mut self, node: &NodeId) {
         self.members.forget(node);
         self.retries.remove(node);
-        self.untold.on_told(node);
+        self.unmentioned.on_mentioned(node);
         self.last_seen.on_forgotten(node);
         if self.last_seen.is_changed() {
             self.due = Mono::ZERO;
@@ -402,7 +404,7 @@ impl Overlay {
 
     /// Number of known members, and of dials under way or planned.
     pub fn count_stored(&self) -> (usize, usize) {
-        let waits = self.retries.len() + self.wanted.len() + self.lost.len() + self.untold.len();
+        let waits = self.retries.len() + self.wanted.len() + self.lost.len() + self.unmentioned.len();
         (self.members.len(), self.dials.len() + waits)
     }
 
@@ -418,13 +420,13 @@ impl Overlay {
             return;
         }
         self.due = Mono::NEVER;
-        self.keep_the_last();
-        self.give_back_unwanted(cx);
+        self.promote_needed_links();
+        self.close_expired_links(cx);
         self.redial_lost(cx);
         self.contact(cx);
         self.dial_last_seen(cx);
-        self.look_around(cx);
-        self.reach(cx);
+        self.probe_after_deaths(cx);
+        self.dial_wanted(cx);
         self.dial_hub(cx);
         self.pick(cx);
         self.try_dead(cx);

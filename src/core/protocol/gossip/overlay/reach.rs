@@ -13,9 +13,9 @@ pub(super) const FIRST_AT_ONCE: usize = 8;
 /// They get this many times `redial_min` to answer before more are dialed.
 const FIRST_WAIT: u32 = 5;
 /// With this many deaths in a second, a member may have lost all neighbours that monitored it.
-const SEVERAL: usize = 2;
+const DEATH_BURST: usize = 2;
 /// For each death this many members are checked, counting all nodes of the region together.
-const LOOKED_UP: f64 = 16.0;
+const PROBES_PER_DEATH: f64 = 16.0;
 
 impl Overlay {
     /// Dials neighbours whose links broke, to learn whether they are gone or only the link (O3).
@@ -40,10 +40,10 @@ impl Overlay {
         let now = cx.now.mono;
         let least = self.params.gossip.redial_min;
         let most = self.params.gossip.redial_max;
-        let there = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
+        let member_of = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
         let wanted = |contact: &Contact| {
             let is_missing = |known: &Candidate| matches!(known.membership, Membership::Dead | Membership::Nowhere);
-            match there(contact) {
+            match member_of(contact) {
                 _ if !self.met => true,
                 Some(known) if known.foreign && known.metered => false,
                 known if self.hubs.is_some() && known.is_none_or(|known| known.foreign) => self.lacks_uplink(),
@@ -76,7 +76,7 @@ impl Overlay {
         }
         for (addr, node) in due {
             let Some(contact) = self.bootstrap.get_mut(&addr) else { continue };
-            contact.retry.put_off(now, cx.rng, least, most);
+            contact.retry.back_off(now, cx.rng, least, most);
             self.dials.dial(cx, addr, node);
         }
     }
@@ -87,7 +87,7 @@ impl Overlay {
             return;
         }
         let is_busy = |addr: &Addr| self.dials.is_busy(addr) || self.links.has_addr(addr);
-        let (sought, due) = self.untold.take_due(cx.now.mono, cx.rng, &self.params, is_busy);
+        let (sought, due) = self.unmentioned.take_due(cx.now.mono, cx.rng, &self.params, is_busy);
         for (node, addr) in sought {
             self.dials.dial(cx, addr, Some(node));
         }
@@ -96,7 +96,7 @@ impl Overlay {
 
     /// After several deaths in a second, opens temporary links to random members (O12). A node that only the dead ones
     /// monitored may have died too.
-    pub(super) fn look_around(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn probe_after_deaths(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         if self.deaths == 0 {
             return;
@@ -109,10 +109,10 @@ impl Overlay {
         }
         self.poll_due = Mono::NEVER;
         let deaths = std::mem::take(&mut self.deaths);
-        if deaths < SEVERAL || self.is_small() {
+        if deaths < DEATH_BURST || self.is_small() {
             return;
         }
-        let share = LOOKED_UP / self.members.near().len() as f64;
+        let share = PROBES_PER_DEATH / self.members.near().len() as f64;
         for _ in 0..deaths {
             if self.wanted.len() < self.params.gossip.overlay_degree
                 && cx.rng.chance(share)
@@ -124,7 +124,7 @@ impl Overlay {
     }
 
     /// Dials pinned nodes, those that need a temporary link, and in a small region everyone.
-    pub(super) fn reach(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn dial_wanted(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let least = self.params.gossip.redial_min;
         let most = self.params.gossip.redial_max;
@@ -138,7 +138,7 @@ impl Overlay {
             }
             let retry = self.retries.entry(node.clone()).or_default();
             if retry.due <= now {
-                retry.put_off(now, cx.rng, least, most);
+                retry.back_off(now, cx.rng, least, most);
                 self.dials.dial(cx, addr, Some(node.clone()));
             }
             let due = retry.due;

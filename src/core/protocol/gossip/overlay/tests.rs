@@ -123,7 +123,7 @@ fn members_are_looked_for_where_they_were_last_seen_when_no_bootstrap_peer_is_th
     let mut tried = BTreeSet::new();
     for _ in 0..40 {
         let dials = world.dials();
-        assert!(dials.len() <= 1 + untold::AT_ONCE, "a few at a time: one answer is enough");
+        assert!(dials.len() <= 1 + unmentioned::AT_ONCE, "a few at a time: one answer is enough");
         for addr in dials {
             world.with(|overlay, cx| overlay.on_dial_failed(cx, &addr));
             tried.insert(addr);
@@ -138,12 +138,12 @@ fn members_are_looked_for_where_they_were_last_seen_when_no_bootstrap_peer_is_th
         world.overlay.on_member(&node, &format!("elsewhere-{n}").as_str().into(), &main(), Some(Life::Dead));
     }
     let late = world.pass(SECONDS(60), false);
-    assert_eq!(world.overlay.untold.len(), 0, "the first peer has told where they are");
+    assert_eq!(world.overlay.unmentioned.len(), 0, "the first peer has told where they are");
     assert!(late < 60, "{late} dials to the dead, one at a time");
 }
 
 #[test]
-fn who_is_spoken_of_by_nobody_is_looked_for_even_when_somebody_is_met() {
+fn an_unmentioned_member_is_dialed_even_after_a_peer_is_met() {
     let mut world = come_back(3);
     for addr in world.dials() {
         world.with(|overlay, cx| overlay.on_dial_failed(cx, &addr));
@@ -152,14 +152,14 @@ fn who_is_spoken_of_by_nobody_is_looked_for_even_when_somebody_is_met() {
     world.up("n0", true);
     world.overlay.on_member(&name("n1"), &"moved".into(), &main(), Some(Life::Alive));
     world.up("moved", false);
-    world.now = world.now + untold::TOLD_WITHIN * 2;
+    world.now = world.now + unmentioned::MENTION_TIMEOUT * 2;
     assert_eq!(world.dials(), ["n2".into()] as [Addr; 1]);
     world.overlay.on_forgotten(&name("n2"));
     assert_eq!(world.pass(SECONDS(60), false), 0);
 }
 
 #[test]
-fn where_members_are_is_kept_and_written_once() {
+fn member_addresses_are_kept_and_written_once() {
     let mut world = World::new(100);
     world.pass(SECONDS(30), true);
     let written = |world: &mut World| {
@@ -169,7 +169,7 @@ fn where_members_are_is_kept_and_written_once() {
     assert_eq!(written(&mut world), None, "others may follow");
     world.now = world.now + SECONDS(1);
     let kept = written(&mut world).expect("it is time");
-    assert_eq!(kept.len(), last_seen::KEPT);
+    assert_eq!(kept.len(), last_seen::ADDRS_MAX);
     let neighbours: BTreeSet<&NodeId> = world.overlay.links.iter().map(|(_, n)| &n.node).collect();
     assert!(neighbours.iter().all(|node| kept.contains_key(*node)), "neighbours are chosen at random, and go first");
     world.now = world.now + SECONDS(100);
@@ -235,7 +235,7 @@ fn a_lost_neighbour_that_takes_connections_and_drops_them_is_dialed_again_some_t
 }
 
 #[test]
-fn ten_thousand_long_gone_cost_a_dial_now_and_then() {
+fn ten_thousand_dead_members_cost_few_dials() {
     let mut world = World::new(10_000);
     (0..10_000).for_each(|n| world.overlay.on_life(&name(&format!("n{n}")), Life::Dead));
     let dialed = world.pass(SECONDS(100), false);
@@ -253,7 +253,7 @@ fn addresses_of_members_that_do_not_answer_are_dialed_ever_less_and_nobody_spins
 }
 
 #[test]
-fn a_link_is_given_back_but_for_the_only_and_the_pinned_one() {
+fn a_link_is_closed_but_for_the_only_and_the_pinned_one() {
     let mut world = World::new(100);
     let first = world.up("n1", true);
     world.with(|overlay, cx| overlay.on_release(cx, first));
@@ -286,7 +286,7 @@ fn of_too_many_neighbours_any_are_asked_to_leave_whenever_they_came() {
 }
 
 #[test]
-fn those_who_become_too_many_just_after_a_look_are_asked_to_leave_at_the_next() {
+fn excess_neighbours_are_shed_at_the_next_poll() {
     let mut world = World::new(100);
     for n in 30..36 {
         world.up(&format!("n{n}"), true);
@@ -308,7 +308,7 @@ fn those_who_become_too_many_just_after_a_look_are_asked_to_leave_at_the_next() 
 }
 
 #[test]
-fn who_comes_for_a_moment_drives_no_neighbour_away_and_is_none() {
+fn a_temporary_link_displaces_no_neighbour() {
     let mut world = World::new(100);
     let links: Vec<LinkId> = (0..20).map(|n| world.up(&format!("n{n}"), false)).collect();
     links[..8].iter().for_each(|link| world.overlay.on_temporary(*link));
@@ -329,7 +329,7 @@ fn drop_link(overlay: &mut Overlay, cx: &mut Cx<'_>, link: LinkId) {
 }
 
 #[test]
-fn who_was_wanted_for_a_while_is_given_back() {
+fn a_temporary_link_is_closed_when_it_expires() {
     let mut world = World::new(100);
     world.pass(SECONDS(30), true);
     let linked = |node: &NodeId| world.overlay.links.has(node);
@@ -348,7 +348,7 @@ fn who_was_wanted_for_a_while_is_given_back() {
 }
 
 #[test]
-fn who_was_wanted_while_there_were_few_stays_a_neighbour() {
+fn a_temporary_link_stays_if_neighbours_are_few() {
     let mut world = World::new(100);
     let wanted = name("n50");
     world.overlay.want(world.now, &wanted);
@@ -366,19 +366,19 @@ fn a_link_for_a_moment_stays_where_it_is_the_last_or_must_be() {
     let mut world = World::new(100);
     let links: Vec<LinkId> = (0..4).map(|n| world.up(&format!("n{n}"), false)).collect();
     links[1..].iter().for_each(|link| world.overlay.on_temporary(*link));
-    let mut staying = |act: &mut dyn FnMut(&mut Overlay, &mut Cx<'_>)| {
+    let mut made_permanent = |act: &mut dyn FnMut(&mut Overlay, &mut Cx<'_>)| {
         world.with(|overlay, cx| act(overlay, cx));
         world.with(|overlay, cx| overlay.on_deadline(cx));
-        world.overlay.take_staying()
+        world.overlay.take_made_permanent()
     };
-    assert_eq!(staying(&mut |_, _| ()), []);
-    assert_eq!(staying(&mut |overlay, _| overlay.pin(BTreeSet::from([name("n1")]))), [links[1]]);
-    let lost = staying(&mut |overlay, cx| assert!(!overlay.on_link_down(cx, links[0])));
+    assert_eq!(made_permanent(&mut |_, _| ()), []);
+    assert_eq!(made_permanent(&mut |overlay, _| overlay.pin(BTreeSet::from([name("n1")]))), [links[1]]);
+    let lost = made_permanent(&mut |overlay, cx| assert!(!overlay.on_link_down(cx, links[0])));
     assert_eq!(lost, links[2..], "the pinned one is none of those that there are to be so many of");
     assert!(links.iter().all(|link| !world.overlay.is_temporary(*link)));
 }
 
-/// How many of those who live are dialed by one of a region in which so many strangers die.
+/// How many live members a node dials when this many non-neighbours of its region die.
 fn looked_up(members: usize, deaths: usize) -> usize {
     let mut world = World::new(members);
     world.pass(SECONDS(30), true);
@@ -392,7 +392,7 @@ fn looked_up(members: usize, deaths: usize) -> usize {
 }
 
 #[test]
-fn the_more_die_at_once_the_more_of_the_others_are_looked_up() {
+fn more_simultaneous_deaths_cause_more_probes() {
     assert_eq!((looked_up(200, 0), looked_up(200, 1)), (0, 0), "one death leaves nobody unwatched");
     let of_a_third: usize = (150..250).map(|members| looked_up(members, members / 3)).sum();
     assert!((350..=600).contains(&of_a_third), "five each, six at most: {of_a_third} by a hundred");
@@ -400,7 +400,7 @@ fn the_more_die_at_once_the_more_of_the_others_are_looked_up() {
 }
 
 #[test]
-fn who_is_picked_by_many_picks_nobody() {
+fn a_node_with_many_inbound_links_dials_none() {
     let mut world = World::new(100);
     for n in 0..9 {
         world.up(&format!("n{n}"), false);
@@ -479,7 +479,7 @@ fn the_larger_a_region_is_the_rarer_its_nodes_swap() {
     assert!((50..=200).contains(&few) && (3..=25).contains(&many), "{few} and {many} in a hundred intervals");
 }
 
-/// How many neighbours are asked to give their links up within `span`, who do, while every dial goes through.
+/// How many neighbours are asked to close their links within `span`. All comply, and every dial succeeds.
 fn asked_back(world: &mut World, span: Duration) -> usize {
     let (end, mut asked) = (world.now + span, 0);
     while world.now < end {
@@ -503,7 +503,7 @@ fn asked_back(world: &mut World, span: Duration) -> usize {
 
 /// A node in main that votes, or not, and picked a link to a node of another region, wanted for a while. Whether it is
 /// asked back in the end, and whether it is given up at once when the other end asks for it.
-fn abroad_for_a_while(votes: bool) -> (bool, bool) {
+fn temporary_remote_link(votes: bool) -> (bool, bool) {
     let mut world = World::new(3);
     world.overlay.set_votes(votes);
     world.pass(SECONDS(1), true);
@@ -520,13 +520,13 @@ fn abroad_for_a_while(votes: bool) -> (bool, bool) {
 }
 
 #[test]
-fn the_only_link_abroad_stays_with_a_voter_and_with_nobody_else() {
-    assert_eq!(abroad_for_a_while(true), (false, false));
-    assert_eq!(abroad_for_a_while(false), (true, true));
+fn only_a_voter_keeps_its_last_remote_link() {
+    assert_eq!(temporary_remote_link(true), (false, false));
+    assert_eq!(temporary_remote_link(false), (true, true));
 }
 
 #[test]
-fn too_many_from_abroad_are_asked_to_leave_and_a_few_are_not() {
+fn only_excess_remote_links_are_shed() {
     let asked = |abroad: usize| {
         let mut world = World::new(3);
         world.overlay.set_votes(true);
@@ -587,25 +587,25 @@ fn addresses_are_kept_of_neighbours_and_of_those_there_in_our_own_region() {
 }
 
 #[test]
-fn a_neighbour_takes_the_place_of_somebody_who_is_none() {
-    let mut world = World::new(last_seen::KEPT + 8);
+fn a_neighbours_address_evicts_that_of_a_non_neighbour() {
+    let mut world = World::new(last_seen::ADDRS_MAX + 8);
     world.up("n0", false);
-    world.up(&format!("n{}", last_seen::KEPT + 3), false);
+    world.up(&format!("n{}", last_seen::ADDRS_MAX + 3), false);
     let kept = kept(&mut world);
-    assert_eq!(kept.len(), last_seen::KEPT);
-    assert!(kept.contains(&name("n0")) && kept.contains(&name(&format!("n{}", last_seen::KEPT + 3))), "{kept:?}");
+    assert_eq!(kept.len(), last_seen::ADDRS_MAX);
+    assert!(kept.contains(&name("n0")) && kept.contains(&name(&format!("n{}", last_seen::ADDRS_MAX + 3))), "{kept:?}");
 }
 
 #[test]
-fn a_neighbour_of_our_own_region_takes_the_place_of_one_from_abroad_and_nobody_elses() {
+fn a_local_neighbour_evicts_only_a_remote_one() {
     let is_kept = |others: &str, last: &str| {
         let mut world = World::new(0);
-        for n in 0..last_seen::KEPT {
+        for n in 0..last_seen::ADDRS_MAX {
             world.up_in(&format!("n{n}"), false, others);
         }
         world.up_in("last", false, last);
         let kept = kept(&mut world);
-        assert_eq!(kept.len(), last_seen::KEPT);
+        assert_eq!(kept.len(), last_seen::ADDRS_MAX);
         kept.contains(&name("last"))
     };
     assert!(is_kept("far", "main"));

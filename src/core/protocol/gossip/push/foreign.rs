@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::{Offer, Passing, Push};
+use crate::gossip::push::{Offer, Push, SharedEntry};
 use crate::id::{LinkId, NodeId};
 use crate::state::entry::Scope;
 use crate::time::Mono;
@@ -35,7 +35,7 @@ impl Push {
     pub fn offer_foreign(
         &mut self,
         now: Mono,
-        passing: Passing<'_>,
+        passing: SharedEntry<'_>,
         (scope, offer): (Scope, Offer),
         skip: impl Fn(LinkId) -> bool,
     ) {
@@ -49,6 +49,8 @@ impl Push {
             is_sender || self.push_links.get(link).is_some_and(|push_link| push_link.outbox.has(passing.key))
         });
         self.shared.foreign += 1;
-        self.pass_on(now, passing, |link| direct.binary_search(&link).is_ok() || (passing.is_old() && skip(link)));
+        self.forward_shared(now, passing, |link| {
+            direct.binary_search(&link).is_ok() || (passing.is_old() && skip(link))
+        });
     }
 }

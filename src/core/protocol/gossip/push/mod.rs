@@ -39,14 +39,14 @@ use crate::system::has_priority;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-pub(super) use shared::Passing;
+pub(super) use shared::SharedEntry;
 pub(crate) use shared::SharedTreeState;
 
 /// PRUNEs are collected for this many times `push_delay`, since many come at once when trees are learned.
-const WISHES_WAIT: u32 = 5;
+const PRUNE_DELAY_FACTOR: u32 = 5;
 /// If a peer still sends a pruned origin after this time, it has lost the PRUNE, for instance because it forgot the
 /// origin. It is sent again.
-const PRUNE_AGAIN: Duration = Duration::from_secs(5);
+const PRUNE_RETRY: Duration = Duration::from_secs(5);
 /// A lagging node pauses after sending entries, for this multiple of its lag.
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
@@ -213,7 +213,7 @@ impl Push {
     }
 
     /// A temporary link becomes permanent: it carries both ends' own entries.
-    pub fn on_staying(&mut self, link: LinkId) {
+    pub fn on_permanent(&mut self, link: LinkId) {
         let Some((own, number, push_link)) = self.ends(link) else { return };
         push_link.temporary = false;
         push_link.pruned.clear(own);
@@ -240,7 +240,7 @@ impl Push {
     }
 
     /// Records that `link` carries an origin, and returns the origin's number.
-    fn number_carried(&mut self, now: Mono, link: LinkId, origin: &NodeId) -> u32 {
+    fn record_carried(&mut self, now: Mono, link: LinkId, origin: &NodeId) -> u32 {
         let number = self.number(origin);
         if let Some(push_link) = self.push_links.get_mut(&link) {
             push_link.on_carried(now, number);
@@ -249,9 +249,9 @@ impl Push {
     }
 
     /// A new entry of `origin` came on `link`, `lag` after it was written.
-    pub fn on_news(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
+    pub fn on_new_entry(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
         self.lag.on_pushed(lag);
-        let number = self.number_carried(now, link, origin);
+        let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         if origin.parent == Some(link) {
             origin.faster_link = None;
@@ -261,7 +261,7 @@ impl Push {
             // It was first twice in a row, and the parent brought nothing in between.
             self.adopt(link, number);
         } else if origin.parent != Some(link)
-            && !self.prefer_the_origin(link, number)
+            && !self.prefer_origin(link, number)
             && self.push_links.get(&link).is_some_and(|push_link| !push_link.temporary)
         {
             self.origins[number as usize].faster_link = Some(link);
@@ -269,7 +269,7 @@ impl Push {
     }
 
     /// A new entry of `origin` came over an uplink: its tree begins here from now on (M4).
-    pub fn on_entered(&mut self, origin: &NodeId) {
+    pub fn on_uplink_entry(&mut self, origin: &NodeId) {
         let number = self.number(origin);
         if self.origins[number as usize].parent.take().is_some() {
             for push_link in self.push_links.values_mut() {
@@ -291,7 +291,7 @@ impl Push {
 
     /// A copy of an entry that we hold came on `link`. With `repaired`, it has left its tree on the way (P14).
     pub fn on_duplicate(&mut self, now: Mono, link: LinkId, origin: &NodeId, repaired: bool) {
-        let number = self.number_carried(now, link, origin);
+        let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         let parent = origin.parent;
         if parent == Some(link) {
@@ -299,7 +299,7 @@ impl Push {
         } else if origin.faster_link == Some(link) {
             origin.faster_link = None;
         }
-        if self.prefer_the_origin(link, number) {
+        if self.prefer_origin(link, number) {
             return;
         }
         if parent.is_none() {
@@ -317,7 +317,7 @@ impl Push {
             return;
         }
         if let Some(push_link) = self.push_links.get_mut(&link)
-            && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_AGAIN <= now)
+            && (!push_link.prune_sent.has(number) || push_link.prune_sent_at + PRUNE_RETRY <= now)
         {
             push_link.prune_sent_at = now;
             push_link.send_prune(number);
@@ -329,7 +329,7 @@ impl Push {
     fn replace_parent(&mut self, now: Mono, number: u32) -> bool {
         let origin = &mut self.origins[number as usize];
         let Some(faster_link) = origin.faster_link.take() else { return false };
-        if !self.push_links.contains_key(&faster_link) || origin.replaced.is_some_and(|at| now < at + PRUNE_AGAIN) {
+        if !self.push_links.contains_key(&faster_link) || origin.replaced.is_some_and(|at| now < at + PRUNE_RETRY) {
             return false;
         }
         origin.replaced = Some(now);
@@ -370,7 +370,7 @@ impl Push {
 
     /// If `link` leads to the origin itself, it becomes the parent (P3): nothing is faster, and it cannot close a
     /// circle. Returns whether it is the parent.
-    fn prefer_the_origin(&mut self, link: LinkId, number: u32) -> bool {
+    fn prefer_origin(&mut self, link: LinkId, number: u32) -> bool {
         let origin = &self.origins[number as usize];
         if self.push_links.get(&link).is_none_or(|push_link| push_link.node != origin.node || push_link.temporary) {
             return false;
@@ -516,9 +516,9 @@ impl Push {
         };
         self.busy.retain(|link| {
             let Some(push_link) = push_links.get_mut(link) else { return false };
-            if push_link.wishes_due() <= cx.now.mono {
-                push_link.next_wishes = cx.now.mono + params.push_delay * WISHES_WAIT;
-                push_link.send_wishes(cx, *link, origins.len() as u32, name);
+            if push_link.control_due() <= cx.now.mono {
+                push_link.next_control = cx.now.mono + params.push_delay * PRUNE_DELAY_FACTOR;
+                push_link.send_control(cx, *link, origins.len() as u32, name);
             }
             if push_link.is_due(cx.now.mono) {
                 let entries = push_link.outbox.take(replica, params.flush_bytes);

@@ -145,14 +145,14 @@ impl Queue {
             None => self.next.remove(key),
         };
         self.len -= usize::from(removed.is_some());
-        self.tidy();
+        self.finish_round();
     }
 
     fn pop(&mut self) -> Option<(Key, Mark)> {
         loop {
             let (key, mark) = self.round.pop_front()?;
             self.len -= usize::from(mark.is_some());
-            self.tidy();
+            self.finish_round();
             if let Some(mark) = mark {
                 return Some((key, mark));
             }
@@ -160,7 +160,7 @@ impl Queue {
     }
 
     /// Begins the next round if this one is over, and gives back room if nothing waits.
-    fn tidy(&mut self) {
+    fn finish_round(&mut self) {
         if self.len == 0 {
             self.round.clear();
             self.round.shrink_to(IDLE_CAPACITY);

@@ -12,12 +12,12 @@ use crate::message::gossip::{Graft, Prune};
 use crate::time::Mono;
 
 /// From this many unwanted origins on, the first PRUNE may name the wanted ones instead (`all_but`),
-const MANY: usize = 32;
+const ALL_BUT_MIN: usize = 32;
 /// if there are this many times fewer of those.
-const MANY_TO_ONE: usize = 4;
+const ALL_BUT_RATIO: usize = 4;
 
 /// A message sent this long ago has arrived.
-const ARRIVES: Duration = Duration::from_secs(5);
+const DELIVERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// What push knows of one link.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ pub(super) struct PushLink {
     /// Origins for the next GRAFT and for the next PRUNE.
     pub grafts: BTreeSet<u32>,
     pub prunes: BTreeSet<u32>,
-    pub next_wishes: Mono,
+    pub next_control: Mono,
     pub outbox: Outbox,
     /// True while a message with entries is on its way to the network.
     pub sending: bool,
@@ -67,7 +67,7 @@ impl PushLink {
             prune_all_due: false,
             grafts: BTreeSet::new(),
             prunes: BTreeSet::new(),
-            next_wishes: Mono::ZERO,
+            next_control: Mono::ZERO,
             outbox: Outbox::default(),
             sending: false,
             next_flush: Mono::ZERO,
@@ -78,7 +78,7 @@ impl PushLink {
 
     /// Asks the peer of a new link not to send the `unwanted` among `origins` origins, by `all_but` if that is shorter.
     pub fn prune_at_first(&mut self, now: Mono, unwanted: &[u32], origins: usize) {
-        if unwanted.len() >= MANY && origins - unwanted.len() <= unwanted.len() / MANY_TO_ONE {
+        if unwanted.len() >= ALL_BUT_MIN && origins - unwanted.len() <= unwanted.len() / ALL_BUT_RATIO {
             unwanted.iter().for_each(|number| self.prune_uncertain.set(*number));
             self.prune_all_at = Some(now);
             self.prune_all_due = true;
@@ -96,7 +96,7 @@ impl PushLink {
 
     /// The peer sent something of an origin, so no PRUNE covers it, unless one is still on its way.
     pub fn on_carried(&mut self, now: Mono, number: u32) {
-        if self.prune_all_at.is_none_or(|at| at + ARRIVES <= now) {
+        if self.prune_all_at.is_none_or(|at| at + DELIVERY_TIME_MAX <= now) {
             self.prune_uncertain.clear(number);
         }
     }
@@ -155,10 +155,10 @@ impl PushLink {
     }
 
     /// When GRAFT and PRUNE are due. A GRAFT goes out at once, since the origin is cut off. PRUNEs are collected.
-    pub fn wishes_due(&self) -> Mono {
+    pub fn control_due(&self) -> Mono {
         match (self.grafts.is_empty(), self.has_prunes()) {
             (false, _) => Mono::ZERO,
-            (true, true) => self.next_wishes,
+            (true, true) => self.next_control,
             (true, false) => Mono::NEVER,
         }
     }
@@ -166,9 +166,9 @@ impl PushLink {
     /// When anything is due on this link.
     pub fn due(&self) -> Mono {
         if self.sending || self.outbox.is_empty() {
-            self.wishes_due()
+            self.control_due()
         } else {
-            self.next_flush.max(self.paused_until).min(self.wishes_due())
+            self.next_flush.max(self.paused_until).min(self.control_due())
         }
     }
 
@@ -185,7 +185,7 @@ impl PushLink {
     }
 
     /// Sends GRAFT and PRUNE. Origins have numbers below `numbers`, and `name` returns the node of a number.
-    pub fn send_wishes(&mut self, cx: &mut Cx<'_>, link: LinkId, numbers: u32, name: impl Fn(u32) -> Option<NodeId>) {
+    pub fn send_control(&mut self, cx: &mut Cx<'_>, link: LinkId, numbers: u32, name: impl Fn(u32) -> Option<NodeId>) {
         let names_of = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };
         if std::mem::take(&mut self.prune_all_due) {
             // The peer still sends its own entries, whatever `all_but` says.

@@ -10,7 +10,7 @@ use crate::time::Mono;
 
 /// Number of neighbours that get a GRAFT when a parent is lost. They are chosen among those that do not depend on us
 /// for the origin.
-pub(super) const ASKED: usize = 3;
+pub(super) const GRAFT_FANOUT: usize = 3;
 /// An entry that seems older than this may come from an origin whose clock is behind.
 const LAG_TRUSTED: Duration = Duration::from_secs(4);
 
@@ -22,7 +22,7 @@ impl Push {
             (origin.parent == Some(gone) || origin.requested.contains(&gone)).then_some(number)
         };
         let orphans: Vec<u32> = (0..).zip(&self.origins).filter_map(is_lost).collect();
-        let partner = orphans.iter().find_map(|number| self.those_without_us(*number).first().copied());
+        let partner = orphans.iter().find_map(|number| self.independent_links(*number).first().copied());
         let partner = partner.or_else(|| self.push_links.keys().next().copied());
         // Few links lead to other regions, so graft all neighbours.
         orphans.iter().for_each(|number| self.find_parent(now, *number, was_foreign, None));
@@ -31,7 +31,7 @@ impl Push {
 
     /// Permanent links within the region to neighbours that do not depend on us for an origin: neither end sends it to
     /// the other.
-    fn those_without_us(&self, number: u32) -> Vec<LinkId> {
+    fn independent_links(&self, number: u32) -> Vec<LinkId> {
         let lasts = |push_link: &PushLink| !push_link.foreign && !push_link.temporary;
         let without_us = |push_link: &PushLink| push_link.is_pruned_by_us(number) && push_link.pruned.has(number);
         let those = self.push_links.iter().filter(|(_, push_link)| without_us(push_link) && lasts(push_link));
@@ -60,16 +60,16 @@ impl Push {
         }
     }
 
-    /// Sends GRAFT to [`ASKED`] neighbours that do not depend on us. With `all`, or if there are fewer of those, sends
+    /// Sends GRAFT to [`GRAFT_FANOUT`] neighbours that do not depend on us. With `all`, or if there are fewer of those, sends
     /// it to everybody except `but`.
     fn find_parent(&mut self, now: Mono, number: u32, all: bool, but: Option<LinkId>) {
-        let near = self.those_without_us(number);
-        if all || near.len() < ASKED {
-            return self.ask_everybody(number, but);
+        let near = self.independent_links(number);
+        if all || near.len() < GRAFT_FANOUT {
+            return self.graft_all(number, but);
         }
         // Other neighbours for each origin, so that not all origins of a lost link move to the same one.
         let requested: Vec<LinkId> =
-            near.iter().cycle().skip(number as usize % near.len()).take(ASKED).copied().collect();
+            near.iter().cycle().skip(number as usize % near.len()).take(GRAFT_FANOUT).copied().collect();
         self.with_push_links(|link, push_link| {
             if requested.contains(&link) || (push_link.foreign && !push_link.temporary) {
                 push_link.revoke_prune(number);
@@ -85,7 +85,7 @@ impl Push {
 
     /// Sends GRAFT to everybody except `but`, also to neighbours that have the origin from us: there may be no others,
     /// and they then look for another parent themselves.
-    fn ask_everybody(&mut self, number: u32, but: Option<LinkId>) {
+    fn graft_all(&mut self, number: u32, but: Option<LinkId>) {
         self.graft(number);
         self.with_push_links(|link, push_link| {
             if !push_link.pruned.has(number) && Some(link) != but {
@@ -142,7 +142,7 @@ impl Push {
         let origin = &mut self.origins[number as usize];
         if !origin.requested.is_empty() {
             if origin.was_asked_before(now, lag) {
-                self.ask_everybody(number, None);
+                self.graft_all(number, None);
             }
             return;
         }

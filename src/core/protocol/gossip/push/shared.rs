@@ -62,7 +62,7 @@ pub(super) struct SharedTree {
 
 /// An entry on its way to the shared tree.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::protocol::gossip) struct Passing<'a> {
+pub(in crate::protocol::gossip) struct SharedEntry<'a> {
     pub key: &'a Key,
     pub stamp: Hlc,
     /// Time since it was written.
@@ -71,7 +71,7 @@ pub(in crate::protocol::gossip) struct Passing<'a> {
     pub marked_on: Option<LinkId>,
 }
 
-impl Passing<'_> {
+impl SharedEntry<'_> {
     /// True if the entry may be left to a link's first repair. A newer one is not: that link may be the only way to many nodes.
     pub(super) fn is_old(&self) -> bool {
         self.lag >= RECENT_FOR
@@ -189,7 +189,7 @@ impl Push {
     pub fn offer_shared(
         &mut self,
         now: Mono,
-        passing: Passing<'_>,
+        passing: SharedEntry<'_>,
         (scope, offer): (Scope, Offer),
         skip: impl Fn(LinkId) -> bool,
     ) {
@@ -207,7 +207,7 @@ impl Push {
                 own => own,
             };
             self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
-            // These wait as long as the links of the tree: `pass_on` shortens every pause to that.
+            // These wait as long as the links of the tree: `forward_shared` shortens every pause to that.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
                 if let Some(push_link) = self.push_links.get_mut(link) {
                     push_link.paused_until = Mono::NEVER;
@@ -217,7 +217,7 @@ impl Push {
         if passing.marked_on.is_some() {
             self.lag.on_pushed(passing.lag);
         }
-        self.pass_on(now, passing, |link| passing.is_old() && skip(link));
+        self.forward_shared(now, passing, |link| passing.is_old() && skip(link));
         if scope.is_global() && !self.shared.backbone.is_empty() && !passing.is_old() {
             self.send_on_backbone(passing.key, offer);
         }
@@ -240,16 +240,16 @@ impl Push {
     }
 
     /// A marked copy came of an entry that we hold. It goes on, unless it has been passed on with the mark before.
-    pub fn on_marked_copy(&mut self, now: Mono, passing: Passing<'_>) {
+    pub fn on_marked_copy(&mut self, now: Mono, passing: SharedEntry<'_>) {
         let is_same = |(key, stamp, _): &(Key, Hlc, Mono)| *stamp == passing.stamp && key == passing.key;
         if passing.stamp > self.shared.dropped && !self.shared.recent.iter().rev().any(is_same) {
-            self.pass_on(now, passing, |_| false);
+            self.forward_shared(now, passing, |_| false);
         }
     }
 
     /// Puts an entry into the outboxes of the tree: to be sent at once towards the root, and with others away from it.
-    pub(super) fn pass_on(&mut self, now: Mono, passing: Passing<'_>, skip: impl Fn(LinkId) -> bool) {
-        let Passing { key, stamp, marked_on, .. } = passing;
+    pub(super) fn forward_shared(&mut self, now: Mono, passing: SharedEntry<'_>, skip: impl Fn(LinkId) -> bool) {
+        let SharedEntry { key, stamp, marked_on, .. } = passing;
         let shared = &mut self.shared;
         let parent = shared.root.and_then(|root| self.origins[root as usize].parent);
         let send_at = shared.schedule(now, parent.is_some() && marked_on == parent, !self.pause.is_zero());

@@ -1,6 +1,6 @@
 use super::*;
 use crate::effect::Effect;
-use crate::gossip::push::search::ASKED;
+use crate::gossip::push::search::GRAFT_FANOUT;
 use crate::id::{Channel, RegionId};
 use crate::message::Message;
 use crate::reading::Reading;
@@ -46,8 +46,8 @@ impl World {
         fx.into_iter().filter_map(sent).collect()
     }
 
-    /// Tells at once; gives what was told.
-    fn told(&mut self) -> Vec<(u64, &'static str)> {
+    /// Flushes, and returns the link and type of each message sent.
+    fn sent_kinds(&mut self) -> Vec<(u64, &'static str)> {
         let sent = self.flush();
         sent.into_iter().map(|(link, message)| (link, message.type_name())).collect()
     }
@@ -68,7 +68,7 @@ impl World {
 
     fn news(&mut self, link: u64, origin: &str) {
         let (key, entry) = self.put(origin, "t");
-        self.push.on_news(self.now, LinkId(link), &name(origin), Duration::from_millis(1));
+        self.push.on_new_entry(self.now, LinkId(link), &name(origin), Duration::from_millis(1));
         self.push.offer(&key, entry.scope, Offer::From { link: LinkId(link), repaired: false }, |_| false);
     }
 
@@ -101,10 +101,10 @@ fn keys(sent: &[(u64, Message)], to: u64) -> Vec<String> {
 }
 
 #[test]
-fn news_goes_on_to_all_but_who_brought_it_and_whose_it_is() {
+fn a_new_entry_goes_to_all_but_its_sender_and_origin() {
     let mut world = World::new(&["a", "b", "c"]);
     world.news(2, "a");
-    assert_eq!(world.told(), [(3, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(3, "SENSOR_UPDATE")]);
 }
 
 #[test]
@@ -116,11 +116,11 @@ fn a_duplicate_is_pruned_once_and_the_parent_never() {
     for _ in 0..3 {
         world.duplicate(1, "z");
     }
-    assert_eq!(world.told(), [], "the first to deliver is the parent");
+    assert_eq!(world.sent_kinds(), [], "the first to deliver is the parent");
     for _ in 0..3 {
         world.duplicate(2, "z");
     }
-    assert_eq!(world.told(), [(2, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(2, "PRUNE")]);
 }
 
 #[test]
@@ -130,26 +130,26 @@ fn a_link_that_is_faster_than_the_parent_takes_its_place_now_and_then() {
     world.news(2, "z");
     world.flush();
     world.duplicate(1, "z");
-    assert_eq!(world.told(), [(1, "PRUNE"), (2, "GRAFT")], "what came later may have come by way of us");
+    assert_eq!(world.sent_kinds(), [(1, "PRUNE"), (2, "GRAFT")], "what came later may have come by way of us");
     world.ready();
     world.news(1, "z");
     world.duplicate(2, "z");
-    assert!(!world.told().iter().any(|(_, kind)| *kind != "SENSOR_UPDATE"), "they do not take turns");
-    world.now = world.now + PRUNE_AGAIN;
+    assert!(!world.sent_kinds().iter().any(|(_, kind)| *kind != "SENSOR_UPDATE"), "they do not take turns");
+    world.now = world.now + PRUNE_RETRY;
     world.news(1, "z");
     world.duplicate(2, "z");
-    assert!(world.told().contains(&(2, "PRUNE")));
+    assert!(world.sent_kinds().contains(&(2, "PRUNE")));
 }
 
 #[test]
-fn a_parent_that_brings_no_news_is_replaced_by_who_does() {
+fn a_silent_parent_is_replaced_by_a_delivering_peer() {
     let mut world = World::new(&["a", "b"]);
     world.news(1, "z");
     world.news(2, "z");
     world.news(2, "z");
     world.flush();
     world.duplicate(1, "z");
-    assert_eq!(world.told(), [(1, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(1, "PRUNE")]);
 }
 
 #[test]
@@ -165,10 +165,10 @@ fn who_was_faster_once_and_slower_since_is_no_better_parent() {
         world.flush();
         world.ready();
         world.duplicate(1, "z");
-        assert_eq!(world.told(), [], "the other may have its news from us by now");
+        assert_eq!(world.sent_kinds(), [], "the other may have its news from us by now");
         world.news(2, "z");
         world.duplicate(1, "z");
-        assert!(world.told().contains(&(1, "PRUNE")), "it is faster again");
+        assert!(world.sent_kinds().contains(&(1, "PRUNE")), "it is faster again");
     }
 }
 
@@ -178,7 +178,7 @@ fn an_origins_own_link_takes_the_place_of_any_other_parent() {
     world.news(1, "z");
     world.flush();
     world.duplicate(2, "z");
-    assert_eq!(world.told(), [(1, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(1, "PRUNE")]);
 }
 
 #[test]
@@ -190,12 +190,12 @@ fn a_pruned_link_carries_the_origin_no_more_the_outbox_included_until_it_is_graf
     let prune = Prune { origins: vec![name("z")], all_but: None };
     world.push.on_prune(LinkId(2), &prune);
     world.ready();
-    assert_eq!(world.told(), []);
+    assert_eq!(world.sent_kinds(), []);
     world.news(1, "z");
-    assert_eq!(world.told(), []);
+    assert_eq!(world.sent_kinds(), []);
     world.push.on_graft(world.now, LinkId(2), &Graft { origins: vec![name("z")] });
     world.news(1, "z");
-    assert_eq!(world.told(), [(2, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(2, "SENSOR_UPDATE")]);
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn a_lost_parent_is_looked_for_with_others_and_a_repair_is_asked_for() {
     world.ready();
     world.flush();
     assert_eq!(world.push.on_link_down(world.now, LinkId(1)), Some(LinkId(2)));
-    assert_eq!(world.told(), [(2, "GRAFT"), (3, "GRAFT")], "who was pruned, and who has it from us");
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT"), (3, "GRAFT")], "who was pruned, and who has it from us");
     assert_eq!(world.push.on_link_down(world.now, LinkId(3)), None, "nobody's parent");
 }
 
@@ -231,7 +231,7 @@ fn searching(others: &[&str]) -> (World, u64) {
 }
 
 fn grafted(world: &mut World) -> Vec<u64> {
-    let told = world.told();
+    let told = world.sent_kinds();
     told.iter().filter(|(_, kind)| *kind == "GRAFT").map(|(link, _)| *link).collect()
 }
 
@@ -244,10 +244,10 @@ fn of_many_that_have_an_origin_without_us_some_are_asked_for_it_and_others_when_
         let (mut world, below) = searching(&["b", "c", "d", "e", "f", "g", "h"]);
         world.push.on_link_down(world.now, LinkId(1));
         let first = grafted(&mut world);
-        assert_eq!(first.len(), ASKED, "{first:?}");
+        assert_eq!(first.len(), GRAFT_FANOUT, "{first:?}");
         fails(&mut world, first[0]);
         let second = grafted(&mut world);
-        assert_eq!(second.len(), ASKED, "{second:?}");
+        assert_eq!(second.len(), GRAFT_FANOUT, "{second:?}");
         assert!(second.iter().all(|link| !first.contains(link) && *link != below), "{first:?} {second:?}");
         fails(&mut world, second[0]);
         let third = grafted(&mut world);
@@ -257,7 +257,7 @@ fn of_many_that_have_an_origin_without_us_some_are_asked_for_it_and_others_when_
 }
 
 #[test]
-fn when_the_three_that_had_an_origin_without_us_are_lost_too_who_has_it_from_us_is_asked() {
+fn a_child_is_grafted_when_all_independent_peers_are_lost() {
     let (mut world, below) = searching(&["b", "c", "d"]);
     for link in [1, 2, 3, 4] {
         world.push.on_link_down(world.now, LinkId(link));
@@ -266,7 +266,7 @@ fn when_the_three_that_had_an_origin_without_us_are_lost_too_who_has_it_from_us_
 }
 
 #[test]
-fn neither_a_link_for_a_moment_nor_one_to_another_region_is_one_of_those_asked_at_first() {
+fn temporary_and_remote_links_are_not_grafted_first() {
     for (others, asked) in [
         (["passing1", "b", "c", "passing2", "d"], vec![3, 4, 6]),
         (["far1", "b", "c", "far2", "d"], vec![2, 3, 4, 5, 6]),
@@ -290,7 +290,7 @@ fn fed_from_afar() -> World {
 }
 
 #[test]
-fn who_is_next_to_the_only_link_to_an_origins_region_asks_everybody_when_that_is_lost() {
+fn losing_the_only_link_to_a_region_grafts_all_peers() {
     let mut world = fed_from_afar();
     world.flush();
     world.push.on_link_down(world.now, LinkId(1));
@@ -298,9 +298,9 @@ fn who_is_next_to_the_only_link_to_an_origins_region_asks_everybody_when_that_is
 }
 
 #[test]
-fn what_was_written_before_anybody_was_asked_says_nothing_of_those_who_were() {
+fn entries_older_than_a_graft_do_not_count_against_it() {
     let since = Duration::from_secs(2);
-    for (lag, others) in [(Duration::from_secs(3), 0), (Duration::from_secs(1), ASKED)] {
+    for (lag, others) in [(Duration::from_secs(3), 0), (Duration::from_secs(1), GRAFT_FANOUT)] {
         for settled in [false, true] {
             let (mut world, _) = searching(&["b", "c", "d", "e", "f", "g", "h"]);
             world.push.on_link_down(world.now, LinkId(1));
@@ -321,13 +321,13 @@ fn what_was_written_before_anybody_was_asked_says_nothing_of_those_who_were() {
 }
 
 #[test]
-fn a_search_for_an_origin_whose_clock_is_behind_goes_on_all_the_same() {
+fn a_search_for_an_origin_whose_clock_is_behind_continues_all_the_same() {
     let (mut world, _) = searching(&["b", "c", "d", "e", "f", "g", "h"]);
     world.push.on_link_down(world.now, LinkId(1));
     grafted(&mut world);
     world.now = world.now + Duration::from_secs(5);
     world.repaired(Duration::from_secs(3600));
-    assert_eq!(grafted(&mut world).len(), ASKED);
+    assert_eq!(grafted(&mut world).len(), GRAFT_FANOUT);
 }
 
 #[test]
@@ -342,12 +342,12 @@ fn who_is_asked_by_one_that_it_has_asked_for_the_same_asks_another() {
     }
     world.push.on_graft(world.now, LinkId(first[0]), &graft);
     let second = grafted(&mut world);
-    assert_eq!(second.len(), ASKED);
+    assert_eq!(second.len(), GRAFT_FANOUT);
     assert!(second.iter().all(|link| !first.contains(link) && *link != below), "{first:?} {second:?}");
 }
 
 #[test]
-fn a_repair_for_what_a_lost_link_carried_is_with_one_that_has_it_without_us() {
+fn repair_after_a_lost_link_uses_an_independent_peer() {
     // Below comes first by number, and two are too few to be asked alone.
     let mut world = World::new(&["below", "a", "b", "c"]);
     world.news(2, "z");
@@ -362,11 +362,11 @@ fn a_repair_for_what_a_lost_link_carried_is_with_one_that_has_it_without_us() {
 }
 
 #[test]
-fn who_is_asked_by_its_parent_has_none_and_asks_as_many_as_who_lost_one() {
+fn a_graft_from_the_parent_counts_as_losing_it() {
     let (mut world, below) = searching(&["b", "c", "d", "e", "f", "g", "h"]);
     world.push.on_graft(world.now, LinkId(1), &Graft { origins: vec![name("z")] });
     let asked = grafted(&mut world);
-    assert_eq!(asked.len(), ASKED);
+    assert_eq!(asked.len(), GRAFT_FANOUT);
     assert!(!asked.contains(&1) && !asked.contains(&below), "{asked:?}");
 }
 
@@ -381,7 +381,7 @@ fn who_is_asked_by_a_parent_in_another_region_asks_everybody_as_if_that_were_los
 }
 
 #[test]
-fn who_is_asked_by_its_parent_has_none_and_asks_its_others() {
+fn a_graft_from_the_parent_grafts_the_other_peers() {
     let asked_by = |link| {
         let mut world = World::new(&["a", "b", "c"]);
         world.news(1, "z");
@@ -389,7 +389,7 @@ fn who_is_asked_by_its_parent_has_none_and_asks_its_others() {
         world.ready();
         world.flush();
         world.push.on_graft(world.now, LinkId(link), &Graft { origins: vec![name("z")] });
-        let told = world.told();
+        let told = world.sent_kinds();
         world.ready();
         world.news(2, "z");
         (told, keys(&world.flush(), link))
@@ -407,14 +407,14 @@ fn a_newer_start_clears_what_was_learned_of_an_origin() {
     world.push.on_prune(LinkId(3), &Prune { origins: vec![name("z")], all_but: None });
     world.flush();
     world.push.on_start(&name("z"), Hlc::from_bits(1));
-    assert_eq!(world.told(), [], "the same life");
+    assert_eq!(world.sent_kinds(), [], "the same life");
     world.push.on_start(&name("z"), Hlc::from_bits(2));
-    assert_eq!(world.told(), [(2, "GRAFT")]);
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT")]);
     world.ready();
     world.news(2, "z");
-    assert_eq!(world.told(), [(1, "SENSOR_UPDATE"), (3, "SENSOR_UPDATE")], "and the second is the parent now");
+    assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE"), (3, "SENSOR_UPDATE")], "and the second is the parent now");
     world.duplicate(1, "z");
-    assert_eq!(world.told(), [(1, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(1, "PRUNE")]);
 }
 
 #[test]
@@ -424,11 +424,11 @@ fn a_tree_that_does_not_reach_us_is_given_up() {
     world.duplicate(2, "z");
     world.flush();
     world.missed(3, "z");
-    assert_eq!(world.told(), [(2, "GRAFT")]);
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT")]);
     world.ready();
     world.news(2, "z");
     world.duplicate(1, "z");
-    assert!(world.told().contains(&(1, "PRUNE")), "whoever delivers first is the parent");
+    assert!(world.sent_kinds().contains(&(1, "PRUNE")), "whoever delivers first is the parent");
 }
 
 #[test]
@@ -442,13 +442,13 @@ fn where_push_is_late_a_parent_is_given_up_only_if_it_brings_nothing_more() {
         (0..50).for_each(|_| world.push.lag.on_pushed(Duration::from_secs(1)));
         world.missed(2, "z");
         world.ready();
-        assert_eq!(world.told(), [(2, "GRAFT")], "it has what was missing");
+        assert_eq!(world.sent_kinds(), [(2, "GRAFT")], "it has what was missing");
         if is_late {
             world.duplicate(1, "z");
         }
         world.now = world.now + world.push.lag.timeout();
         assert!(world.push.deadline() <= world.now);
-        assert_eq!(world.told(), if is_late { vec![] } else { vec![(3, "GRAFT")] });
+        assert_eq!(world.sent_kinds(), if is_late { vec![] } else { vec![(3, "GRAFT")] });
         assert_eq!(world.push.deadline(), Mono::NEVER);
     }
 }
@@ -458,9 +458,9 @@ fn a_new_link_begins_pruned_for_what_has_a_parent() {
     let mut world = World::new(&["a"]);
     world.news(1, "z");
     world.push.on_link_up(world.now, LinkId(2), &name("b"), false);
-    assert_eq!(world.told(), [(2, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(2, "PRUNE")]);
     world.push.on_link_up(world.now, LinkId(3), &name("z"), false);
-    assert_eq!(world.told(), [], "but for the peer's own");
+    assert_eq!(world.sent_kinds(), [], "but for the peer's own");
 }
 
 /// A node that has learned the trees of `learned` origins by link 1, and those of as many others not; link 2 is new.
@@ -479,7 +479,7 @@ fn with_a_new_link(learned: usize, others: usize) -> (World, Vec<Message>) {
 }
 
 #[test]
-fn a_new_link_is_told_in_few_words_which_of_many_origins_it_is_not_to_carry() {
+fn a_new_link_gets_a_compact_prune_for_many_origins() {
     let (_, told) = with_a_new_link(40, 2);
     let all_but = Some(vec![name("p0"), name("p1")]);
     assert_eq!(told, [Message::Gossip(GossipMessage::Prune(Prune { origins: vec![], all_but }))]);
@@ -491,7 +491,7 @@ fn a_new_link_is_told_in_few_words_which_of_many_origins_it_is_not_to_carry() {
 }
 
 #[test]
-fn who_wants_nothing_but_what_it_names_gets_that_and_our_own_and_what_begins_later() {
+fn prune_all_keeps_listed_own_and_later_origins() {
     let mut world = World::new(&["a", "b"]);
     world.news(1, "x");
     world.news(1, "y");
@@ -508,32 +508,32 @@ fn who_wants_nothing_but_what_it_names_gets_that_and_our_own_and_what_begins_lat
 }
 
 #[test]
-fn an_origin_not_heard_of_when_all_others_were_pruned_is_grafted_or_pruned_when_it_is() {
+fn an_origin_unknown_at_prune_all_is_grafted_or_pruned_on_discovery() {
     let (mut world, _) = with_a_new_link(40, 0);
     world.missed(1, "unheard");
-    assert_eq!(world.told(), [(2, "GRAFT")], "the peer may have known it, and have been told not to send it");
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT")], "the peer may have known it, and have been told not to send it");
     world.ready();
     world.news(1, "new");
-    assert!(!world.told().iter().any(|(_, kind)| *kind == "GRAFT"), "who brings it has not pruned it");
+    assert!(!world.sent_kinds().iter().any(|(_, kind)| *kind == "GRAFT"), "who brings it has not pruned it");
     world.ready();
     world.duplicate(2, "new");
-    assert_eq!(world.told(), [(2, "PRUNE")], "nor has who brings it too");
+    assert_eq!(world.sent_kinds(), [(2, "PRUNE")], "nor has who brings it too");
     world.missed(1, "new");
-    assert_eq!(world.told(), [(2, "GRAFT")]);
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT")]);
 }
 
 #[test]
-fn a_peer_that_had_not_heard_of_an_origin_when_it_was_told_of_all_others_is_told_again_at_once() {
+fn a_prune_is_repeated_for_an_origin_that_the_peer_did_not_know() {
     let (mut world, _) = with_a_new_link(40, 0);
     world.ready();
     world.duplicate(2, "o7");
-    assert_eq!(world.told(), [(2, "PRUNE")]);
+    assert_eq!(world.sent_kinds(), [(2, "PRUNE")]);
     world.duplicate(2, "o7");
-    assert_eq!(world.told(), []);
+    assert_eq!(world.sent_kinds(), []);
 }
 
 #[test]
-fn over_a_link_made_for_a_moment_nothing_of_either_ends_own_flows_unasked() {
+fn a_temporary_link_carries_no_own_entries_unless_grafted() {
     let mut world = World::new(&["a"]);
     for n in 0..40 {
         world.news(1, &format!("o{n}"));
@@ -557,17 +557,17 @@ fn over_a_link_made_for_a_moment_nothing_of_either_ends_own_flows_unasked() {
 }
 
 #[test]
-fn who_is_chosen_for_what_crossed_the_word_that_it_is_not_wanted_is_asked_for_it() {
+fn a_parent_chosen_by_an_entry_that_crossed_a_prune_is_grafted() {
     let (mut world, _) = with_a_new_link(40, 0);
     world.ready();
     world.news(2, "o7");
     world.duplicate(1, "o7");
-    let told = world.told();
+    let told = world.sent_kinds();
     assert!([(1, "PRUNE"), (2, "GRAFT")].iter().all(|word| told.contains(word)), "{told:?}");
 }
 
 #[test]
-fn a_link_for_a_moment_makes_its_end_no_parent_of_who_has_one() {
+fn a_temporary_link_does_not_replace_a_parent() {
     let mut world = World::new(&["a", "b"]);
     world.push.on_temporary(LinkId(2), false);
     world.news(1, "b");
@@ -575,9 +575,9 @@ fn a_link_for_a_moment_makes_its_end_no_parent_of_who_has_one() {
     world.ready();
     world.flush();
     world.duplicate(1, "b");
-    assert_eq!(world.told(), [], "what waits for confirmation comes over it as well");
+    assert_eq!(world.sent_kinds(), [], "what waits for confirmation comes over it as well");
     world.push.on_link_down(world.now, LinkId(1));
-    assert_eq!(world.told(), [(2, "GRAFT")], "but it is asked when that is lost");
+    assert_eq!(world.sent_kinds(), [(2, "GRAFT")], "but it is asked when that is lost");
 }
 
 #[test]
@@ -587,12 +587,12 @@ fn a_copy_that_came_by_trees_alone_makes_a_parent_where_a_repair_was_faster() {
         world.put("z", "t");
         world.push.on_duplicate(world.now, LinkId(1), &name("z"), repaired);
         world.duplicate(2, "z");
-        assert_eq!(world.told().contains(&(2, "PRUNE")), chosen);
+        assert_eq!(world.sent_kinds().contains(&(2, "PRUNE")), chosen);
     }
 }
 
 #[test]
-fn who_takes_a_parent_for_a_copy_asks_it_if_it_may_hang_on_us() {
+fn a_parent_adopted_for_a_duplicate_is_grafted_if_it_may_depend_on_us() {
     for (pruned, asks) in [(false, true), (true, false)] {
         let mut world = World::new(&["a", "b"]);
         world.news(1, "z");
@@ -604,12 +604,12 @@ fn who_takes_a_parent_for_a_copy_asks_it_if_it_may_hang_on_us() {
             world.push.on_prune(LinkId(2), &Prune { origins: vec![name("z")], all_but: None });
         }
         world.duplicate(2, "z");
-        assert_eq!(world.told().contains(&(2, "GRAFT")), asks, "it may have chosen us by another update");
+        assert_eq!(world.sent_kinds().contains(&(2, "GRAFT")), asks, "it may have chosen us by another update");
     }
 }
 
 #[test]
-fn who_changes_its_parent_asks_the_new_one_unless_push_is_late() {
+fn a_new_parent_is_grafted_unless_push_is_late() {
     for late in [false, true] {
         let mut world = World::new(&["a", "b"]);
         world.news(1, "z");
@@ -619,13 +619,13 @@ fn who_changes_its_parent_asks_the_new_one_unless_push_is_late() {
         }
         world.flush();
         world.duplicate(1, "z");
-        let told = world.told();
+        let told = world.sent_kinds();
         assert_eq!((told.contains(&(1, "PRUNE")), told.contains(&(2, "GRAFT"))), (true, !late), "{told:?}");
     }
 }
 
 #[test]
-fn who_asks_us_for_an_origin_is_no_better_parent() {
+fn a_peer_that_grafts_us_is_no_better_parent() {
     for asks in [true, false] {
         let mut world = World::new(&["a", "b"]);
         world.news(1, "z");
@@ -635,12 +635,12 @@ fn who_asks_us_for_an_origin_is_no_better_parent() {
             world.push.on_graft(world.now, LinkId(2), &Graft { origins: vec![name("z")] });
         }
         world.duplicate(1, "z");
-        assert_eq!(world.told().contains(&(1, "PRUNE")), !asks);
+        assert_eq!(world.sent_kinds().contains(&(1, "PRUNE")), !asks);
     }
 }
 
 #[test]
-fn the_first_word_on_a_link_is_as_things_stand_when_it_is_said() {
+fn the_first_prune_reflects_the_state_at_send_time() {
     let (mut world, _) = with_a_new_link(40, 0);
     world.push.on_link_up(world.now, LinkId(3), &name("c"), false);
     world.missed(3, "o7");
@@ -659,12 +659,12 @@ fn the_first_word_on_a_link_is_as_things_stand_when_it_is_said() {
 fn a_slow_neighbour_costs_keys_and_gets_the_newest_of_each_system_first() {
     let mut world = World::new(&["a"]);
     world.own("warm-up", false);
-    assert_eq!(world.told(), [(1, "SENSOR_UPDATE")], "at once when idle");
+    assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE")], "at once when idle");
     for _ in 0..1000 {
         world.own("t1", false);
         world.own("t2", false);
         world.own("@leader", false);
-        assert_eq!(world.told(), [], "one flush at a time");
+        assert_eq!(world.sent_kinds(), [], "one flush at a time");
     }
     assert_eq!(world.push.waiting(), 3);
     world.push.on_ready(LinkId(1));
@@ -711,11 +711,11 @@ fn a_flush_keeps_to_its_bytes() {
 }
 
 #[test]
-fn who_waits_for_confirmation_asks_every_neighbour_pruned_or_not() {
+fn a_node_that_waits_for_confirmation_asks_every_neighbour_pruned_or_not() {
     let mut world = World::new(&["a", "b"]);
     world.push.on_prune(LinkId(1), &Prune { origins: vec![name("me")], all_but: None });
     world.own("t", false);
-    assert_eq!(world.told(), [(2, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(2, "SENSOR_UPDATE")]);
     world.ready();
     world.own("t", true);
     world.push.on_prune(LinkId(1), &Prune { origins: vec![name("me")], all_but: None });
@@ -730,30 +730,30 @@ fn entries_of_region_scope_stay_in_their_region() {
     let (key, entry) = world.put("me", "t");
     let entry = Entry { scope: Scope::Region, ..entry };
     world.push.offer(&key, entry.scope, Offer::Own { confirm: false }, |_| false);
-    assert_eq!(world.told(), [(1, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE")]);
 }
 
 #[test]
 fn a_neighbour_whose_flush_is_under_way_waits_whatever_another_gets() {
     let mut world = World::new(&["a", "b"]);
     world.own("t1", false);
-    assert_eq!(world.told().len(), 2);
+    assert_eq!(world.sent_kinds().len(), 2);
     world.push.on_ready(LinkId(2));
     world.now = world.now + Duration::from_millis(20);
     world.own("t2", false);
-    assert_eq!(world.told(), [(2, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(2, "SENSOR_UPDATE")]);
     world.push.on_ready(LinkId(1));
-    assert_eq!(world.told(), [(1, "SENSOR_UPDATE")]);
+    assert_eq!(world.sent_kinds(), [(1, "SENSOR_UPDATE")]);
 }
 
 #[test]
-fn whoever_brings_the_news_is_never_pruned() {
+fn a_peer_that_delivers_new_entries_is_never_pruned() {
     let mut world = World::new(&["a", "b"]);
     for link in [1, 2] {
         world.news(link, "z");
         world.news(link, "z");
         world.duplicate(link, "z");
-        assert!(!world.told().contains(&(link, "PRUNE")), "link {link}");
+        assert!(!world.sent_kinds().contains(&(link, "PRUNE")), "link {link}");
     }
 }
 
@@ -770,7 +770,7 @@ fn where_push_is_late_a_parent_that_brings_news_is_kept() {
     world.flush();
     world.news(1, "z");
     world.now = world.now + Duration::from_secs(11);
-    assert!(!world.told().contains(&(3, "GRAFT")));
+    assert!(!world.sent_kinds().contains(&(3, "GRAFT")));
 }
 
 #[test]
@@ -791,23 +791,23 @@ fn every_channel_gets_its_turn_on_a_link_that_is_too_slow_for_all() {
 fn a_node_that_is_behind_collects_what_it_passes_on_but_not_its_own() {
     let mut world = World::new(&["a", "b"]);
     world.push.on_behind(Duration::from_secs(3600));
-    let pass_on = |world: &mut World, origin| {
+    let forward_shared = |world: &mut World, origin| {
         world.ready();
         world.news(1, origin);
         keys(&world.flush(), 2)
     };
-    assert_eq!(pass_on(&mut world, "x"), ["x:t"], "the link was idle");
-    assert!(pass_on(&mut world, "y").is_empty());
+    assert_eq!(forward_shared(&mut world, "x"), ["x:t"], "the link was idle");
+    assert!(forward_shared(&mut world, "y").is_empty());
     world.now = world.now + PAUSE_MAX;
-    assert_eq!(pass_on(&mut world, "z"), ["y:t", "z:t"]);
+    assert_eq!(forward_shared(&mut world, "z"), ["y:t", "z:t"]);
     world.ready();
     world.own("t", false);
     assert_eq!(keys(&world.flush(), 2), ["me:t"]);
     world.push.on_behind(Duration::ZERO);
     // The pause that has begun runs out, and no other follows.
     world.now = world.now + PAUSE_MAX;
-    assert_eq!(pass_on(&mut world, "x"), ["x:t"]);
-    assert_eq!(pass_on(&mut world, "y"), ["y:t"]);
+    assert_eq!(forward_shared(&mut world, "x"), ["x:t"]);
+    assert_eq!(forward_shared(&mut world, "y"), ["y:t"]);
 }
 
 #[test]

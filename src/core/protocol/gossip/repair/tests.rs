@@ -31,7 +31,7 @@ struct Side {
     in_vain: usize,
 }
 
-/// Two nodes and what they have said to each other.
+/// Two nodes and the messages that they have exchanged.
 struct Pair {
     sides: [Side; 2],
     mono: Mono,
@@ -230,7 +230,7 @@ fn equal_replicas_exchange_256_bytes_at_most() {
 }
 
 #[test]
-fn what_differs_is_mended_both_ways_in_three_round_trips() {
+fn the_difference_is_repaired_both_ways_in_three_round_trips() {
     for (stale, mixed) in [(1, false), (3, true), (40, false), (100, true), (300, true)] {
         let mut pair = pair(10_000, stale, mixed);
         pair.repair();
@@ -275,7 +275,7 @@ fn a_newcomer_is_sent_everything_the_systems_channels_first() {
 }
 
 #[test]
-fn far_apart_replicas_send_what_differs_and_not_the_whole() {
+fn far_apart_replicas_send_the_difference_and_not_the_whole() {
     let mut pair = pair(50_000, 10_000, true);
     pair.repair();
     let sent: usize = pair.sides.iter().map(|side| side.brought + side.in_vain).sum();
@@ -287,7 +287,7 @@ fn far_apart_replicas_send_what_differs_and_not_the_whole() {
 }
 
 #[test]
-fn a_stream_that_was_cut_goes_on_where_it_was() {
+fn a_stream_that_was_cut_continues_where_it_was() {
     let mut pair = Pair::main();
     pair.put(&[1], (0..20_000).map(|n| entry(n, LONG_AGO, Scope::Global)));
     pair.act(0, |side, cx| side.repair.open(cx, side.replica, LINK, true));
@@ -306,7 +306,7 @@ fn a_stream_that_was_cut_goes_on_where_it_was() {
 }
 
 #[test]
-fn one_chunk_at_a_time_is_on_its_way() {
+fn one_chunk_at_a_time_is_in_flight() {
     let mut pair = Pair::main();
     pair.put(&[1], (0..5_000).map(|n| entry(n, LONG_AGO, Scope::Global)));
     pair.act(0, |side, cx| side.repair.open(cx, side.replica, LINK, true));
@@ -317,7 +317,7 @@ fn one_chunk_at_a_time_is_on_its_way() {
 }
 
 #[test]
-fn the_young_are_left_to_push_unless_the_link_is_new() {
+fn recent_entries_are_left_to_push_unless_the_link_is_new() {
     let mut pair = pair(1_000, 5, true);
     pair.put(&[0], [entry(2_000, 300, Scope::Global)]);
     pair.put(&[1], [entry(2_001, 300, Scope::Global)]);
@@ -369,7 +369,7 @@ fn across_regions_only_what_is_global_is_compared() {
 }
 
 #[test]
-fn within_a_region_both_scopes_are() {
+fn within_a_region_both_scopes_are_compared() {
     let mut pair = Pair::main();
     pair.put(&[0, 1], (0..500).map(|n| entry(n, LONG_AGO, Scope::Global)));
     pair.put(&[0, 1], (1_000..1_300).map(|n| entry(n, LONG_AGO, Scope::Region)));
@@ -380,7 +380,7 @@ fn within_a_region_both_scopes_are() {
 }
 
 #[test]
-fn sets_that_change_meanwhile_are_mended_all_the_same() {
+fn sets_that_change_meanwhile_are_repaired_all_the_same() {
     let mut pair = pair(10_000, 60, true);
     pair.act(0, |side, cx| side.repair.open(cx, side.replica, LINK, false));
     for n in 0..6 {
@@ -436,7 +436,7 @@ fn hostile_repairs_cost_nothing_but_a_notice() {
 }
 
 #[test]
-fn an_exchange_without_a_word_is_given_up_after_five_intervals_and_not_before() {
+fn an_exchange_without_a_message_is_given_up_after_five_intervals_and_not_before() {
     fn opened(pair: &mut Pair) -> usize {
         pair.act(0, |side, cx| {
             side.repair.on_deadline(cx, side.replica, &[LINK]);
@@ -452,7 +452,7 @@ fn an_exchange_without_a_word_is_given_up_after_five_intervals_and_not_before() 
 }
 
 #[test]
-fn symbols_that_tell_nothing_are_asked_for_in_ever_larger_numbers_and_then_filters() {
+fn undecodable_symbols_escalate_to_more_symbols_and_then_filters() {
     let mut pair = pair(1_000, 0, false);
     pair.act(0, |side, cx| {
         side.repair.open(cx, side.replica, LINK, false);
@@ -482,7 +482,7 @@ fn symbols_that_tell_nothing_are_asked_for_in_ever_larger_numbers_and_then_filte
 }
 
 #[test]
-fn what_is_asked_for_by_fingerprints_goes_in_chunks_whatever_its_names() {
+fn entries_requested_by_fingerprint_are_chunked_whatever_their_names() {
     let mut pair = Pair::main();
     pair.put(&[0], (0..5_000).map(|n| entry(n, LONG_AGO, Scope::Global)));
     let long = Channel::new(&"c".repeat(200)).unwrap();
@@ -503,7 +503,7 @@ fn what_is_asked_for_by_fingerprints_goes_in_chunks_whatever_its_names() {
 }
 
 #[test]
-fn what_is_known_of_a_peer_goes_with_its_link() {
+fn peer_state_is_dropped_with_its_link() {
     let mut pair = pair(10, 0, false);
     pair.repair();
     assert_eq!(pair.sides[0].repair.converged(), Some(1.0));

@@ -27,7 +27,7 @@ fn a_live_reading_overtakes_the_backlog() {
 }
 
 #[test]
-fn a_seal_of_partly_sent_pieces_repeats_nothing_after_a_restart() {
+fn a_seal_of_partly_sent_segments_repeats_nothing_after_a_restart() {
     let mut sender = Sender::new();
     sender.measure(200..250);
     sender.finish();
@@ -53,7 +53,7 @@ fn readings_that_the_history_has_deleted_are_counted() {
 }
 
 #[test]
-fn of_adopted_pieces_only_those_are_sent_that_the_target_may_lack() {
+fn of_adopted_segments_only_those_are_sent_that_the_target_may_lack() {
     let lost = Voter { node: "gw-2".parse().unwrap(), store: StoreId(2) };
     for is_sealed in [false, true] {
         let mut sender = Sender::new();

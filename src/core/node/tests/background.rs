@@ -1,4 +1,4 @@
-//! Work that is done beside a node, which goes on meanwhile.
+//! Background work, during which the node keeps running.
 
 use super::*;
 use crate::work::Done;
@@ -12,7 +12,7 @@ fn waiting() -> (World, String) {
     (world, leader)
 }
 
-fn told(world: &mut World, node: &str, done: Done) {
+fn finish_work(world: &mut World, node: &str, done: Done) {
     world.queue.push_back((node.to_owned(), Event::Computed { done: Box::new(done) }));
     world.drain();
 }
@@ -30,7 +30,7 @@ fn a_checkpoint_that_takes_long_to_make_is_not_made_twice_and_holds_up_nothing_e
     let put = vec![(Channel::new("t").unwrap(), Reading::new(21.5, world.now.wall))];
     let request = world.ask(writer, Command::Put { readings: put, ack: Ack::Checkpoint });
     world.run_until(SECONDS(1), |w| value_of(&w.nodes[&leader], writer) == Some(21.5));
-    told(&mut world, &leader, Work::Checkpoint(readings.clone()).run());
+    finish_work(&mut world, &leader, Work::Checkpoint(readings.clone()).run());
     world.run_until(SECONDS(1), |w| w.committed(&leader) > before);
     assert_eq!(world.reply(request), None, "it was written after the readings were taken");
     world.run_until(time, |w| w.reply(request).is_some());
@@ -44,7 +44,7 @@ fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken(
     let waiting = world.waiting.take().unwrap();
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
     let before = world.committed(&leader);
-    told(&mut world, &leader, work.clone().run());
+    finish_work(&mut world, &leader, work.clone().run());
     world.run_until(SECONDS(1), |w| w.committed(&leader) > before);
     let next = world.committed(&leader);
     // The next is being made: that may be for the first of two terms in which it leads, with another's checkpoint in
@@ -52,18 +52,18 @@ fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken(
     world.waiting = Some(Vec::new());
     world.pass(time);
     assert_eq!(world.waiting.replace(Vec::new()).unwrap().len(), 1);
-    told(&mut world, &leader, work.clone().run());
+    finish_work(&mut world, &leader, work.clone().run());
     world.pass(SECONDS(1));
     let waiting = world.waiting.take().unwrap();
     let [(_, Work::Checkpoint(anew))] = &waiting[..] else { panic!("{waiting:?}") };
     let accepted = world.nodes[&leader].group().unwrap().accepted();
     assert_eq!((world.committed(&leader), anew.parent), (next, accepted.hash()));
-    told(&mut world, &leader, Work::Checkpoint(anew.clone()).run());
+    finish_work(&mut world, &leader, Work::Checkpoint(anew.clone()).run());
     world.run_until(SECONDS(1), |w| w.committed(&leader) > next);
 }
 
 #[test]
-fn a_checkpoint_of_somebody_who_leads_no_more_is_dropped() {
+fn a_checkpoint_of_a_node_that_has_stepped_down_is_dropped() {
     let (mut world, leader) = waiting();
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 2;
     world.pass(time);
@@ -74,7 +74,7 @@ fn a_checkpoint_of_somebody_who_leads_no_more_is_dropped() {
     world.run_until(SECONDS(20), |w| w.leader().is_some_and(|now| now != leader) && !w.nodes[&leader].is_leader());
     let accepted = |w: &World| w.nodes[&leader].group().unwrap().hard().accepted;
     let before = accepted(&world);
-    told(&mut world, &leader, work.run());
+    finish_work(&mut world, &leader, work.run());
     assert_eq!(accepted(&world), before);
 }
 
@@ -94,7 +94,7 @@ fn voters_after_removal(dies: bool) -> usize {
     let waiting = world.waiting.take().unwrap();
     let [(_, work)] = &waiting[..] else { panic!("{waiting:?}") };
     let before = world.nodes[&leader].group().unwrap().accepted().hash();
-    told(&mut world, &leader, work.clone().run());
+    finish_work(&mut world, &leader, work.clone().run());
     let accepted = world.nodes[&leader].group().unwrap().accepted();
     assert_ne!(accepted.hash(), before, "it is proposed");
     accepted.header().voters.len()
@@ -122,11 +122,11 @@ fn a_checkpoint_with_readings_that_were_taken_back_is_not_proposed() {
     world.drain();
     assert!(world.notices.contains(&(leader.clone(), Notice::FutureDropped { entries: 1 })));
     let before = world.nodes[&leader].group().unwrap().accepted().hash();
-    told(&mut world, &leader, work.clone().run());
+    finish_work(&mut world, &leader, work.clone().run());
     assert_eq!(world.nodes[&leader].group().unwrap().accepted().hash(), before);
     let waiting = world.waiting.take().unwrap();
     let [(_, Work::Checkpoint(anew))] = &waiting[..] else { panic!("{waiting:?}") };
-    told(&mut world, &leader, Work::Checkpoint(anew.clone()).run());
+    finish_work(&mut world, &leader, Work::Checkpoint(anew.clone()).run());
     assert_ne!(world.nodes[&leader].group().unwrap().accepted().hash(), before);
 }
 
@@ -139,8 +139,8 @@ fn a_stamp_that_a_node_has_not_issued_answers_no_write_of_it() {
     let stamp = world.nodes[&leader].replica().get(&Key::new(name(&leader), channel.clone())).unwrap().stamp;
     // It stood in a future that its clock has left since.
     let beyond = Hlc::new(stamp.wall() + SECONDS(60), 0);
-    told(&mut world, &leader, Done::Found { held: Ok(vec![(channel.clone(), beyond)]) });
+    finish_work(&mut world, &leader, Done::Found { held: Ok(vec![(channel.clone(), beyond)]) });
     assert_eq!(world.reply(request), None);
-    told(&mut world, &leader, Done::Found { held: Ok(vec![(channel, stamp)]) });
+    finish_work(&mut world, &leader, Done::Found { held: Ok(vec![(channel, stamp)]) });
     assert_eq!(world.reply(request), Some(&Reply::Put { stamps: vec![stamp] }));
 }

@@ -8,7 +8,7 @@ fn has_turn(world: &World, request: RequestId) -> bool {
 }
 
 #[test]
-fn all_that_ask_at_once_get_their_turn_one_after_another_and_the_leader_last() {
+fn restart_leases_are_granted_one_at_a_time_and_to_the_leader_last() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(60), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
     let leader = world.leader().unwrap();

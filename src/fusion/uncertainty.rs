@@ -23,7 +23,7 @@ pub(super) struct Prior {
 
 /// Values with the uncertainty that each is taken to have.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Weighed {
+pub(super) struct WeightedValues {
     /// The same values, in the same order.
     pub data: Vec<Datum>,
     /// Whether each value is near enough to the others. Decided here if no sensor states an uncertainty.
@@ -34,8 +34,8 @@ pub(super) struct Weighed {
 
 /// The fresh members with their uncertainties.
 pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
-    let weighed = weigh(&said(fresh, terms, at));
-    fresh.iter().map(|(member, _)| *member).zip(weighed.data).collect()
+    let weighted = weigh(&priors(fresh, terms, at));
+    fresh.iter().map(|(member, _)| *member).zip(weighted.data).collect()
 }
 
 /// The members' values with their prior uncertainties.
@@ -44,7 +44,7 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
 /// the sensor's step by the root of three: rounding hides half a step, and of noise about as much again.
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
-pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
+pub(super) fn priors(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
     let observed = if fresh.iter().any(|(member, _)| member.sigma.is_none() && member.step.is_none()) {
         likely_step(fresh.iter().map(|(_, value)| *value))
     } else {
@@ -65,22 +65,22 @@ pub(super) fn said(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Pri
 
 /// Assigns each value an uncertainty. Those without one get the group's scatter, but at least the median of the stated
 /// ones.
-pub(super) fn weigh(priors: &[Prior]) -> Weighed {
+pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
     let mut stated: Vec<(f64, u64)> = priors.iter().filter_map(|priors| Some((priors.sigma?, 1))).collect();
     let silent = priors.len() - stated.len();
     let (scatter, student, near) = if silent == 0 { (0.0, 1.0, Vec::new()) } else { scatter(priors) };
     let typical = robust::median(&mut stated).unwrap_or(0.0);
     let mut sizes: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.value.abs(), 1)).collect();
     let size = robust::median(&mut sizes).unwrap_or(0.0);
-    let weighed = priors.iter().map(|priors| {
+    let weighted = priors.iter().map(|priors| {
         let learned = || (scatter * student).max(typical).max(priors.least) * priors.aged;
         // Numbers have no more digits: it keeps a weight finite.
         let digits = (priors.value.abs().max(size) * 1e-12).max(1e-100);
         Datum { value: priors.value, sigma: priors.sigma.unwrap_or_else(learned).max(digits), count: 1 }
     });
     let all_silent = silent == priors.len() && silent > 0;
-    Weighed {
-        data: weighed.collect(),
+    WeightedValues {
+        data: weighted.collect(),
         part: if all_silent { near } else { vec![true; priors.len()] },
         student: all_silent.then_some(student),
     }
@@ -99,7 +99,7 @@ fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
     let narrowest = values.windows(honest).map(|run| run[honest - 1] - run[0]).fold(f64::INFINITY, f64::min);
     let mut least: Vec<(f64, u64)> = priors.iter().map(|priors| (priors.sigma.unwrap_or(priors.least), 1)).collect();
     let step = 3f64.sqrt() * robust::median(&mut least).unwrap_or(0.0);
-    let reach = reach(n) * (narrowest + step);
+    let reach = healthy_range_factor(n) * (narrowest + step);
     let near: Vec<bool> = priors.iter().map(|priors| (priors.value - middle).abs() <= reach).collect();
     let retained = || priors.iter().zip(&near).filter(|(_, near)| **near).map(|(priors, _)| priors.value);
     let count = retained().count();
@@ -116,14 +116,14 @@ const CUT_OFF: f64 = 1.04;
 
 /// How far from the median a healthy value may lie, in narrowest ranges of all but the tolerated number: 97% of groups of
 /// `n` normal values have none beyond (of three, 99%). By simulation of 1,000 to 300,000 groups each.
-fn reach(n: usize) -> f64 {
-    const REACH: [f64; 28] = [
+fn healthy_range_factor(n: usize) -> f64 {
+    const HEALTHY_RANGE_FACTORS: [f64; 28] = [
         0.994, 6.729, 3.370, 2.395, 3.651, 2.808, 2.358, 2.979, 2.566, 2.290, 2.701, 2.439, 2.239, 2.536, 2.352, 2.212,
         2.434, 2.292, 2.175, 2.366, 2.252, 2.152, 2.307, 2.224, 2.138, 2.270, 2.197, 2.126,
     ];
     match n {
         0..=2 => f64::INFINITY,
-        3..=30 => REACH[n - 3],
+        3..=30 => HEALTHY_RANGE_FACTORS[n - 3],
         31..=1_000 => 2.25,
         1_001..=10_000 => 2.45,
         _ => 2.9,
@@ -185,27 +185,27 @@ mod tests {
 
     /// Three values that scatter by 1 are no proof that they scatter by 1: their factor is 4.53 / 2.
     #[test]
-    fn few_silent_values_get_students_factor() {
-        let weighed = weigh(&silent(&[20.0, 21.0, 22.0], 0.0));
-        assert!((weighed.data[0].sigma - CUT_OFF * 4.527 / 2.0).abs() < 1e-9, "{weighed:?}");
-        assert_eq!(weighed.student, Some(4.527 / 2.0));
+    fn few_values_without_sigma_get_students_factor() {
+        let weighted = weigh(&silent(&[20.0, 21.0, 22.0], 0.0));
+        assert!((weighted.data[0].sigma - CUT_OFF * 4.527 / 2.0).abs() < 1e-9, "{weighted:?}");
+        assert_eq!(weighted.student, Some(4.527 / 2.0));
         assert_eq!(weigh(&silent(&[20.0, 20.0, 20.0], 0.1)).data[0].sigma, 0.1);
     }
 
     #[test]
-    fn one_that_is_far_from_silent_peers_is_no_part_and_does_not_raise_their_scatter() {
-        let weighed = weigh(&silent(&[20.0, 20.1, 19.9, 20.05, 31.0], 0.0));
-        assert_eq!(weighed.part, [true, true, true, true, false]);
-        assert!(weighed.data[0].sigma < 0.2, "{weighed:?}");
+    fn an_outlier_does_not_raise_the_scatter_of_peers_without_sigma() {
+        let weighted = weigh(&silent(&[20.0, 20.1, 19.9, 20.05, 31.0], 0.0));
+        assert_eq!(weighted.part, [true, true, true, true, false]);
+        assert!(weighted.data[0].sigma < 0.2, "{weighted:?}");
     }
 
     #[test]
-    fn who_states_nothing_is_no_surer_than_half_of_those_who_do() {
+    fn an_unstated_sigma_is_at_least_the_median_of_stated_ones() {
         let mut said = silent(&[20.0, 20.0, 20.0, 20.0], 0.0);
         said[0].sigma = Some(0.5);
         said[1].sigma = Some(0.3);
-        let weighed = weigh(&said);
-        assert_eq!(weighed.data.iter().map(|d| d.sigma).collect::<Vec<_>>(), [0.5, 0.3, 0.4, 0.4]);
-        assert_eq!((weighed.part, weighed.student), (vec![true; 4], None));
+        let weighted = weigh(&said);
+        assert_eq!(weighted.data.iter().map(|d| d.sigma).collect::<Vec<_>>(), [0.5, 0.3, 0.4, 0.4]);
+        assert_eq!((weighted.part, weighted.student), (vec![true; 4], None));
     }
 }

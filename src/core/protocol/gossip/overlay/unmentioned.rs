@@ -16,18 +16,18 @@ use crate::time::Mono;
 /// Number of addresses that are dialed at a time. One answer is enough.
 pub(super) const AT_ONCE: usize = 2;
 /// After the first peer has been met, it has this long to mention the others.
-pub(super) const TOLD_WITHIN: Duration = Duration::from_secs(5);
+pub(super) const MENTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Remembered members with their last addresses, until a peer mentions them.
 #[derive(Debug)]
-pub(super) struct Untold {
+pub(super) struct Unmentioned {
     addrs: BTreeMap<NodeId, (Addr, Retry)>,
     due: Mono,
     /// From then on they are forgotten everywhere, since `retain` has passed.
     until: Mono,
 }
 
-impl Untold {
+impl Unmentioned {
     /// Starts with the addresses that were kept on disk.
     pub fn new(last_seen: &BTreeMap<NodeId, Addr>) -> Self {
         let addrs = last_seen.iter().map(|(node, addr)| (node.clone(), (addr.clone(), Retry::default()))).collect();
@@ -36,11 +36,11 @@ impl Untold {
 
     /// The first peer has been met.
     pub fn on_met(&mut self, now: Mono) {
-        self.due = now + TOLD_WITHIN;
+        self.due = now + MENTION_TIMEOUT;
     }
 
     /// A peer has mentioned a member, or that it was forgotten.
-    pub fn on_told(&mut self, node: &NodeId) {
+    pub fn on_mentioned(&mut self, node: &NodeId) {
         self.addrs.remove(node);
     }
 
@@ -76,7 +76,7 @@ impl Untold {
             let most = params.gossip.redial_max;
             for node in free.into_iter().take(AT_ONCE) {
                 let Some((addr, retry)) = self.addrs.get_mut(&node) else { continue };
-                retry.put_off(now, rng, least, most);
+                retry.back_off(now, rng, least, most);
                 sought.push((node, addr.clone()));
             }
             self.due = now + params.gossip.redial_min;

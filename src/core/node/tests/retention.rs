@@ -1,4 +1,4 @@
-//! What lasts, and what does not: with age, when it is forgotten, after a loss, and when clusters meet.
+//! Which state survives expiry, forgetting, data loss, and the meeting of two clusters.
 
 use super::*;
 use crate::fusion::document::Summary;
@@ -55,7 +55,7 @@ fn introduce(node: &mut Node, other: &str) {
 }
 
 #[test]
-fn that_we_are_there_outlives_its_age_and_no_reading_does() {
+fn membership_entries_are_renewed_and_readings_expire() {
     let key = Key::new(name("gw-1"), system::channel(system::LEADER));
     let claim =
         system::LeaderClaim { region: RegionId::new("main").unwrap(), term: Term(1), metered: false, quiet: false };
@@ -78,7 +78,7 @@ fn that_we_are_there_outlives_its_age_and_no_reading_does() {
 }
 
 #[test]
-fn a_node_that_lives_says_its_readings_anew_when_it_is_forgotten() {
+fn a_live_node_republishes_its_readings_when_forgotten() {
     let mut node = back_with(vec![reading_of("gw-1", WALL_MS, 1.0)], &[], WALL_MS);
     introduce(&mut node, "gw-2");
     wake(&mut node, at(0));
@@ -94,7 +94,7 @@ fn a_node_that_lives_says_its_readings_anew_when_it_is_forgotten() {
 }
 
 #[test]
-fn who_has_promised_anything_keeps_its_cluster_whatever_another_has_committed() {
+fn a_node_that_has_promised_anything_keeps_its_cluster_whatever_another_has_committed() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let ours = world.nodes["gw-1"].view(world.now).cluster;
@@ -205,7 +205,7 @@ fn an_observers_ledger_that_a_crash_left_with_a_hole_is_filled_after_it() {
 }
 
 #[test]
-fn what_one_says_that_leads_outlives_its_age_however_short_that_is() {
+fn a_leaders_entries_outlive_any_retention() {
     let main = RegionId::new("main").unwrap();
     let mut params = Params::new("lab", name("gw-1"), main.clone(), "gw-1".into());
     params.initial_voters = BTreeMap::from([(main, vec![name("gw-1")])]);
@@ -224,7 +224,7 @@ fn what_one_says_that_leads_outlives_its_age_however_short_that_is() {
     assert!(node.is_leader() && node.replica().get(&claim).is_some());
 }
 
-/// Three gateways that keep for eight seconds what nobody says again.
+/// Three gateways whose entries expire after eight seconds.
 fn forgetful() -> World {
     let mut world = World::new(&[]);
     for (node, store) in THREE.into_iter().zip(1..) {
@@ -285,7 +285,7 @@ fn gateways_that_sleep_for_longer_than_anything_is_kept_see_each_other_again() {
 }
 
 #[test]
-fn who_waits_for_its_region_keeps_the_cluster_that_it_was_shown() {
+fn a_node_that_waits_for_its_region_keeps_the_cluster_that_it_was_shown() {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
     let ours = world.nodes["gw-1"].view(world.now).cluster;
@@ -311,7 +311,7 @@ fn who_waits_for_its_region_keeps_the_cluster_that_it_was_shown() {
 }
 
 #[test]
-fn what_is_sensed_before_the_clock_may_stamp_anything_is_not_lost() {
+fn readings_before_the_first_stamp_are_kept() {
     let mut node = back_with(vec![], &[], WALL_MS);
     let readings = vec![(Channel::new("t").unwrap(), Reading::new(1.0, Wall::from_millis(WALL_MS)))];
     let mut fx = Vec::new();

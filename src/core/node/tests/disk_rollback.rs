@@ -25,7 +25,7 @@ fn set_back_two(index: u64) -> (World, Position) {
 }
 
 #[test]
-fn whoever_holds_what_the_others_have_lost_says_so_and_decides_no_more() {
+fn a_node_with_commits_that_others_lost_reports_it_and_stops_deciding() {
     for index in [4, 7, 12] {
         let (mut world, held) = set_back_two(index);
         let noticed = |w: &World| w.nodes["gw-3"].group().unwrap().fork().map(|fork| fork.ours);
