@@ -6,7 +6,7 @@
 //! It stands beside `main`, since only that crate is told that the program is static.
 
 /// Lets a static program look for names in files and in the DNS alone. Others ask as their machine does.
-pub fn stay_within_program() {
+pub(crate) fn stay_within_program() {
     #[cfg(all(target_feature = "crt-static", target_env = "gnu"))]
     {
         use std::ffi::{CStr, c_char, c_int};

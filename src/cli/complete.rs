@@ -32,7 +32,7 @@ pub fn channels(current: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 /// Names of local and remote clusters.
-pub fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
+pub(crate) fn contexts(current: &OsStr) -> Vec<CompletionCandidate> {
     let Ok(home) = Home::find() else { return Vec::new() };
     let elsewhere = home.contexts().map(|contexts| contexts.remote.into_keys().collect()).unwrap_or_default();
     with_prefix(current, [home.clusters(), elsewhere].concat())

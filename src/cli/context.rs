@@ -61,7 +61,7 @@ impl Context {
     }
 
     /// A client for this node, or else for the selected target.
-    pub fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
+    pub(crate) fn client_for(&self, node: Option<&str>) -> Result<Client, CliError> {
         let client = Client::find(&self.home, node, self.context.as_deref())?;
         let local = client.target.cluster.as_ref().map(|name| self.home.cluster(name)).transpose()?;
         let is_here = |node: &str| local.as_ref().is_some_and(|cluster| cluster.node(node).is_ok());
@@ -83,7 +83,7 @@ impl Context {
     }
 
     /// The local cluster selected by `name`, by the context or by default.
-    pub fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
+    pub(crate) fn local_cluster(&self, name: Option<&str>) -> Result<home::LocalCluster, CliError> {
         self.home.cluster(&self.home.selected_cluster(name.or(self.context.as_deref()))?)
     }
 }

@@ -18,16 +18,16 @@ pub(crate) struct GatewaySignals {
 }
 
 impl GatewaySignals {
-    pub fn listen() -> Self {
+    pub(crate) fn listen() -> Self {
         let has_terminal = io::stdin().is_terminal() || io::stdout().is_terminal() || io::stderr().is_terminal();
         Self { reload: if has_terminal { None } else { signal(SignalKind::hangup()).ok() } }
     }
 
-    pub fn terminated(&self) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn terminated(&self) -> impl Future<Output = ()> + use<> {
         terminated_by(self.reload.is_none() && !ignores_hangup())
     }
 
-    pub async fn reload(&mut self) {
+    pub(crate) async fn reload(&mut self) {
         match &mut self.reload {
             Some(hangup) => hangup.recv().await.unwrap_or_default(),
             None => std::future::pending().await,

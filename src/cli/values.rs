@@ -51,7 +51,7 @@ pub fn measured(text: &str) -> Result<Measured, String> {
 ///
 /// # Errors
 /// Which characters a name may have.
-pub fn cluster_name(text: &str) -> Result<String, String> {
+pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
         Err("use letters, digits, - _ . and do not begin with a dot".to_owned())

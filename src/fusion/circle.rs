@@ -12,7 +12,7 @@ pub(super) struct Cut {
 
 impl Cut {
     /// The cut for these angles, `turn` being a full turn.
-    pub fn of(angles: impl IntoIterator<Item = f64>, turn: f64) -> Self {
+    pub(crate) fn of(angles: impl IntoIterator<Item = f64>, turn: f64) -> Self {
         let mut signed = false;
         let mut beyond = false;
         let wrap = |angle: f64| {
@@ -35,19 +35,19 @@ impl Cut {
     }
 
     /// An angle on the line: from the cut on, less than a turn.
-    pub fn straight(&self, angle: f64) -> f64 {
+    pub(crate) fn straight(&self, angle: f64) -> f64 {
         let angle = wrap(angle, self.turn);
         // What is computed to lie just before the cut is the first angle.
         if angle >= self.first - self.turn * 1e-12 { angle } else { angle + self.turn }
     }
 
     /// Half a turn.
-    pub fn half(&self) -> f64 {
+    pub(crate) fn half(&self) -> f64 {
         self.turn / 2.0
     }
 
     /// By how much a value on the line must move to be written as an angle.
-    pub fn back(&self, value: f64) -> f64 {
+    pub(crate) fn back(&self, value: f64) -> f64 {
         let from = if self.signed { -self.turn / 2.0 } else { 0.0 };
         -self.turn * ((value - from) / self.turn).floor()
     }

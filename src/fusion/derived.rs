@@ -65,7 +65,7 @@ struct Term {
 
 impl Derived {
     /// Checks one of `all` rules.
-    pub fn of(rule: &DerivedRule, all: &[DerivedRule], edition: Edition) -> Result<Self, String> {
+    pub(crate) fn of(rule: &DerivedRule, all: &[DerivedRule], edition: Edition) -> Result<Self, String> {
         match (rule.operation, rule.of.len()) {
             (_, 0) => return Err("`of` is empty; write for instance [\"loads/*/power\"]".into()),
             (Operation::Difference, 1 | 3..) => return Err("`of` needs two inputs: the first less the second".into()),
@@ -99,22 +99,22 @@ impl Derived {
         Ok(Self { key, operation: rule.operation, inputs })
     }
 
-    pub fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         self.key.rule.as_deref().unwrap_or_default()
     }
 
     /// What it is known by among the groups.
-    pub fn key(&self) -> &GroupKey {
+    pub(crate) fn key(&self) -> &GroupKey {
         &self.key
     }
 
     /// Whether it is a minimum or a maximum. A sensor with a statistical mark may be the true extreme.
-    pub fn is_extreme(&self) -> bool {
+    pub(crate) fn is_extreme(&self) -> bool {
         matches!(self.operation, Operation::Minimum | Operation::Maximum)
     }
 
     /// Whether it is a minimum or a maximum, and `value` is beyond that `extreme`.
-    pub fn is_beyond(&self, value: f64, extreme: f64) -> bool {
+    pub(crate) fn is_beyond(&self, value: f64, extreme: f64) -> bool {
         match self.operation {
             Operation::Maximum => value > extreme,
             Operation::Minimum => value < extreme,
@@ -123,12 +123,17 @@ impl Derived {
     }
 
     /// Whether a group is one of its inputs.
-    pub fn takes(&self, key: &GroupKey) -> bool {
+    pub(crate) fn takes(&self, key: &GroupKey) -> bool {
         self.inputs.iter().any(|input| input.takes(key))
     }
 
     /// The derived value of the estimates of all groups that it takes.
-    pub fn estimate(&self, region: Option<&RegionId>, found: &[(&GroupKey, Estimate)], terms: &Terms) -> Estimate {
+    pub(crate) fn estimate(
+        &self,
+        region: Option<&RegionId>,
+        found: &[(&GroupKey, Estimate)],
+        terms: &Terms,
+    ) -> Estimate {
         let of = |input: &Input| found.iter().filter(|(key, _)| input.takes(key)).map(|(_, e)| e).collect::<Vec<_>>();
         let matched: Vec<Vec<&Estimate>> = self.inputs.iter().map(of).collect();
         let unit = matched.iter().flatten().next().and_then(|first| first.subject.unit.clone());

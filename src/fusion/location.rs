@@ -22,7 +22,7 @@ pub(super) struct Location {
 
 impl Location {
     /// Whether a value is too far away to be part of it.
-    pub fn rejects(&self, value: f64, sigma: f64) -> bool {
+    pub(crate) fn rejects(&self, value: f64, sigma: f64) -> bool {
         !self.gate.takes(value, sigma)
     }
 }

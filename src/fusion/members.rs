@@ -16,32 +16,32 @@ struct BySensor(Box<Held>);
 
 impl Members {
     /// Adds a member, or replaces that of the same sensor.
-    pub fn insert(&mut self, held: Held) {
+    pub(crate) fn insert(&mut self, held: Held) {
         self.0.replace(BySensor(Box::new(held)));
     }
 
-    pub fn remove(&mut self, sensor: &Sensor) {
+    pub(crate) fn remove(&mut self, sensor: &Sensor) {
         self.0.remove(sensor);
     }
 
-    pub fn get(&self, sensor: &Sensor) -> Option<&Held> {
+    pub(crate) fn get(&self, sensor: &Sensor) -> Option<&Held> {
         Some(&self.0.get(sensor)?.0)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Held> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Held> + Clone {
         self.0.iter().map(|member| &*member.0)
     }
 
     /// The member, if there is exactly one.
-    pub fn only(&self) -> Option<&Held> {
+    pub(crate) fn only(&self) -> Option<&Held> {
         if self.len() == 1 { self.iter().next() } else { None }
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }

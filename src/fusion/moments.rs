@@ -21,12 +21,12 @@ pub(super) struct Moments {
 
 impl Moments {
     /// Takes a pair.
-    pub fn add(&mut self, x: f64, y: f64) {
+    pub(crate) fn add(&mut self, x: f64, y: f64) {
         self.merge(&Self { count: 1, x, y, ..Self::default() });
     }
 
     /// Takes all pairs of another.
-    pub fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
         let share = f64::from(other.count) / f64::from(count.max(1));
         let dx = other.x - self.x;
@@ -43,39 +43,39 @@ impl Moments {
     }
 
     /// The same with every x greater by so much.
-    pub fn shifted(&self, by: f64) -> Self {
+    pub(crate) fn shifted(&self, by: f64) -> Self {
         Self { x: self.x + by, ..*self }
     }
 
     /// The number of pairs.
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
     /// The means of x and y.
-    pub fn means(&self) -> (f64, f64) {
+    pub(crate) fn means(&self) -> (f64, f64) {
         (self.x, self.y)
     }
 
     /// The standard deviations of x and y.
-    pub fn deviations(&self) -> (f64, f64) {
+    pub(crate) fn deviations(&self) -> (f64, f64) {
         (self.deviation(self.xx), self.deviation(self.yy))
     }
 
     /// The slope, as far as the pairs prove it: the fitted `s` times `s² / (s² + variance of s)`.
-    pub fn slope(&self) -> f64 {
+    pub(crate) fn slope(&self) -> f64 {
         let fitted = self.xy / self.xx;
         let variance = (self.yy - fitted * self.xy).max(0.0) / self.xx / INDEPENDENT;
         Some(fitted * (fitted * fitted / (fitted * fitted + variance))).filter(|s| s.is_finite()).unwrap_or(0.0)
     }
 
     /// The correlation of x and y; 0 if one of them is constant.
-    pub fn correlation(&self) -> f64 {
+    pub(crate) fn correlation(&self) -> f64 {
         Some(self.xy / (self.xx * self.yy).sqrt()).filter(|r| r.is_finite()).unwrap_or(0.0)
     }
 
     /// The line's y at `x`.
-    pub fn at(&self, x: f64) -> f64 {
+    pub(crate) fn at(&self, x: f64) -> f64 {
         self.y + self.slope() * (x - self.x)
     }
 

@@ -441,8 +441,7 @@ impl Rules {
     }
 
     /// Whether a sensor is a reference instrument.
-    #[doc(hidden)]
-    pub fn is_reference(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> bool {
+    pub(crate) fn is_reference(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> bool {
         let rule = self.addition((region, node, channel), |rule| rule.reference.is_some());
         rule.is_some_and(|rule| rule.reference == Some(true))
     }

@@ -4,7 +4,7 @@
 ///
 /// `*` stands for anything within one part, `?` for one letter, and `**` for any number of parts.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Template {
+pub(crate) struct Template {
     tokens: Vec<Token>,
     /// The names in braces, in order, each once.
     names: Vec<String>,
@@ -28,7 +28,7 @@ impl Template {
     ///
     /// # Errors
     /// What is wrong with it, for people.
-    pub fn parse(text: &str) -> Option<Result<Self, String>> {
+    pub(crate) fn parse(text: &str) -> Option<Result<Self, String>> {
         text.contains(['{', '}']).then(|| Self::read(text))
     }
 
@@ -72,19 +72,19 @@ impl Template {
     }
 
     /// The names in braces, in order, each once.
-    pub fn names(&self) -> &[String] {
+    pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
 
     /// What the names stand for in `text`, in their order; `None` if the template does not fit it. Of several ways the
     /// one counts in which the first names are shortest.
-    pub fn fit<'a>(&self, text: &'a str) -> Option<Vec<&'a str>> {
+    pub(crate) fn fit<'a>(&self, text: &'a str) -> Option<Vec<&'a str>> {
         let mut found = vec![None; self.names.len()];
         fit(&self.tokens, text, &mut found).then(|| found.into_iter().flatten().collect())
     }
 
     /// The text with `value(name)` in place of each name.
-    pub fn fill(&self, value: impl Fn(&str) -> String) -> String {
+    pub(crate) fn fill(&self, value: impl Fn(&str) -> String) -> String {
         let write = |token: &Token| match token {
             Token::Letter(letter) => letter.to_string(),
             Token::One => "?".to_owned(),

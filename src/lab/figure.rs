@@ -6,7 +6,7 @@ use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{NONE, duration_us};
 
 /// A figure of a result of type `T`.
-pub struct Figure<T> {
+pub(crate) struct Figure<T> {
     /// Name for `--threshold`.
     pub name: &'static str,
     unit: Unit,
@@ -24,17 +24,17 @@ enum Unit {
 }
 
 /// A time in µs. `value` is `None` if it was not measured.
-pub const fn time<T>(name: &'static str, value: fn(&T) -> Option<f64>) -> Figure<T> {
+pub(crate) const fn time<T>(name: &'static str, value: fn(&T) -> Option<f64>) -> Figure<T> {
     Figure { name, unit: Unit::Time, value }
 }
 
 /// A number that is shown with this many decimals.
-pub const fn number<T>(name: &'static str, decimals: usize, value: fn(&T) -> Option<f64>) -> Figure<T> {
+pub(crate) const fn number<T>(name: &'static str, decimals: usize, value: fn(&T) -> Option<f64>) -> Figure<T> {
     Figure { name, unit: Unit::Number(decimals), value }
 }
 
 /// Memory in KiB.
-pub const fn memory<T>(name: &'static str, value: fn(&T) -> Option<f64>) -> Figure<T> {
+pub(crate) const fn memory<T>(name: &'static str, value: fn(&T) -> Option<f64>) -> Figure<T> {
     Figure { name, unit: Unit::Memory, value }
 }
 
@@ -50,12 +50,12 @@ impl Unit {
 }
 
 /// The value of the figure with this name; `None` if it was not measured.
-pub fn value<T>(figures: &[Figure<T>], name: &str, result: &T) -> Option<f64> {
+pub(crate) fn value<T>(figures: &[Figure<T>], name: &str, result: &T) -> Option<f64> {
     figures.iter().find(|figure| figure.name == name).and_then(|figure| (figure.value)(result))
 }
 
 /// The figure with this name, for people.
-pub fn render<T>(figures: &[Figure<T>], name: &str, result: &T) -> String {
+pub(crate) fn render<T>(figures: &[Figure<T>], name: &str, result: &T) -> String {
     let figure = figures.iter().find(|figure| figure.name == name).expect("the column names a known figure");
     (figure.value)(result).map_or_else(|| NONE.to_owned(), |value| figure.unit.show(value))
 }
@@ -64,13 +64,13 @@ pub fn render<T>(figures: &[Figure<T>], name: &str, result: &T) -> String {
 ///
 /// # Errors
 /// If one is not; names the figures that there are.
-pub fn check<T>(thresholds: &[Threshold], figures: &[Figure<T>]) -> Result<(), CliError> {
+pub(crate) fn check<T>(thresholds: &[Threshold], figures: &[Figure<T>]) -> Result<(), CliError> {
     let names: Vec<&str> = figures.iter().map(|figure| figure.name).collect();
     thresholds.iter().try_for_each(|threshold| threshold.check(&names))
 }
 
 /// A result to which thresholds apply.
-pub struct Measured<'a, T> {
+pub(crate) struct Measured<'a, T> {
     /// The setting, if there are several.
     pub setting: String,
     /// The result.
@@ -83,7 +83,7 @@ pub struct Measured<'a, T> {
 ///
 /// # Errors
 /// Exit code 5 if a threshold is missed by any result, or cannot be evaluated.
-pub fn check_thresholds<T>(
+pub(crate) fn check_thresholds<T>(
     thresholds: &[Threshold],
     figures: &[Figure<T>],
     measured: &[Measured<'_, T>],
@@ -92,7 +92,7 @@ pub fn check_thresholds<T>(
 }
 
 /// A line for each threshold that is missed or cannot be evaluated.
-pub fn missed<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Measured<'_, T>]) -> Vec<String> {
+pub(crate) fn missed<T>(thresholds: &[Threshold], figures: &[Figure<T>], measured: &[Measured<'_, T>]) -> Vec<String> {
     let mut missed = Vec::new();
     for threshold in thresholds {
         if measured.is_empty() {

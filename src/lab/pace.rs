@@ -11,7 +11,7 @@ use sensorctl_runtime::task;
 ///
 /// The timers of the async runtime are exact to a millisecond only. That is too coarse here: latencies of some hundred
 /// microseconds are measured from the moment at which a write was due.
-pub fn wait_until(due_us: u64) {
+pub(crate) fn wait_until(due_us: u64) {
     let due = Timespec { tv_sec: (due_us / 1_000_000) as _, tv_nsec: (due_us % 1_000_000 * 1000) as _ };
     while machine_micros() < due_us {
         // A signal may end the sleep early.
@@ -20,7 +20,7 @@ pub fn wait_until(due_us: u64) {
 }
 
 /// Asks the system to wake this thread without delay. By default Linux may wait 50 µs, to wake several threads at once.
-pub fn minimize_timer_slack() {
+pub(crate) fn minimize_timer_slack() {
     let _ = set_current_timer_slack(Some(NonZeroU64::MIN));
 }
 
@@ -28,7 +28,7 @@ pub fn minimize_timer_slack() {
 ///
 /// # Panics
 /// If `work` panics.
-pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let paced = move || {
         minimize_timer_slack();
         work()

@@ -3,10 +3,10 @@
 use sensorctl_cli::print::output::print_note;
 
 /// Whether this is the `dev` profile, which does not optimize.
-pub const IS_DEBUG: bool = cfg!(debug_assertions);
+pub(crate) const IS_DEBUG: bool = cfg!(debug_assertions);
 
 /// Warns before a measurement that would not describe an installed program.
-pub fn warn_if_unoptimized() {
+pub(crate) fn warn_if_unoptimized() {
     if IS_DEBUG {
         print_note(
             "warning: this build is not optimized and is several times slower; measure with `cargo run --release`",

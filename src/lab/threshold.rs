@@ -7,7 +7,7 @@ use sensorctl_cli::error::{CliError, Kind};
 
 /// A limit for one figure.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Threshold {
+pub(crate) struct Threshold {
     metric: String,
     above: bool,
     inclusive: bool,
@@ -18,7 +18,7 @@ pub struct Threshold {
 
 /// Why a text is not a threshold.
 #[derive(Debug, thiserror::Error)]
-pub enum ThresholdError {
+pub(crate) enum ThresholdError {
     #[error("{0:?} is not of the form METRIC<VALUE, for example p99<50ms")]
     Syntax(String),
     #[error("unit {unit:?} in {text:?} is none of us, ms, s, %")]
@@ -62,12 +62,12 @@ impl fmt::Display for Threshold {
 
 impl Threshold {
     /// Name of the figure.
-    pub fn metric(&self) -> &str {
+    pub(crate) fn metric(&self) -> &str {
         &self.metric
     }
 
     /// True if this value is within the limit.
-    pub fn is_met_by(&self, value: f64) -> bool {
+    pub(crate) fn is_met_by(&self, value: f64) -> bool {
         match (self.above, self.inclusive) {
             (false, false) => value < self.bound,
             (false, true) => value <= self.bound,
@@ -80,7 +80,7 @@ impl Threshold {
     ///
     /// # Errors
     /// If not; names the figures that there are.
-    pub fn check(&self, known: &[&str]) -> Result<(), CliError> {
+    pub(crate) fn check(&self, known: &[&str]) -> Result<(), CliError> {
         if known.contains(&self.metric.as_str()) {
             return Ok(());
         }
@@ -93,7 +93,7 @@ impl Threshold {
 ///
 /// # Errors
 /// If any limit was missed; one line for each.
-pub fn verdict(missed: &[String]) -> Result<(), CliError> {
+pub(crate) fn verdict(missed: &[String]) -> Result<(), CliError> {
     match missed {
         [] => Ok(()),
         missed => Err(CliError::new(Kind::Threshold, missed.join("\n"))),

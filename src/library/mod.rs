@@ -1,11 +1,11 @@
 //! The supported API. Its types are its own, so that the crates below it can change.
 
 #[cfg(feature = "gateway")]
-pub mod client;
-pub mod error;
-pub mod fusion;
+pub(crate) mod client;
+pub(crate) mod error;
+pub(crate) mod fusion;
 #[cfg(feature = "gateway")]
-pub mod gateway;
-pub mod measurement;
+pub(crate) mod gateway;
+pub(crate) mod measurement;
 #[cfg(feature = "gateway")]
-pub mod reading;
+pub(crate) mod reading;

@@ -17,7 +17,7 @@ use sensorctl_cli::values;
 const VARIABLE: &str = "_SENSORCTL_COMPLETE";
 
 #[derive(Args)]
-pub struct CompletionsArgs {
+pub(super) struct CompletionsArgs {
     /// Shell whose completions to print. Load them when it starts: bash with `source <(sensorctl completions bash)` in
     /// ~/.bashrc, zsh with the same for zsh in ~/.zshrc, fish with `sensorctl completions fish | source` in
     /// ~/.config/fish/config.fish
@@ -25,18 +25,18 @@ pub struct CompletionsArgs {
 }
 
 #[derive(Args)]
-pub struct ManArgs {
+pub(super) struct ManArgs {
     /// Write a page per verb into this directory instead of the main page to stdout
     #[arg(long, value_parser = values::path(), value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
-pub fn completions(args: CompletionsArgs) -> Result<(), CliError> {
+pub(super) fn completions(args: CompletionsArgs) -> Result<(), CliError> {
     Ok(io::Write::write_all(&mut io::stdout(), &script(&args.shell.to_string())?)?)
 }
 
 /// If the shell is requesting completions, prints them and exits.
-pub fn answer_completion() {
+pub(super) fn answer_completion() {
     CompleteEnv::with_factory(Cli::command).var(VARIABLE).complete();
 }
 
@@ -55,7 +55,7 @@ fn script(shell: &str) -> Result<Vec<u8>, CliError> {
 }
 
 /// Adds to "unrecognized subcommand" the verb below `cluster` that has this name, or the usual command for that word.
-pub fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
+pub(super) fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
     if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) {
         let all = Cli::command();
         let known = all.find_subcommand("cluster").and_then(|cluster| cluster.find_subcommand(name));
@@ -72,7 +72,7 @@ pub fn with_cluster_verbs(mut error: clap::Error) -> clap::Error {
     error
 }
 
-pub fn man(args: ManArgs) -> Result<(), CliError> {
+pub(super) fn man(args: ManArgs) -> Result<(), CliError> {
     let command = super::command().propagate_version(true);
     match args.dir {
         None => Ok(clap_mangen::Man::new(command).render(&mut io::stdout())?),

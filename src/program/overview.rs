@@ -82,7 +82,7 @@ const GROUPS: &[(&str, &[Example])] = &[
 ];
 
 /// Lists the verbs of `program` under headings, and ends the help of each verb with its example.
-pub fn arranged(mut program: Command) -> Command {
+pub(super) fn arranged(mut program: Command) -> Command {
     let style = *program.get_styles().get_header();
     let literal = *program.get_styles().get_literal();
     let mut list = String::new();

@@ -128,7 +128,7 @@ impl Spans {
     }
 
     /// True if all spans from one time until another begin at a multiple of `millis` in UTC.
-    pub fn begin_at_multiples_of(&self, millis: u64, since: Wall, until: Wall) -> bool {
+    pub(crate) fn begin_at_multiples_of(&self, millis: u64, since: Wall, until: Wall) -> bool {
         let at = |time: Wall| {
             Timestamp::from_millisecond(time.as_millis().try_into().unwrap_or(i64::MAX)).unwrap_or(Timestamp::MAX)
         };

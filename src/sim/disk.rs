@@ -232,7 +232,7 @@ impl Disk {
     }
 
     /// Drops the next history write if its number is at most `up_to`. Returns its number.
-    pub fn fail_next(&mut self, up_to: u64) -> Option<u64> {
+    pub(crate) fn fail_next(&mut self, up_to: u64) -> Option<u64> {
         self.pending_history.pop_front_if(|(seq, _)| *seq <= up_to).map(|(seq, _)| seq)
     }
 

@@ -11,38 +11,38 @@ use serde_json::Value;
 use crate::harness::{TIMEOUT, free, free_row};
 
 /// A machine with gateways of its own.
-pub struct Machine(pub tempfile::TempDir);
+pub(crate) struct Machine(pub tempfile::TempDir);
 
 impl Machine {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().unwrap())
     }
 
-    pub fn run(&self, args: &[&str]) -> Output {
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
         let mut command = Command::new(env!("CARGO_BIN_EXE_sensorctl"));
         command.args(args).env("SENSORCTL_HOME", self.0.path()).env_remove("SENSORCTL_NODE").stdin(Stdio::null());
         command.output().unwrap()
     }
 
-    pub fn ok(&self, args: &[&str]) -> String {
+    pub(crate) fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(output.status.success(), "sensorctl {}: {printed}", args.join(" "));
         String::from_utf8(output.stdout).unwrap()
     }
 
-    pub fn fails(&self, args: &[&str]) -> String {
+    pub(crate) fn fails(&self, args: &[&str]) -> String {
         let output = self.run(args);
         assert!(!output.status.success(), "sensorctl {}", args.join(" "));
         String::from_utf8(output.stderr).unwrap()
     }
 
-    pub fn json(&self, args: &[&str]) -> Value {
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
         serde_json::from_slice(&self.run(&[args, &["-o", "json"]].concat()).stdout).unwrap_or_default()
     }
 
     /// The gateways whose readings this machine's gateway has received.
-    pub fn known_origins(&self) -> Vec<String> {
+    pub(crate) fn known_origins(&self) -> Vec<String> {
         let readings = self.json(&["get"]);
         let rows = readings["readings"].as_array().cloned().unwrap_or_default();
         let mut nodes: Vec<String> = rows.iter().filter_map(|row| Some(row["node"].as_str()?.to_owned())).collect();
@@ -57,14 +57,14 @@ impl Drop for Machine {
     }
 }
 
-pub fn until(what: &str, mut done: impl FnMut() -> bool) {
+pub(crate) fn until(what: &str, mut done: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !done() {
         assert!(begun.elapsed() < TIMEOUT, "{what}");
     }
 }
 
-pub fn port() -> String {
+pub(crate) fn port() -> String {
     free(1)[0].rsplit(':').next().unwrap().to_owned()
 }
 
@@ -74,7 +74,7 @@ fn line(printed: &str) -> Vec<String> {
     line.split(' ').skip(1).map(str::to_owned).collect()
 }
 
-pub fn texts_in(dir: &Path, found: &mut String) {
+pub(crate) fn texts_in(dir: &Path, found: &mut String) {
     for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         match entry.path() {
             path if path.is_dir() => texts_in(&path, found),

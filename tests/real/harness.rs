@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 /// Generous for a slow machine under load; a passing test never waits this long.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub struct Cluster {
+pub(crate) struct Cluster {
     program: PathBuf,
     pub home: tempfile::TempDir,
     pub peers: Vec<String>,
@@ -23,12 +23,12 @@ pub struct Cluster {
 
 /// Addresses that are free, and stay so: below the ports that systems draw for outgoing connections, or a redial to a
 /// dead node could take that node's own port; and each given out once.
-pub fn free(count: usize) -> Vec<String> {
+pub(crate) fn free(count: usize) -> Vec<String> {
     std::iter::repeat_with(|| format!("127.0.0.1:{}", free_row(1))).take(count).collect()
 }
 
 /// The first port of a range of consecutive free ports.
-pub fn free_row(count: u16) -> u16 {
+pub(crate) fn free_row(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let first = (std::process::id() % 97) as u16 * 128;
     let draw = || 20_000 + (first + NEXT.fetch_add(count, Ordering::Relaxed)) % 12_500;
@@ -38,19 +38,19 @@ pub fn free_row(count: u16) -> u16 {
 
 impl Cluster {
     /// Three nodes, healthy, with checkpoints every 300 ms and one simulated temperature each.
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let cluster = Self::prepare();
         cluster.ok(&["cluster", "start", "--detach", "--config", &cluster.file()]);
         cluster
     }
 
     /// Writes the configuration without starting the cluster.
-    pub fn prepare() -> Self {
+    pub(crate) fn prepare() -> Self {
         Self::of(3)
     }
 
     /// Like [`Self::prepare`], with the given number of gateways.
-    pub fn of(count: usize) -> Self {
+    pub(crate) fn of(count: usize) -> Self {
         let home = tempfile::tempdir().unwrap();
         let addrs = free(2 * count);
         let (peers, apis) = (addrs[..count].to_vec(), addrs[count..].to_vec());
@@ -70,23 +70,23 @@ impl Cluster {
     }
 
     /// A cluster whose `test.toml` is already in `home`.
-    pub fn at(home: tempfile::TempDir, peers: Vec<String>, apis: Vec<String>) -> Self {
+    pub(crate) fn at(home: tempfile::TempDir, peers: Vec<String>, apis: Vec<String>) -> Self {
         Self { program: env!("CARGO_BIN_EXE_sensorctl").into(), home, peers, apis }
     }
 
-    pub fn file(&self) -> String {
+    pub(crate) fn file(&self) -> String {
         self.home.path().join("test.toml").display().to_string()
     }
 
-    pub fn dir(&self, node: &str) -> PathBuf {
+    pub(crate) fn dir(&self, node: &str) -> PathBuf {
         self.home.path().join("home/clusters/test/nodes").join(node)
     }
 
-    pub fn log(&self, node: &str) -> String {
+    pub(crate) fn log(&self, node: &str) -> String {
         std::fs::read_to_string(self.dir(node).join("log")).unwrap_or_default()
     }
 
-    pub fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(args).env("SENSORCTL_HOME", self.home.path().join("home")).env_remove("SENSORCTL_NODE");
         command.stdin(Stdio::null());
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     /// Runs a command to completion. On timeout it is killed, and the test fails with its output.
-    pub fn run(&self, args: &[&str]) -> Output {
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
         let printed = tempfile::NamedTempFile::new().unwrap();
         let mut command = self.command(args);
         command.stdout(Stdio::piped()).stderr(printed.reopen().unwrap());
@@ -115,7 +115,7 @@ impl Cluster {
     }
 
     /// Runs a command that must succeed, and returns its stdout.
-    pub fn ok(&self, args: &[&str]) -> String {
+    pub(crate) fn ok(&self, args: &[&str]) -> String {
         let output = self.run(args);
         let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(output.status.success(), "sensorctl {}: {}\n{out}{err}", args.join(" "), output.status);
@@ -123,7 +123,7 @@ impl Cluster {
     }
 
     /// Runs a command that must exit with this code, and returns its stdout and stderr.
-    pub fn fails(&self, code: i32, args: &[&str]) -> String {
+    pub(crate) fn fails(&self, code: i32, args: &[&str]) -> String {
         let output = self.run(args);
         let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert_eq!(output.status.code(), Some(code), "sensorctl {}: {printed}", args.join(" "));
@@ -131,7 +131,7 @@ impl Cluster {
     }
 
     /// JSON of a command, whatever its exit code says.
-    pub fn json(&self, args: &[&str]) -> Value {
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
         let output = self.run(&[args, &["-o", "json"]].concat());
         serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
             panic!("sensorctl {}: no JSON: {}", args.join(" "), String::from_utf8_lossy(&output.stderr))
@@ -139,7 +139,7 @@ impl Cluster {
     }
 
     /// Polls until `done` returns a value.
-    pub fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
+    pub(crate) fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
         let begun = Instant::now();
         loop {
             if let Some(found) = done() {
@@ -159,13 +159,13 @@ impl Cluster {
     }
 
     /// The status as this node sees it, if it answers.
-    pub fn status_of(&self, node: &str) -> Option<Value> {
+    pub(crate) fn status_of(&self, node: &str) -> Option<Value> {
         let output = self.run(&["status", "--node", node, "-o", "json"]);
         serde_json::from_slice(&output.stdout).ok()
     }
 
     /// The checkpoints that a node has committed, oldest first, as (index, hash).
-    pub fn ledger(&self, node: &str) -> Vec<(u64, String)> {
+    pub(crate) fn ledger(&self, node: &str) -> Vec<(u64, String)> {
         let rows = self.json(&["checkpoint", "ls", "--limit", "10000", "--node", node]);
         let mut ledger: Vec<(u64, String)> = rows["checkpoints"]
             .as_array()
@@ -177,12 +177,12 @@ impl Cluster {
         ledger
     }
 
-    pub fn leader(&self) -> String {
+    pub(crate) fn leader(&self) -> String {
         self.until("a leader stands", || Some(self.json(&["status"])["leader"].as_str()?.to_owned()))
     }
 
     /// The newest committed index that this node knows.
-    pub fn index(&self, node: &str) -> u64 {
+    pub(crate) fn index(&self, node: &str) -> u64 {
         self.ledger(node).last().map_or(0, |(index, _)| *index)
     }
 }
@@ -194,6 +194,6 @@ impl Drop for Cluster {
 }
 
 /// Whether `longer` begins with all of `shorter`.
-pub fn extends(longer: &[(u64, String)], shorter: &[(u64, String)]) -> bool {
+pub(crate) fn extends(longer: &[(u64, String)], shorter: &[(u64, String)]) -> bool {
     longer.len() >= shorter.len() && longer[..shorter.len()] == *shorter
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 const README: &str = include_str!("../../README.md");
 
 /// What the README shows below the command that begins with these words.
-pub fn output_of(command: &str) -> &'static str {
+pub(crate) fn output_of(command: &str) -> &'static str {
     let (_, rest) = README.split_once(&format!("$ sensorctl {command}")).expect("the README has the command");
     rest.split_once('\n').unwrap().1.split("```").next().unwrap()
 }
 
 /// The words of each line, without those that differ from run to run.
-pub fn wording(text: &str) -> BTreeSet<String> {
+pub(crate) fn wording(text: &str) -> BTreeSet<String> {
     const VARYING: &[&str] = &["demo", "test", "-", "here", "µs", "ms", "s", "min", "leader", "follower"];
     let is_fixed = |word: &&str| !word.contains(|c: char| c.is_ascii_digit()) && !VARYING.contains(word);
     let text = text.replace("sensors are", "sensor is");

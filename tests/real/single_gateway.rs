@@ -9,23 +9,23 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{TIMEOUT, free};
 
-pub struct SingleGateway {
+pub(crate) struct SingleGateway {
     pub home: tempfile::TempDir,
     pub api: String,
     process: Child,
 }
 
 /// Status and body of an answer.
-pub type Answer = (u16, String);
+pub(crate) type Answer = (u16, String);
 
 impl SingleGateway {
     /// A gateway that is ready. `settings` are lines of `[node]`, then sections.
-    pub fn start(settings: &str) -> Self {
+    pub(crate) fn start(settings: &str) -> Self {
         Self::start_in(tempfile::tempdir().unwrap(), settings)
     }
 
     /// The same in a folder that holds the files of its sources.
-    pub fn start_in(home: tempfile::TempDir, settings: &str) -> Self {
+    pub(crate) fn start_in(home: tempfile::TempDir, settings: &str) -> Self {
         let addrs = free(2);
         let (listen, api) = (&addrs[0], addrs[1].clone());
         let text = format!(
@@ -41,17 +41,17 @@ impl SingleGateway {
         gateway
     }
 
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         std::fs::read_to_string(self.home.path().join("log")).unwrap()
     }
 
     /// Writes to the gateway's standard input.
-    pub fn send(&self, text: &str) {
+    pub(crate) fn send(&self, text: &str) {
         self.process.stdin.as_ref().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     /// Polls until `done` returns a value.
-    pub fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
+    pub(crate) fn until<T>(&self, what: &str, mut done: impl FnMut() -> Option<T>) -> T {
         let begun = Instant::now();
         loop {
             if let Some(found) = done() {
@@ -62,14 +62,14 @@ impl SingleGateway {
     }
 
     /// Sends a request with these headers, `Host` among them if it is to have one.
-    pub fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+    pub(crate) fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
         ask(&self.api, method, path, headers, body)
             .unwrap_or_else(|| panic!("{method} {path}: no answer\n{}", self.log()))
     }
 }
 
 /// Sends a request to an API, with these headers. `None` without an answer.
-pub fn ask(api: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
+pub(crate) fn ask(api: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Option<Answer> {
     let mut stream = TcpStream::connect(api).ok()?;
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let mut head = format!("{method} {path} HTTP/1.1\r\nConnection: close\r\nContent-Length: {}\r\n", body.len());

@@ -41,7 +41,7 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub fn new(saved: &SavedToken) -> Result<Self, CliError> {
+    pub(super) fn new(saved: &SavedToken) -> Result<Self, CliError> {
         let token: Token = saved.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
         if token.kind != TokenKind::Client {
             let hint =
@@ -53,7 +53,7 @@ impl Credentials {
     }
 
     /// The token of the environment, if there is one.
-    pub fn from_env() -> Result<Option<Self>, CliError> {
+    pub(super) fn from_env() -> Result<Option<Self>, CliError> {
         let text = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty());
         let (variable, token) = match (text, std::env::var_os(FILE_VARIABLE).filter(|path| !path.is_empty())) {
             (Some(token), _) => (VARIABLE, Ok(token)),
@@ -66,7 +66,7 @@ impl Credentials {
 
     /// The saved token for the target of `node` and `context`. The default context's token is not used for an address
     /// outside that context.
-    pub fn saved(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
+    pub(super) fn saved(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Option<Self>, CliError> {
         let contexts = home.contexts()?;
         let Some(name) = context.or(contexts.current.as_deref()) else { return Ok(None) };
         let addrs = contexts.remote.get(name).map_or(&[][..], Vec::as_slice);
@@ -78,22 +78,22 @@ impl Credentials {
     }
 
     /// Addresses of the gateway that issued the token.
-    pub fn addrs(&self) -> Vec<String> {
+    pub(super) fn addrs(&self) -> Vec<String> {
         self.token.addrs().iter().map(ToString::to_string).collect()
     }
 
     /// The text to send.
-    pub fn token(&self) -> String {
+    pub(super) fn token(&self) -> String {
         self.token.to_string()
     }
 
     /// An HTTP client that connects only to trusted gateways.
-    pub fn http(&self) -> reqwest::ClientBuilder {
+    pub(super) fn http(&self) -> reqwest::ClientBuilder {
         by_key::client(self.known_keys(), None)
     }
 
     /// The same TLS without HTTP.
-    pub fn connector(&self) -> TlsConnector {
+    pub(super) fn connector(&self) -> TlsConnector {
         by_key::connector(self.known_keys())
     }
 
@@ -104,7 +104,7 @@ impl Credentials {
     }
 
     /// Fetches the other gateways' keys from a trusted gateway, once. True if one responded.
-    pub async fn learn(&self, http: &reqwest::Client) -> bool {
+    pub(super) async fn learn(&self, http: &reqwest::Client) -> bool {
         let ask = || async {
             for addr in self.addrs() {
                 let request = http.get(format!("https://{addr}/v1/roster")).bearer_auth(self.token()).timeout(TIMEOUT);
@@ -169,7 +169,7 @@ pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
 ///
 /// # Errors
 /// If the file cannot be read, or has no token.
-pub fn read_token(path: &Path) -> Result<String, CliError> {
+pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
     let mut bytes = Vec::new();
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };

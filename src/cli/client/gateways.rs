@@ -40,7 +40,7 @@ impl Client {
     }
 
     /// Queries these gateways concurrently and returns the responses in the same order.
-    pub async fn ask_each<T: DeserializeOwned>(
+    pub(crate) async fn ask_each<T: DeserializeOwned>(
         &self,
         status: &Status,
         nodes: &[&NodeStatus],

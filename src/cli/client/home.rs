@@ -99,7 +99,7 @@ impl Home {
     }
 
     /// The directory of the cluster called `name`.
-    pub fn cluster_dir(&self, name: &str) -> PathBuf {
+    pub(crate) fn cluster_dir(&self, name: &str) -> PathBuf {
         self.0.join("clusters").join(name)
     }
 
@@ -143,7 +143,7 @@ impl Home {
     ///
     /// # Errors
     /// If its directory cannot be written.
-    pub fn save_cluster(&self, cluster: &LocalCluster) -> Result<(), CliError> {
+    pub(crate) fn save_cluster(&self, cluster: &LocalCluster) -> Result<(), CliError> {
         // The configuration in it may have secrets.
         write_json_as(&self.cluster_dir(&cluster.name).join("cluster.json"), cluster, 0o600)
     }
@@ -152,7 +152,7 @@ impl Home {
     ///
     /// # Errors
     /// If their file is damaged.
-    pub fn contexts(&self) -> Result<Contexts, CliError> {
+    pub(crate) fn contexts(&self) -> Result<Contexts, CliError> {
         Ok(read_json(&self.0.join("contexts.json"))?.unwrap_or_default())
     }
 
@@ -160,7 +160,7 @@ impl Home {
     ///
     /// # Errors
     /// If the directory cannot be written.
-    pub fn save_contexts(&self, contexts: &Contexts) -> Result<(), CliError> {
+    pub(crate) fn save_contexts(&self, contexts: &Contexts) -> Result<(), CliError> {
         let mode = if contexts.tokens.is_empty() { PUBLIC_MODE } else { 0o600 };
         write_json_as(&self.0.join("contexts.json"), contexts, mode)
     }
@@ -169,7 +169,7 @@ impl Home {
     ///
     /// # Errors
     /// If the directory cannot be written.
-    pub fn make_current(&self, name: &str) -> Result<(), CliError> {
+    pub(crate) fn make_current(&self, name: &str) -> Result<(), CliError> {
         let contexts = self.contexts()?;
         self.save_contexts(&Contexts { current: Some(name.to_owned()), ..contexts })
     }
@@ -198,7 +198,7 @@ impl Home {
 
 impl LocalCluster {
     /// Whether `init` or `join` made it: then it is this machine's part of a cluster that may have gateways on other machines.
-    pub fn is_part_of_fleet(&self) -> bool {
+    pub(crate) fn is_part_of_fleet(&self) -> bool {
         // Only such a configuration names voters that need not be among its own gateways.
         let made_from = self.made_from.parse::<toml::Table>().unwrap_or_default();
         made_from.get("defaults").and_then(|defaults| defaults.get("cluster")?.get("voters")).is_some()
@@ -219,23 +219,23 @@ impl LocalCluster {
 
 impl LocalNode {
     /// Its configuration file.
-    pub fn config_file(&self) -> PathBuf {
+    pub(crate) fn config_file(&self) -> PathBuf {
         self.dir.join("node.toml")
     }
 
     /// Its log.
-    pub fn log_file(&self) -> PathBuf {
+    pub(crate) fn log_file(&self) -> PathBuf {
         self.dir.join("log")
     }
 
     /// Its pid file.
-    pub fn pid_file(&self) -> PathBuf {
+    pub(crate) fn pid_file(&self) -> PathBuf {
         self.dir.join("process.json")
     }
 }
 
 /// The file's content, `None` if there is none.
-pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CliError> {
     let text = match fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

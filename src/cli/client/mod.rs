@@ -31,7 +31,7 @@ use sensorctl_shell::tls::by_key;
 use sensorctl_shell::tls::by_key::UnknownKey;
 
 /// Where `cluster start` puts the API of its first node.
-pub const DEFAULT_API: &str = "127.0.0.1:7501";
+pub(crate) const DEFAULT_API: &str = "127.0.0.1:7501";
 /// How long a node may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -145,7 +145,7 @@ impl Client {
     }
 
     /// Restricts the client to the named gateway, whose address is looked up at the target.
-    pub fn restricted_to(self, name: Option<String>) -> Self {
+    pub(crate) fn restricted_to(self, name: Option<String>) -> Self {
         Self { only: name.map(|name| Arc::new(NamedGateway { name, api: OnceCell::new() })), ..self }
     }
 
@@ -156,7 +156,7 @@ impl Client {
     }
 
     /// A copy of this client for other addresses.
-    pub fn with_addrs(&self, addrs: Vec<String>) -> Self {
+    pub(crate) fn with_addrs(&self, addrs: Vec<String>) -> Self {
         let target = Target { addrs, cluster: self.target.cluster.clone() };
         Self { target, only: None, ..self.clone() }
     }
@@ -269,7 +269,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::send`].
-    pub async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, CliError> {
+    pub(crate) async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Vec<u8>, CliError> {
         let response = self.send(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
         response.bytes().await.map(Vec::from).map_err(|error| CliError::unreachable(chain(&error)))
     }
@@ -278,7 +278,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::send`].
-    pub async fn get_unless_pruned(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
+    pub(crate) async fn get_unless_pruned(&self, path: &str, timeout: Duration) -> Result<Option<Vec<u8>>, CliError> {
         let response = self.reach(|addr| self.request(addr, Method::GET, path).timeout(timeout)).await?;
         if response.status() == StatusCode::GONE {
             return Ok(None);
@@ -305,7 +305,7 @@ impl Client {
     ///
     /// # Errors
     /// The gateway's refusal, or why there is no answer.
-    pub async fn try_command<T: DeserializeOwned>(
+    pub(crate) async fn try_command<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,

@@ -14,7 +14,7 @@ const DOWNTIME_MAX: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Whether a retry can succeed once the gateway is back.
-pub fn is_transient(error: &CliError) -> bool {
+pub(crate) fn is_transient(error: &CliError) -> bool {
     error.kind == Kind::Unreachable
 }
 

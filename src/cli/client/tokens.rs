@@ -11,7 +11,7 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A token for the gateway of this name.
-pub async fn bound_to(client: &Client, name: &NodeId) -> Result<String, CliError> {
+pub(crate) async fn bound_to(client: &Client, name: &NodeId) -> Result<String, CliError> {
     let wanted = wanted("join", Some(name.to_string()));
     make(client, &wanted).await.map(|made| made.token)
 }
@@ -31,7 +31,7 @@ pub async fn make(client: &Client, wanted: &WantedToken) -> Result<MadeToken, Cl
 }
 
 /// The valid tokens issued by this gateway.
-pub async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
+pub(crate) async fn made_by(client: &Client, gateway: &str) -> Result<Vec<TokenRow>, CliError> {
     let listed: Option<Tokens> = client.get_if_known("/v1/tokens", TIMEOUT).await?;
     Ok(listed.into_iter().flat_map(|listed| listed.tokens).filter(|row| row.by == gateway).collect())
 }

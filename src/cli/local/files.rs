@@ -8,14 +8,14 @@ use sensorctl_shell::config::ClusterConfig;
 use std::path::Path;
 
 /// The configuration of a cluster on this machine, as it is now.
-pub fn config_of(cluster: &LocalCluster) -> Result<ClusterConfig, CliError> {
+pub(crate) fn config_of(cluster: &LocalCluster) -> Result<ClusterConfig, CliError> {
     let config = ClusterConfig::parse(&cluster.config, &format!("cluster {}", cluster.name));
     let config = config.map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     Ok(ClusterConfig { folder: cluster.folder.clone(), ..config })
 }
 
 /// Addresses and folder of the gateway at index `i`.
-pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
+pub(crate) fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
     let node = &config.nodes[i];
     LocalNode {
         id: node.id.clone(),
@@ -28,7 +28,7 @@ pub fn local_node(config: &ClusterConfig, i: usize, root: &Path) -> LocalNode {
 }
 
 /// Writes the configuration of a gateway into its folder.
-pub fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
+pub(crate) fn write_node(config: &ClusterConfig, i: usize, node: &LocalNode) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
     create_private_dir(&node.dir).map_err(failed)?;
     std::fs::write(node.config_file(), node_file::readable(&config.node_toml(i, &node.dir.join("data"))))

@@ -43,7 +43,7 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
 }
 
 /// A new cluster's initial roster entry: only root and a gateway's own user administer without a token.
-pub fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
+pub(crate) fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().admin_note(true);
     (id, Line::new(grant, first, now))
 }
@@ -55,7 +55,7 @@ pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
 }
 
 /// Brings back a gateway that has lost its disk, if its cluster is closed.
-pub async fn readmit(cluster: &LocalCluster, node: &LocalNode) -> Result<(), CliError> {
+pub(crate) async fn readmit(cluster: &LocalCluster, node: &LocalNode) -> Result<(), CliError> {
     if has_key(node) {
         return Ok(());
     }

@@ -155,7 +155,7 @@ pub fn tail(path: &Path, lines: usize) -> String {
 }
 
 /// The pid file contents for a running process.
-pub fn process_ref(pid: u32) -> ProcessRef {
+pub(crate) fn process_ref(pid: u32) -> ProcessRef {
     let started = Processes::snapshot(&[pid]).started(pid).unwrap_or_default();
     ProcessRef { pid, started, since_boot: since_boot(pid) }
 }

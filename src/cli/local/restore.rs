@@ -26,7 +26,7 @@ pub(crate) struct Part<'a> {
 
 impl Part<'_> {
     /// Returns the number of new blocks. `store` is the store that the gateway will use afterwards.
-    pub fn restore(&self, config: &NodeConfig, store: StoreId) -> Result<u64, CliError> {
+    pub(crate) fn restore(&self, config: &NodeConfig, store: StoreId) -> Result<u64, CliError> {
         let node = &config.params.node;
         let Some(bytes_max) = config.history_bytes_max else {
             print_note(&format!("{node} has history.keep = false, so the history in the backup is not restored"));

@@ -84,7 +84,7 @@ pub const ESTIMATE: &[&str] = &[
 ];
 
 /// A sensor's part in an estimate, behind the columns of the estimate.
-pub const SENSOR_OF_ESTIMATE: &[&str] = &[
+pub(crate) const SENSOR_OF_ESTIMATE: &[&str] = &[
     "sensor_node",
     "sensor_channel",
     "sensor_value",

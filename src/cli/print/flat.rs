@@ -17,7 +17,7 @@ use crate::print::escape;
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
-pub fn write_rows<T: Serialize>(mut out: impl Write, fields: &[&str], items: &[T]) -> Result<(), csv::Error> {
+pub(crate) fn write_rows<T: Serialize>(mut out: impl Write, fields: &[&str], items: &[T]) -> Result<(), csv::Error> {
     write_cells(&mut out, fields, &mut items.iter().map(cells))
 }
 
@@ -40,7 +40,7 @@ fn write_cells(
 ///
 /// # Errors
 /// If an item is no JSON object, or `out` cannot be written.
-pub fn write_csv<T: Serialize>(mut out: impl Write, items: &[T]) -> Result<(), csv::Error> {
+pub(crate) fn write_csv<T: Serialize>(mut out: impl Write, items: &[T]) -> Result<(), csv::Error> {
     write_all_columns(&mut out, &mut items.iter().map(cells))
 }
 
@@ -57,7 +57,7 @@ fn write_all_columns(
 }
 
 /// One newline-terminated row with exactly `columns`, for a stream whose header is already written.
-pub fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
+pub(crate) fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
     let row: BTreeMap<String, Option<String>> = cells(item).expect("a row serializes to JSON").into_iter().collect();
     let mut csv = csv::Writer::from_writer(Vec::new());
     let record = columns.iter().map(|column| row.get(*column).and_then(Option::as_deref).unwrap_or_default());

@@ -276,7 +276,7 @@ pub fn two_digits(value: f64) -> f64 {
 }
 
 /// When a history is full, in words.
-pub fn until_full(days: u64) -> String {
+pub(crate) fn until_full(days: u64) -> String {
     match days {
         0 => "today".to_owned(),
         1..100 => format!("in {days} days"),

@@ -16,7 +16,7 @@ use sensorctl_shell::spans::Spans;
 static ZONE: OnceLock<TimeZone> = OnceLock::new();
 
 /// Shows all times in UTC from here on.
-pub fn show_utc() {
+pub(crate) fn show_utc() {
     let _ = ZONE.set(TimeZone::UTC);
 }
 
@@ -35,12 +35,12 @@ pub fn clock(time: &str) -> String {
 }
 
 /// The time of day, to the second, from Unix milliseconds.
-pub fn clock_at(ms: i64) -> String {
+pub(crate) fn clock_at(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map(|time| written(time, zone(), "%H:%M:%S")).unwrap_or_default()
 }
 
 /// Labels of a time axis, in milliseconds after 1970 began: times of day, with their dates unless all are of today.
-pub fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
+pub(crate) fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
     labels_at(times, &Timestamp::now().to_zoned(zone().clone()))
 }
 

@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Args)]
 pub struct ReloadArgs {}
 
-pub async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, _: ReloadArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let gateways = match &client.target.addrs[..] {
         addrs @ [_, _, ..] if cx.node.is_none() => addrs.iter().map(|addr| client.at(addr)).collect(),

@@ -36,7 +36,7 @@ pub struct RestoreArgs {
     named: ClusterName,
 }
 
-pub fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     let file = args.file.display();
     std::fs::File::open(&args.file).map_err(|error| CliError::because(format!("cannot read {file}"), &error))?;
     let damaged = |why| CliError::failed(format!("{file} is not a complete backup: {why}"));

@@ -83,7 +83,7 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
 ///
 /// # Errors
 /// If a rule is refused, the cluster cannot agree, or a running gateway is still behind after 15 s.
-pub async fn set_sensor_keys(
+pub(crate) async fn set_sensor_keys(
     client: &Client,
     mut tables: impl Iterator<Item = Map<String, Value>>,
 ) -> Result<(), CliError> {

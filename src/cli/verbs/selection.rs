@@ -27,13 +27,13 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub fn literal(pattern: &str) -> Self {
+    pub(super) fn literal(pattern: &str) -> Self {
         Self { pattern: pattern.to_owned(), room: None }
     }
 
     /// Interprets an argument, and prints how unless it is taken literally. A channel of that very name always wins, also one
     /// that only the history after `since` has.
-    pub async fn resolve(client: &Client, text: &str, since: Option<Timestamp>) -> Result<Self, CliError> {
+    pub(super) async fn resolve(client: &Client, text: &str, since: Option<Timestamp>) -> Result<Self, CliError> {
         let found = match Self::interpret(client, text, since).await {
             Err(error) if error.kind == Kind::Unreachable => return Err(error),
             // The command's own request reports a malformed pattern or a refusal.
@@ -84,13 +84,13 @@ impl Selection {
     }
 
     /// Whether a sensor that matches the pattern is selected.
-    pub fn includes(&self, region: &str, node: &str, channel: &str) -> bool {
+    pub(super) fn includes(&self, region: &str, node: &str, channel: &str) -> bool {
         self.room.as_ref().is_none_or(|(name, group)| {
             group.room_of(region, node, channel).is_some_and(|room| room == *name || group.name() == name)
         })
     }
 
-    pub fn includes_reading(&self, row: &ReadingRow) -> bool {
+    pub(crate) fn includes_reading(&self, row: &ReadingRow) -> bool {
         self.includes(&row.region, &row.node, &row.channel)
     }
 }

@@ -158,7 +158,7 @@ async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
 }
 
 /// Prints the command that brings in another gateway.
-pub async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
+pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
     let wanted = WantedToken {
         may: "join".to_owned(),
         name: args.name.as_ref().map(ToString::to_string),

@@ -79,7 +79,7 @@ pub async fn run(cx: &Context, args: WaitArgs) -> Result<(), CliError> {
 }
 
 /// Waits up to `limit` until the queried gateway accepts readings. Returns what is still missing, if anything.
-pub async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
+pub(crate) async fn until_ready(client: &Client, limit: Duration) -> Option<String> {
     until(limit, async || client.get_bytes("/readyz", RESPONSE_TIMEOUT).await.map(|_| None)).await
 }
 

@@ -57,7 +57,7 @@ impl Batch {
 }
 
 /// True for the channel of a batch.
-pub fn is_batch(channel: &Channel) -> bool {
+pub(crate) fn is_batch(channel: &Channel) -> bool {
     channel.as_str().starts_with(SIGNED)
 }
 

@@ -103,28 +103,28 @@ pub(super) fn put(stamps: &Stamped) -> Reply {
 
 impl Clients {
     /// When confirmation requests are next resent.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.confirm_due
     }
 
     /// Number of requests that wait.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         let agreed = self.checkpoint.len() + self.voting.len() + self.regions.len() + self.growing.len();
         self.disk.len() + self.peers.len() + self.history.values().flatten().count() + agreed
     }
 
     /// Answers as soon as this write is durable.
-    pub fn await_disk(&mut self, request: RequestId, write: PersistSeq, reply: Reply) {
+    pub(crate) fn await_disk(&mut self, request: RequestId, write: PersistSeq, reply: Reply) {
         self.disk.push(DiskAck { write, request, reply });
     }
 
     /// Holds back the answer to a write until [`on_history_durable`](Self::on_history_durable).
-    pub fn await_history(&mut self, request: RequestId) {
+    pub(crate) fn await_history(&mut self, request: RequestId) {
         self.history.insert(request, None);
     }
 
     /// The readings of a write are safe in the history, or will not be.
-    pub fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
+    pub(crate) fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
         let held = self.history.remove(&request).flatten();
         let Err(why) = outcome else { return held.map_or((), |held| reply(cx, request, held)) };
         let before = self.len();
@@ -138,7 +138,7 @@ impl Clients {
     }
 
     /// Answers a write, or has it wait for the history.
-    pub fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
+    pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
         match self.history.get_mut(&request) {
             Some(held) => *held = Some(answer),
             None => reply(cx, request, answer),
@@ -146,48 +146,48 @@ impl Clients {
     }
 
     /// Answers as soon as `wanted` peers have confirmed all entries of a write.
-    pub fn await_peers(&mut self, now: Mono, request: RequestId, wanted: u32, stamps: Stamped) {
+    pub(crate) fn await_peers(&mut self, now: Mono, request: RequestId, wanted: u32, stamps: Stamped) {
         self.peers.insert(request, PeersAck { wanted: wanted as usize, stamps, confirmed: BTreeMap::new() });
         self.confirm_due = self.confirm_due.min(now + CONFIRM_RETRY);
     }
 
     /// Answers as soon as a committed checkpoint contains a write.
-    pub fn await_checkpoint(&mut self, request: RequestId, stamps: Stamped) {
+    pub(crate) fn await_checkpoint(&mut self, request: RequestId, stamps: Stamped) {
         self.checkpoint.push((request, stamps));
     }
 
     /// Answers as soon as a committed document after the index `after` says that `node` may vote, or that it does not.
-    pub fn await_voting(&mut self, request: RequestId, node: NodeId, may_vote: bool, after: Index) {
+    pub(crate) fn await_voting(&mut self, request: RequestId, node: NodeId, may_vote: bool, after: Index) {
         self.voting.push(Voting { request, node, may_vote, after });
     }
 
     /// Answers as soon as the top has committed the change.
-    pub fn await_region(&mut self, request: RequestId, region: RegionId, change: RegionChange) {
+    pub(crate) fn await_region(&mut self, request: RequestId, region: RegionId, change: RegionChange) {
         self.regions.push((request, region, change));
     }
 
     /// Answers as soon as the cluster has a top level.
-    pub fn await_top(&mut self, request: RequestId) {
+    pub(crate) fn await_top(&mut self, request: RequestId) {
         self.growing.push(request);
     }
 
     /// True if a request waits for a top level.
-    pub fn want_top(&self) -> bool {
+    pub(crate) fn want_top(&self) -> bool {
         !self.growing.is_empty()
     }
 
     /// True if a write waits for a checkpoint.
-    pub fn want_checkpoint(&self) -> bool {
+    pub(crate) fn want_checkpoint(&self) -> bool {
         !self.checkpoint.is_empty()
     }
 
     /// Own channels that too few peers have confirmed.
-    pub fn unconfirmed(&self) -> BTreeSet<Channel> {
+    pub(super) fn unconfirmed(&self) -> BTreeSet<Channel> {
         self.peers.values().flat_map(|ack| &ack.stamps).map(|(channel, _)| channel.clone()).collect()
     }
 
     /// The channels that all peers are to be asked again to confirm, if that is due.
-    pub fn retry_confirmation(&mut self, now: Mono) -> BTreeSet<Channel> {
+    pub(crate) fn retry_confirmation(&mut self, now: Mono) -> BTreeSet<Channel> {
         if self.confirm_due > now {
             return BTreeSet::new();
         }
@@ -197,14 +197,14 @@ impl Clients {
     }
 
     /// A write is durable: answers the requests that waited for it.
-    pub fn on_persisted(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn on_persisted(&mut self, cx: &mut Cx<'_>) {
         let is_done = |ack: &mut DiskAck| cx.writes.is_durable(ack.write);
         let done = self.disk.extract_if(.., is_done).collect::<Vec<_>>();
         done.into_iter().for_each(|ack| self.acknowledge(cx, ack.request, ack.reply));
     }
 
     /// A neighbour has confirmed that it holds entries of ours.
-    pub fn on_confirm(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &Confirm) {
+    pub(crate) fn on_confirm(&mut self, cx: &mut Cx<'_>, from: &NodeId, confirm: &Confirm) {
         let mut done = Vec::new();
         for (request, ack) in &mut self.peers {
             for (channel, stamp) in &confirm.entries {
@@ -227,7 +227,7 @@ impl Clients {
 
     /// A committed checkpoint contains the entries `held` of this node: answers the writes that they cover. `last` is
     /// the newest stamp of this node.
-    pub fn on_checkpointed(&mut self, cx: &mut Cx<'_>, held: Stamped, last: Hlc) {
+    pub(crate) fn on_checkpointed(&mut self, cx: &mut Cx<'_>, held: Stamped, last: Hlc) {
         // Entries with later stamps were written while our clock was ahead. They cover nothing that was written since.
         let held: BTreeMap<Channel, Hlc> = held.into_iter().filter(|(_, stamp)| *stamp <= last).collect();
         let covered = |stamps: &Stamped| stamps.iter().all(|(c, stamp)| held.get(c).is_some_and(|h| h >= stamp));
@@ -237,7 +237,7 @@ impl Clients {
 
     /// Fails the writes whose entries were retracted. These get new, lower stamps, so the old ones will never be
     /// confirmed. The same applies to entries that they had replaced.
-    pub fn on_retracted(&mut self, cx: &mut Cx<'_>, taken: &Retracted) {
+    pub(crate) fn on_retracted(&mut self, cx: &mut Cx<'_>, taken: &Retracted) {
         let replaced = taken.channels();
         let is_beyond =
             |stamps: &Stamped| stamps.iter().any(|(channel, stamp)| *stamp > taken.bound || replaced.contains(channel));
@@ -251,7 +251,7 @@ impl Clients {
 
     /// Answers the requests about the votes of nodes that a committed document fulfils, and refuses the others if another
     /// node leads.
-    pub fn answer_voting(&mut self, cx: &mut Cx<'_>, group: &Group) {
+    pub(crate) fn answer_voting(&mut self, cx: &mut Cx<'_>, group: &Group) {
         let committed = group.committed().and_then(|document| Some((document.index_in(group.id())?, document)));
         let is_done = |requested: &Voting| {
             committed.as_ref().is_some_and(|(index, document)| {
@@ -269,7 +269,7 @@ impl Clients {
 
     /// There is a top level: answers the requests for one, and for regions that were added or removed. If this node no
     /// longer leads the top, it refuses the others.
-    pub fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
+    pub(crate) fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
         self.growing.drain(..).for_each(|request| reply(cx, request, Reply::Done));
         let is_done = |region: &RegionId, change| {
             top.committed().is_some_and(|document| match change {
@@ -286,12 +286,12 @@ impl Clients {
     }
 
     /// Refuses the requests for a top level, since this node no longer leads. They have to go to the next leader.
-    pub fn abort_growing(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn abort_growing(&mut self, cx: &mut Cx<'_>) {
         self.growing.drain(..).for_each(|request| refuse(cx, request, RefusedCommand::Deposed));
     }
 
     /// Refuses all requests that wait for a committed document, since this node has left its cluster.
-    pub fn refuse_undecided(&mut self, cx: &mut Cx<'_>, why: &RefusedCommand) {
+    pub(crate) fn refuse_undecided(&mut self, cx: &mut Cx<'_>, why: &RefusedCommand) {
         let checkpoint = self.checkpoint.drain(..).map(|(request, _)| request);
         let voting = self.voting.drain(..).map(|requested| requested.request);
         let regions = self.regions.drain(..).map(|(request, ..)| request);

@@ -38,7 +38,7 @@ pub(super) struct Metering {
 
 impl Metering {
     /// Whether our region is metered now (M1).
-    pub fn is_metered(&self, topology: Topology<'_>) -> bool {
+    pub(super) fn is_metered(&self, topology: Topology<'_>) -> bool {
         let region = &topology.params.region;
         let top = topology.top();
         // Until the loss of its vote is committed, the top may need the region.
@@ -51,12 +51,12 @@ impl Metering {
         topology.params.uplink.metered && (is_listed || (!self.is_hub_outdated && is_new()))
     }
 
-    pub fn on_hub_outdated(&mut self) {
+    pub(crate) fn on_hub_outdated(&mut self) {
         self.is_hub_outdated = true;
     }
 
     /// The report to publish: when the peer of our uplink has changed, and periodically for its traffic.
-    pub fn take_due_report(&mut self, topology: Topology<'_>, now: Mono) -> Option<UplinkReport> {
+    pub(crate) fn take_due_report(&mut self, topology: Topology<'_>, now: Mono) -> Option<UplinkReport> {
         let key = Key::new(topology.me.node.clone(), system::channel(system::UPLINK));
         let published = topology.replica().get(&key).and_then(|entry| topology.reported_hub(&key.origin, entry));
         let report = self.own_report(topology, now);
@@ -67,7 +67,7 @@ impl Metering {
         Some(report)
     }
 
-    pub fn own_report(&self, topology: Topology<'_>, now: Mono) -> UplinkReport {
+    pub(crate) fn own_report(&self, topology: Topology<'_>, now: Mono) -> UplinkReport {
         let hub =
             topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)).map(|peer| (peer.node, peer.start));
         let (bytes, time) = self.traffic.total(now);
@@ -75,7 +75,7 @@ impl Metering {
     }
 
     /// True if this gateway is to have the region's uplink (M3).
-    pub fn wants_uplink(&mut self, topology: Topology<'_>, now: Mono) -> bool {
+    pub(crate) fn wants_uplink(&mut self, topology: Topology<'_>, now: Mono) -> bool {
         let me = &topology.me.node;
         let reports = topology.replica().of_channel(system::UPLINK).filter(|(node, _)| *node != me);
         let mut others = reports.filter(|(node, entry)| {
@@ -101,7 +101,7 @@ impl Metering {
     }
 
     /// The gateways of metered regions without an uplink, which only the top-level leader can suspect (M7).
-    pub fn take_suspects(&mut self, topology: Topology<'_>, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn take_suspects(&mut self, topology: Topology<'_>, now: Mono) -> Vec<NodeId> {
         let top = topology.top().filter(|top| top.is_leader()).map(Group::newest);
         let sites: Vec<RegionId> = top
             .iter()
@@ -129,7 +129,7 @@ impl Metering {
 
     /// Counts a frame that is sent or received, if the link is our uplink.
     #[inline]
-    pub fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
+    pub(super) fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
         if topology.params.uplink.metered && topology.own_uplink() == Some(link) {
             let mut frame = Vec::new();
             message.encode(&mut frame);

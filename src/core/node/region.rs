@@ -79,7 +79,7 @@ enum PendingCheckpoint {
 
 impl Region {
     /// No group yet.
-    pub fn new(params: &Arc<Params>, me: &Voter) -> Self {
+    pub(super) fn new(params: &Arc<Params>, me: &Voter) -> Self {
         Self {
             group: None,
             claims: VecMap::new(),
@@ -97,56 +97,56 @@ impl Region {
     }
 
     /// Takes part in this group from now on.
-    pub fn take_up(&mut self, group: Group) {
+    pub(crate) fn take_up(&mut self, group: Group) {
         self.group = Some(group);
     }
 
     /// Leaves the group, since this store no longer belongs to the cluster.
-    pub fn let_go(&mut self) {
+    pub(super) fn let_go(&mut self) {
         self.group = None;
         self.published_voters = None;
     }
 
     /// The id of the region's group.
-    pub fn id(&self) -> GroupId {
+    pub(super) fn id(&self) -> GroupId {
         GroupId::Region(self.params.region.clone())
     }
 
     /// The group, once this node takes part in it.
-    pub fn group(&self) -> Option<&Group> {
+    pub(super) fn group(&self) -> Option<&Group> {
         self.group.as_ref()
     }
 
     /// The group, to change it.
-    pub fn group_mut(&mut self) -> Option<&mut Group> {
+    pub(super) fn group_mut(&mut self) -> Option<&mut Group> {
         self.group.as_mut()
     }
 
     /// True while this node leads the region.
-    pub fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.group.as_ref().is_some_and(Group::is_leader)
     }
 
     /// Whether this node votes, and whether it leads.
-    pub fn part(&self) -> Part {
+    pub(super) fn part(&self) -> Part {
         Part { votes: self.group.as_ref().is_some_and(Group::is_voter), leads: self.is_leader() }
     }
 
     /// Whether this node leads, and in which term, for the top (H1).
-    pub fn lead(&self) -> Lead {
+    pub(super) fn lead(&self) -> Lead {
         let group = self.group.as_ref();
         Lead { leads: self.is_leader(), term: group.map_or(Term(0), |group| group.hard().term) }
     }
 
     /// The region's leader, as far as this node knows.
-    pub fn leader(&self) -> Option<&NodeId> {
+    pub(super) fn leader(&self) -> Option<&NodeId> {
         let claimed = self.claims.get(&self.params.region).map(|(_, node)| node);
         let group = self.group.as_ref()?;
         group.leader().or_else(|| if group.is_voter() { None } else { claimed })
     }
 
     /// A node has published that it leads a region. Observers rely on that; voters know their leader from the group.
-    pub fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
+    pub(super) fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
         let newest = self.claims.entry(claim.region).or_insert((claim.term, origin.clone()));
         if claim.term >= newest.0 {
             *newest = (claim.term, origin.clone());
@@ -154,13 +154,13 @@ impl Region {
     }
 
     /// When the group, or the check of its voters, is next due.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         let plan_due = if self.is_leader() { self.plan_due } else { Mono::NEVER };
         self.group.as_ref().map_or(Mono::NEVER, Group::deadline).min(plan_due)
     }
 
     /// True if it is time to check the voters. That sets the next time.
-    pub fn is_plan_due(&mut self, now: Mono) -> bool {
+    pub(crate) fn is_plan_due(&mut self, now: Mono) -> bool {
         let is_due = self.plan_due <= now;
         if is_due {
             self.plan_due = now + PLAN_INTERVAL;
@@ -181,12 +181,12 @@ impl Region {
     }
 
     /// These nodes never vote.
-    pub fn set_non_voters(&mut self, non_voters: BTreeSet<NodeId>) {
+    pub(crate) fn set_non_voters(&mut self, non_voters: BTreeSet<NodeId>) {
         self.non_voters = non_voters;
     }
 
     /// Lets the group plan the next change of its voters, if this node leads it.
-    pub fn plan_voters(&mut self, cx: &mut Cx<'_>, replication: &Replication) {
+    pub(super) fn plan_voters(&mut self, cx: &mut Cx<'_>, replication: &Replication) {
         let (members, unwanted) = self.candidates(replication, cx.now.mono);
         if let Some(group) = &mut self.group {
             group.plan_voters(cx, &members, &unwanted);
@@ -194,12 +194,12 @@ impl Region {
     }
 
     /// An operator removes a voter, or a node that could become one. The next document says so.
-    pub fn take_out(&mut self, voter: Voter) {
+    pub(crate) fn take_out(&mut self, voter: Voter) {
         self.requested.insert(voter.node.clone(), VoterRequest::Remove(voter));
     }
 
     /// An operator lets a removed node vote again. The next document says so.
-    pub fn allow_voter(&mut self, node: NodeId) {
+    pub(super) fn allow_voter(&mut self, node: NodeId) {
         self.requested.insert(node, VoterRequest::Allow);
     }
 
@@ -218,7 +218,7 @@ impl Region {
     }
 
     /// This node has become the region's leader, or is no longer.
-    pub fn on_leadership_changed(&mut self, now: Mono) {
+    pub(crate) fn on_leadership_changed(&mut self, now: Mono) {
         let Some(group) = &self.group else { return };
         self.published_voters = None;
         self.named = ReferencedChains::default();
@@ -230,7 +230,7 @@ impl Region {
     }
 
     /// Number of live nodes of the region that do not vote.
-    pub fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
+    pub(super) fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
         let voters = self.group.as_ref().map(|group| group.voters());
         let votes = |member: &Member| voters.as_ref().is_some_and(|voters| voters.contains(&member.voter));
         let members = replication.members_of_region(now);
@@ -239,7 +239,7 @@ impl Region {
 
     /// Starts to make a checkpoint from the readings in the replica, unless one is being made. With a top level,
     /// readings of other regions are left out, since those regions have checkpoints of their own.
-    pub fn make_checkpoint(
+    pub(crate) fn make_checkpoint(
         &mut self,
         cx: &mut Cx<'_>,
         replication: &mut Replication,
@@ -272,7 +272,7 @@ impl Region {
     }
 
     /// Some readings were taken back. A checkpoint that is being made may contain them and must not be used.
-    pub fn retract_readings(&mut self) {
+    pub(crate) fn retract_readings(&mut self) {
         if self.pending_checkpoint == PendingCheckpoint::Readings {
             self.pending_checkpoint = PendingCheckpoint::Retracted;
         }
@@ -280,7 +280,7 @@ impl Region {
 
     /// Proposes the checkpoint that was made. If it no longer follows the last accepted one, returns true: another
     /// must be made. If a top level is wanted, the cluster gets it by this checkpoint.
-    pub fn on_checkpoint_made(
+    pub(crate) fn on_checkpoint_made(
         &mut self,
         cx: &mut Cx<'_>,
         made: Made,
@@ -312,13 +312,13 @@ impl Region {
 
     /// Takes the summary of a committed checkpoint, to publish it. There is none if another checkpoint was proposed
     /// last.
-    pub fn take_summary(&mut self, index: Index, taken: Wall) -> Option<(Channel, Value)> {
+    pub(crate) fn take_summary(&mut self, index: Index, taken: Wall) -> Option<(Channel, Value)> {
         let summary = self.summary.take_if(|summary| (summary.index, summary.taken) == (index, taken))?;
         Some((system::channel(system::SUMMARY), Value::of(&summary)))
     }
 
     /// The voters by the newest committed document, if they are to be published.
-    pub fn voters_to_publish(&mut self, index: Index) -> Option<RegionVoters> {
+    pub(crate) fn voters_to_publish(&mut self, index: Index) -> Option<RegionVoters> {
         let group = self.group.as_ref()?;
         let voters: BTreeSet<Voter> = group.voters_at(group.committed()?).iter().cloned().collect();
         if self.published_voters.as_ref() == Some(&voters) {
@@ -329,7 +329,7 @@ impl Region {
     }
 
     /// The newest committed checkpoint, if it has this body.
-    pub fn committed_with(&self, archive: &Archive, body: Hash) -> Option<Document> {
+    pub(crate) fn committed_with(&self, archive: &Archive, body: Hash) -> Option<Document> {
         let committed = self.group.as_ref()?.hard().committed?;
         archive.document(&committed.hash).filter(|newest| newest.header().body == Some(body))
     }

@@ -44,17 +44,17 @@ pub(super) enum Timing {
 }
 
 impl RegionReports {
-    pub fn on_top_leadership_changed(&mut self) {
+    pub(crate) fn on_top_leadership_changed(&mut self) {
         self.inbox = Inbox::default();
         self.proposed = None;
     }
 
-    pub fn on_proposed(&mut self, now: Mono) {
+    pub(crate) fn on_proposed(&mut self, now: Mono) {
         self.proposed = Some(now);
     }
 
     /// The region's report for the top-level leader, if due.
-    pub fn take_due(&mut self, topology: Topology<'_>, now: Mono) -> Option<RegionNews> {
+    pub(crate) fn take_due(&mut self, topology: Topology<'_>, now: Mono) -> Option<RegionNews> {
         let is_metered = topology.replication.is_metered();
         let sends = topology.is_leader() && (is_metered || topology.is_quiet());
         let is_gone =
@@ -67,7 +67,7 @@ impl RegionReports {
     }
 
     /// The regions of the global document after `parent`.
-    pub fn regions_after(
+    pub(crate) fn regions_after(
         &self,
         topology: Topology<'_>,
         cx: &Cx<'_>,
@@ -88,7 +88,7 @@ impl RegionReports {
     }
 
     /// The timing of a global document with these regions and this number of the rule set.
-    pub fn timing(
+    pub(super) fn timing(
         &self,
         topology: Topology<'_>,
         now: Mono,

@@ -60,7 +60,7 @@ struct LeaderState {
 }
 
 impl RestartLeases {
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         Self {
             me: params.node.clone(),
             election_timeout: params.consensus.election_timeout,
@@ -73,7 +73,13 @@ impl RestartLeases {
     }
 
     /// A client wants to restart this gateway, and gets its reply once that has the lease.
-    pub fn on_request(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication, request: RequestId) {
+    pub(super) fn on_request(
+        &mut self,
+        cx: &mut Cx<'_>,
+        region: &Region,
+        replication: &mut Replication,
+        request: RequestId,
+    ) {
         let has_lease =
             self.acquired_at.is_some_and(|acquired_at| cx.now.mono < acquired_at + self.timeouts(RENEW_AFTER));
         // Nobody relies on a gateway without a cluster.
@@ -85,7 +91,7 @@ impl RestartLeases {
     }
 
     /// Does the due work on restart leases. Called every second.
-    pub fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         self.tick_own_lease(cx, region, replication);
         if !region.is_leader() {
             self.leader = None;

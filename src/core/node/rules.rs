@@ -57,7 +57,7 @@ pub(super) struct DocumentRules {
 
 impl RuleState {
     /// The rules of the file alone.
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         let set = Arc::<RuleSet>::default();
         Self {
             fusion: Arc::new(params.fusion.clone()),
@@ -72,7 +72,7 @@ impl RuleState {
     }
 
     /// Takes the rules of the documents on disk, at a start.
-    pub fn recover_rules(&mut self, topology: Topology<'_>) {
+    pub(crate) fn recover_rules(&mut self, topology: Topology<'_>) {
         let on_disk = |group: &Group| {
             // The genesis of a recovered cluster has the rules of the old one.
             group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
@@ -86,14 +86,14 @@ impl RuleState {
     }
 
     /// A document of the region or the top is committed.
-    pub fn note_rules(&mut self, document: &Document) {
+    pub(super) fn note_rules(&mut self, document: &Document) {
         if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.newest.number) {
             self.newest = set.clone();
         }
     }
 
     /// A document of the region is committed, and on disk (N3).
-    pub fn use_rules_of(&mut self, topology: Topology<'_>, document: &Document) {
+    pub(crate) fn use_rules_of(&mut self, topology: Topology<'_>, document: &Document) {
         self.note_rules(document);
         if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.set.number) {
             self.use_rules(topology, set);
@@ -131,7 +131,7 @@ impl RuleState {
     }
 
     /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
-    pub fn rules_for_document(&mut self, topology: Topology<'_>, is_top: bool) -> DocumentRules {
+    pub(crate) fn rules_for_document(&mut self, topology: Topology<'_>, is_top: bool) -> DocumentRules {
         let group = if is_top { topology.top() } else { topology.group() };
         let decides = group.map(Group::id) == topology.deciding_group().map(Group::id);
         let accepted = group.and_then(|group| group.accepted().header().rules.clone());
@@ -165,7 +165,7 @@ impl RuleState {
 
     /// The set and the alarm rules to evaluate. A replacement that is alone in its region has no document of that, and takes
     /// them from the top.
-    pub fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
+    pub(crate) fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
         if !has_document
             && self.newest.number > self.set.number
             && let Ok(alarms) = self.newest.alarms(region)

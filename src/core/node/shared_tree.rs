@@ -157,12 +157,12 @@ pub(super) struct SharedTree {
 }
 
 impl SharedTree {
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         Self { me: params.node.clone(), scope: params.scope, overload: OverloadDetector::default() }
     }
 
     /// Records the node's scheduling lag.
-    pub fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
+    pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
         replication.on_behind(by);
         let tree = replication.shared_tree(cx.now.mono);
         self.overload.measure(cx.now.mono, tree);
@@ -173,7 +173,7 @@ impl SharedTree {
     }
 
     /// Called once a second. The first live voter becomes the root if there is none, and the root decides.
-    pub fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
 
         let tree = replication.shared_tree(now);
@@ -195,7 +195,7 @@ impl SharedTree {
     }
 
     /// Decides whether system entries of other regions travel on the tree, and keeps the tree in repair for them (P20).
-    pub fn share_foreign(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    pub(crate) fn share_foreign(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
         let tree = replication.shared_tree(cx.now.mono);
         let is_root = tree.root == Some(&self.me);

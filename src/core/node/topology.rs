@@ -70,7 +70,7 @@ impl<'a> Topology<'a> {
         self.hierarchy.is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
     }
 
-    pub fn count_regions(&self) -> usize {
+    pub(crate) fn count_regions(&self) -> usize {
         let header = self.top().map(|top| top.newest().header());
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
     }

@@ -18,7 +18,7 @@ pub(super) struct Traffic {
 
 impl Traffic {
     /// Counts a frame with this much content.
-    pub fn add(&mut self, now: Mono, content: usize) {
+    pub(super) fn add(&mut self, now: Mono, content: usize) {
         let hour = now.since(*self.began.get_or_insert(now)).as_secs() / HOUR.as_secs();
         let slot = &mut self.hours[hour as usize % HOURS];
         let before = if slot.0 == hour { slot.1 } else { 0 };
@@ -26,7 +26,7 @@ impl Traffic {
     }
 
     /// The bytes of up to a day, and the time that they are of.
-    pub fn total(&self, now: Mono) -> (u64, Duration) {
+    pub(super) fn total(&self, now: Mono) -> (u64, Duration) {
         let age = now.since(self.began.unwrap_or(now));
         let first = (age.as_secs() / HOUR.as_secs()).saturating_sub(HOURS as u64 - 1);
         let bytes = self.hours.iter().filter(|(hour, _)| *hour >= first).map(|(_, bytes)| bytes).sum();

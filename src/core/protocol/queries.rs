@@ -14,7 +14,7 @@ use crate::vec_map::VecMap;
 /// Longest body of a request, and longest part of an answer before it is compressed, in bytes.
 pub const PART_BYTES_MAX: usize = 64 * 1024;
 /// Gateways that a query may visit.
-pub const HOPS_MAX: usize = 32;
+pub(crate) const HOPS_MAX: usize = 32;
 /// Room for the path or the headers, and for data that DEFLATE makes longer.
 const HEAD_BYTES_MAX: usize = 20 * 1024;
 /// What may wait for one link.
@@ -33,14 +33,14 @@ struct Queue {
 
 impl Queries {
     /// Whether the link's queue can take this message.
-    pub fn has_room(&self, link: LinkId, message: &QueryMessage) -> bool {
+    pub(crate) fn has_room(&self, link: LinkId, message: &QueryMessage) -> bool {
         let fits =
             |queue: &Queue| queue.waiting.len() < WAITING_MAX && queue.bytes + bytes(message) <= WAITING_BYTES_MAX;
         self.0.get(&link).is_none_or(fits)
     }
 
     /// Sends a message, now or after those that wait.
-    pub fn send(&mut self, cx: &mut Cx<'_>, link: LinkId, message: QueryMessage) {
+    pub(crate) fn send(&mut self, cx: &mut Cx<'_>, link: LinkId, message: QueryMessage) {
         match self.0.get_mut(&link) {
             Some(queue) => {
                 queue.bytes += bytes(&message);
@@ -54,7 +54,7 @@ impl Queries {
     }
 
     /// The network has taken what was sent on this link.
-    pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(queue) = self.0.get_mut(&link) else { return };
         match queue.waiting.pop_front() {
             Some(message) => {
@@ -66,7 +66,7 @@ impl Queries {
     }
 
     /// Drops what waits for a link. The requesters time out.
-    pub fn on_link_down(&mut self, link: LinkId) {
+    pub(crate) fn on_link_down(&mut self, link: LinkId) {
         self.0.remove(&link);
     }
 }

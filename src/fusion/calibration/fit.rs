@@ -13,7 +13,7 @@ use crate::robust::median_of;
 use crate::units;
 
 /// A sensor needs so many values at the times of the reference or the peers.
-pub const ROWS_MIN: usize = 12;
+pub(crate) const ROWS_MIN: usize = 12;
 /// A sensor does not follow the others if it scatters so many times as much as they do.
 const ERRATIC: f64 = 4.0;
 /// A smaller part of the values is an error of arithmetic.

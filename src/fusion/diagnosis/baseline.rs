@@ -13,9 +13,9 @@ use crate::moments::Moments;
 use sensorctl_values::time::Wall;
 
 /// Averages in `drift_after`: one an hour by default. A day is twice that, and a baseline takes two days.
-pub const AVERAGES: u32 = 12;
+pub(crate) const AVERAGES: u32 = 12;
 /// No difference counts within so many times a sensor's uncertainty, or the scatter of its peers.
-pub const SIGMAS: f64 = 3.0;
+pub(crate) const SIGMAS: f64 = 3.0;
 /// The limit is at least so many times the scatter of the sensor's distance.
 const SCATTERS: f64 = 4.0;
 /// A sensor that is beyond the limit is back within this part of it.
@@ -27,7 +27,7 @@ const TRACKING_RATIO: f64 = 0.5;
 
 /// What is known of a sensor beforehand.
 #[derive(Clone, Copy, Debug)]
-pub struct Tolerance {
+pub(super) struct Tolerance {
     /// Its standard uncertainty; 0 if unknown.
     pub sigma: f64,
     /// The step in which it measures; 0 if unknown.
@@ -44,7 +44,7 @@ pub struct Tolerance {
 
 /// Learns the baseline of one sensor, and watches its distance from the peers.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Tracker {
+pub(super) struct Tracker {
     /// The averages of the peers' level and of the distance that make the baseline.
     learned: Moments,
     /// While that is incomplete: the averages since the sensor left it. They are learned if it comes back.
@@ -82,28 +82,28 @@ pub struct Baseline {
 
 impl Tracker {
     /// From the half-hourly values and distances that earlier versions have stored.
-    pub fn migrated(line: &Moments, drifts_since: Option<Wall>) -> Self {
+    pub(crate) fn migrated(line: &Moments, drifts_since: Option<Wall>) -> Self {
         let beyond = if drifts_since.is_some() { f64::from(AVERAGES) / 2.0 } else { 0.0 };
         let learned = line.shifted(-line.means().1);
         Self { learned, beyond, drifts_since, ..Self::default() }
     }
 
     /// The usual distance from the peers.
-    pub fn offset(&self) -> f64 {
+    pub(super) fn offset(&self) -> f64 {
         if self.learned.count() > 0 { self.learned.means().1 } else { self.current.means().1 }
     }
 
     /// The standard deviation of the learned distances.
-    pub fn scatter(&self) -> f64 {
+    pub(super) fn scatter(&self) -> f64 {
         self.learned.deviations().1
     }
 
-    pub fn drifts(&self) -> bool {
+    pub(super) fn drifts(&self) -> bool {
         self.drifts_since.is_some()
     }
 
     /// What it has learned and found. Of angles, `turn` is a full turn.
-    pub fn baseline(&self, turn: Option<f64>) -> Baseline {
+    pub(super) fn baseline(&self, turn: Option<f64>) -> Baseline {
         let Self { distance, limit, drifts_since, .. } = *self;
         let level_varies = turn.map_or(self.learned.deviations().0, |turn| turn / 8.0);
         let follows = self.learned.count() >= AVERAGES && self.scatter() < TRACKING_RATIO * level_varies;
@@ -119,7 +119,7 @@ impl Tracker {
     }
 
     /// Takes a distance from the peers.
-    pub fn next(&mut self, at: Wall, distance: f64, peers: Peers, tolerance: &Tolerance) {
+    pub(super) fn next(&mut self, at: Wall, distance: f64, peers: Peers, tolerance: &Tolerance) {
         // The distance of an angle does not depend on where it points.
         self.current.add(if tolerance.turn.is_some() { 0.0 } else { peers.value }, distance);
         self.scatters += peers.sigma;

@@ -57,7 +57,7 @@ pub const ABSOLVED: f64 = 0.1;
 
 /// The score of each kind of fault, from 0 to 1, and since when it is active.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Scores {
+pub(super) struct Scores {
     scores: [f32; Fault::ALL.len()],
     /// Meaningless for an inactive fault.
     since: [Wall; Fault::ALL.len()],
@@ -68,12 +68,12 @@ pub struct Scores {
 
 impl Scores {
     /// The score of a fault.
-    pub fn of(&self, fault: Fault) -> f64 {
+    pub(super) fn of(&self, fault: Fault) -> f64 {
         f64::from(self.scores[fault as usize])
     }
 
     /// The wanted active fault, with its score and start. A statistical fault never hides another.
-    pub fn active(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
+    pub(super) fn active(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
         let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
         let fault = stands
             .max_by(|a, b| b.is_statistical().cmp(&a.is_statistical()).then(self.of(*a).total_cmp(&self.of(*b))))?;
@@ -81,18 +81,18 @@ impl Scores {
     }
 
     /// Whether a fault is active.
-    pub fn stands(&self, fault: Fault) -> bool {
+    pub(super) fn stands(&self, fault: Fault) -> bool {
         self.active & (1 << fault as u8) != 0
     }
 
     /// Moves a score towards 1 or 0.
-    pub fn weigh(&mut self, fault: Fault, evidence: bool, at: Wall) {
+    pub(super) fn weigh(&mut self, fault: Fault, evidence: bool, at: Wall) {
         let score = self.of(fault);
         self.set(fault, score + (f64::from(u8::from(evidence)) - score) / f64::from(MEMORY), at);
     }
 
     /// Sets a score.
-    pub fn set(&mut self, fault: Fault, score: f64, at: Wall) {
+    pub(super) fn set(&mut self, fault: Fault, score: f64, at: Wall) {
         self.scores[fault as usize] = score as f32;
         if score >= CONDEMNED && !self.stands(fault) {
             self.since[fault as usize] = at;

@@ -6,7 +6,7 @@ use crate::diagnosis::nature::Nature;
 
 /// Why a value is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Impossible {
+pub(super) enum Impossible {
     /// Colder than absolute zero.
     BelowAbsoluteZero,
     /// Relative humidity below 0 or above 100% by more than sensors are off.
@@ -24,7 +24,7 @@ const ABSOLUTE_ZERO: f64 = -273.15;
 const NEAR: f64 = 0.05;
 
 /// Why `value` is impossible, if it is. `last_accepted` is the last accepted value, if any.
-pub fn judge(value: f64, nature: Nature, last_accepted: Option<f64>) -> Option<Impossible> {
+pub(super) fn judge(value: f64, nature: Nature, last_accepted: Option<f64>) -> Option<Impossible> {
     let far = |from: f64| (value - from).abs() > (NEAR * value.abs()).max(nature.smallest_jump(value));
     let jumped = last_accepted.is_some_and(far);
     if (jumped || last_accepted.is_none())

@@ -11,7 +11,7 @@ const LONG_SILENCE: f64 = 20.0;
 
 /// A sensor's recent levels, and how its jumps ended.
 #[derive(Clone, Copy, Debug)]
-pub struct Jumps {
+pub(super) struct Jumps {
     /// The last accepted value.
     level: f64,
     /// By how much it had changed from the one before.
@@ -30,7 +30,7 @@ pub struct Jumps {
 
 /// How a reading relates to the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub(super) enum Step {
     /// As was to be expected.
     Usual,
     /// A plausible jump: to a known level, or to the level of the previous reading.
@@ -41,7 +41,7 @@ pub enum Step {
 
 impl Jumps {
     /// Starts from a sensor's first reading.
-    pub fn new(value: f64) -> Self {
+    pub(super) fn new(value: f64) -> Self {
         Self {
             level: value,
             slope: 0.0,
@@ -54,22 +54,22 @@ impl Jumps {
     }
 
     /// The last accepted value.
-    pub fn level(&self) -> f64 {
+    pub(super) fn level(&self) -> f64 {
         self.level
     }
 
     /// Whether this value was just flagged as suspect.
-    pub fn is_suspect(&self, value: f64) -> bool {
+    pub(super) fn is_suspect(&self, value: f64) -> bool {
         self.suspect_count > 0 && value == self.suspect_value
     }
 
     /// The size of the last jump, if it is suspect.
-    pub fn suspect_by(&self) -> Option<f64> {
+    pub(crate) fn suspect_by(&self) -> Option<f64> {
         (self.suspect_count > 0).then_some(self.suspect_value - self.level)
     }
 
     /// Accepts the suspect value as the new level.
-    pub fn accept_level(&mut self) {
+    pub(crate) fn accept_level(&mut self) {
         if self.suspect_count > 0 {
             *self = Self {
                 level: self.suspect_value,
@@ -84,7 +84,7 @@ impl Jumps {
 
     /// Classifies a value; `typical` is its allowed distance from the prediction. Also returns how many readings were
     /// spikes, which is known once the sensor has returned.
-    pub fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
+    pub(super) fn next(&mut self, value: f64, typical: f64, passed: &Passed) -> (Step, u8) {
         let typical = typical * passed.turns.sqrt();
         let near = |a: f64, b: f64| (a - b).abs() <= typical;
         // The prediction covers no change, the same slope, and up to twice that slope.

@@ -6,7 +6,7 @@ use crate::units::Conversion;
 
 /// What is physically known of a quantity.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Nature {
+pub(super) enum Nature {
     /// A temperature, and how it converts to °C.
     Temperature(Conversion),
     /// Relative humidity in percent.
@@ -42,7 +42,7 @@ const UNSIGNED_NAMES: [&str; 5] = ["light", "window", "speed", "usage", "sound"]
 
 impl Nature {
     /// Infers the nature of a quantity. Only the last part of `channel` is used.
-    pub fn of(kind: Kind, channel: &str, unit: Option<&str>) -> Self {
+    pub(super) fn of(kind: Kind, channel: &str, unit: Option<&str>) -> Self {
         match kind {
             Kind::Amount => {}
             Kind::Direction => return Self::Direction { turn: Measure::of(Some(kind), unit).turn.unwrap_or(360.0) },
@@ -73,7 +73,7 @@ impl Nature {
     }
 
     /// A change that is smaller is no jump, however still the sensor was: doors are opened, people breathe.
-    pub fn smallest_jump(self, value: f64) -> f64 {
+    pub(crate) fn smallest_jump(self, value: f64) -> f64 {
         match self {
             // Ovens are faster than rooms.
             Self::Temperature(to_celsius) => (2.5 + 0.01 * to_celsius.value(value).abs()) / to_celsius.sigma(1.0),
@@ -83,7 +83,7 @@ impl Nature {
     }
 
     /// The standard uncertainty of an ordinary sensor that states none, if it is known.
-    pub fn ordinary_sigma(self) -> Option<f64> {
+    pub(crate) fn ordinary_sigma(self) -> Option<f64> {
         match self {
             // Accurate to half a degree, and to three or four percent, as data sheets have it.
             Self::Temperature(to_celsius) => Some(0.3 / to_celsius.sigma(1.0)),
@@ -93,17 +93,17 @@ impl Nature {
     }
 
     /// Whether it changes little between readings, so that spikes, noise and drift can be detected.
-    pub fn is_smooth(self) -> bool {
+    pub(crate) fn is_smooth(self) -> bool {
         matches!(self, Self::Temperature(_) | Self::Humidity | Self::Steady)
     }
 
     /// A full turn, if it is an angle.
-    pub fn turn(self) -> Option<f64> {
+    pub(super) fn turn(self) -> Option<f64> {
         if let Self::Direction { turn } = self { Some(turn) } else { None }
     }
 
     /// The ends of its scale, if it has any.
-    pub fn scale(self) -> Option<(f64, f64)> {
+    pub(super) fn scale(self) -> Option<(f64, f64)> {
         (self == Self::Humidity).then_some((0.0, 100.0))
     }
 }

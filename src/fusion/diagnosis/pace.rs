@@ -12,7 +12,7 @@ const REPEATED: f32 = 0.125;
 
 /// When a sensor last reported, and its reporting interval.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Pace {
+pub(super) struct Pace {
     time: Wall,
     arrived: Wall,
     typical_ms: f32,
@@ -21,7 +21,7 @@ pub struct Pace {
 
 /// The time since the reading before.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Passed {
+pub(super) struct Passed {
     /// Time between the measurements, in typical intervals; at least 1.
     pub turns: f64,
     /// Whether the reading is current rather than delayed.
@@ -30,13 +30,13 @@ pub struct Passed {
 
 impl Pace {
     /// Starts from a sensor's first reading.
-    pub fn new(time: Wall, arrived: Wall) -> Self {
+    pub(super) fn new(time: Wall, arrived: Wall) -> Self {
         Self { time: possible(time, arrived), arrived, typical_ms: 0.0, late: 0 }
     }
 
     /// Records the next reading. `None` if it is out of order or a duplicate. An impossible time is replaced by the
     /// arrival time.
-    pub fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
+    pub(super) fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
         let time = possible(time, arrived);
         let measured = time.millis_after(self.time);
         if measured < 0 && self.late < CONFIRMED {

@@ -13,7 +13,7 @@ const MEMORY: f32 = 64.0;
 
 /// The smallest difference between values that follow each other.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct Steps {
+pub(super) struct Steps {
     smallest: f64,
     /// How often about this difference was seen.
     seen: u8,
@@ -23,7 +23,7 @@ pub struct Steps {
 
 impl Steps {
     /// Takes two values that follow each other.
-    pub fn next(&mut self, from: f64, to: f64) {
+    pub(super) fn next(&mut self, from: f64, to: f64) {
         let difference = (to - from).abs();
         // A smaller difference is `f32` rounding, not a step.
         if difference <= 1e-6 * from.abs().max(to.abs()) {
@@ -41,18 +41,18 @@ impl Steps {
     }
 
     /// The step, once it is known.
-    pub fn known(&self) -> Option<f64> {
+    pub(super) fn known(&self) -> Option<f64> {
         (self.seen >= CONFIRMED).then_some(self.smallest)
     }
 
     /// Whether the value has changed often enough to tell how the sensor moves.
-    pub fn has_varied(&self) -> bool {
+    pub(crate) fn has_varied(&self) -> bool {
         self.seen >= CONFIRMED || self.changes >= CHANGES
     }
 
     /// The known upper bound of the step. If unknown, the coarsest that fits `value`: 21.5 may come from a sensor with
     /// half-degree steps.
-    pub fn likely(&self, value: f64) -> f64 {
+    pub(super) fn likely(&self, value: f64) -> f64 {
         if self.has_varied() {
             return self.smallest;
         }
@@ -63,7 +63,7 @@ impl Steps {
 
 /// Equal values in a row, and what the peers did meanwhile.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Runs {
+pub(super) struct Runs {
     length: u32,
     since: Wall,
     /// The longest recent run of this sensor.
@@ -81,50 +81,50 @@ pub struct Runs {
 
 impl Runs {
     /// Starts from a sensor's first reading.
-    pub fn new(at: Wall) -> Self {
+    pub(super) fn new(at: Wall) -> Self {
         Self { length: 1, since: at, longest: 1.0, peers: None, moved: 0.0, left_baseline: false, is_stuck: false }
     }
 
     /// Since when the value is unchanged.
-    pub fn since(&self) -> Wall {
+    pub(super) fn since(&self) -> Wall {
         self.since
     }
 
     /// The farthest that the peers have moved since.
-    pub fn moved(&self) -> f64 {
+    pub(super) fn moved(&self) -> f64 {
         f64::from(self.moved)
     }
 
     /// The same value again.
-    pub fn extend_run(&mut self) {
+    pub(crate) fn extend_run(&mut self) {
         self.length = self.length.saturating_add(1);
     }
 
     /// The value has changed. A normal run updates the expected run length; a faulty one only doubles it.
-    pub fn end(&mut self, at: Wall) {
+    pub(super) fn end(&mut self, at: Wall) {
         let length = if self.is_stuck { (self.length as f32).min(2.0 * self.longest) } else { self.length as f32 };
         *self = Self { longest: length.max(self.longest + (length - self.longest) / MEMORY), ..Self::new(at) };
     }
 
     /// Records the peers' level. For angles, `turn` is a full turn.
-    pub fn beside(&mut self, peers: f64, turn: Option<f64>) {
+    pub(super) fn beside(&mut self, peers: f64, turn: Option<f64>) {
         let moved = shortest(f64::from(peers as f32 - *self.peers.get_or_insert(peers as f32)), turn) as f32;
         self.moved = if moved.abs() > self.moved.abs() { moved } else { self.moved };
     }
 
     /// Forgets the peers' level, since its basis has changed.
-    pub fn forget_peers(&mut self) {
+    pub(crate) fn forget_peers(&mut self) {
         self.peers = None;
     }
 
     /// Whether the run has more than `readings` and `times` the longest one lately.
-    pub fn is_longer(&self, readings: f32, times: f32) -> bool {
+    pub(crate) fn is_longer(&self, readings: f32, times: f32) -> bool {
         self.length as f32 > readings + times * self.longest
     }
 }
 
 /// Rounds a step to three digits. Printing and parsing is exact but slow, so it is used only near a tie and for extreme steps.
-pub fn three_digits(step: f64) -> Option<f64> {
+pub(crate) fn three_digits(step: f64) -> Option<f64> {
     // Powers of ten are exact this far.
     let mut scale = 1.0;
     while step * scale < 100.0 && scale < 1e22 {

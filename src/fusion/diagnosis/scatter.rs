@@ -6,7 +6,7 @@ use crate::diagnosis::baseline::SIGMAS;
 use crate::diagnosis::{RECENT, WARM_UP};
 
 /// Mean of |x''| of white noise of standard deviation 1: the root of 6 times the root of 2 over pi.
-pub const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
+pub(crate) const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
 /// Readings over which the usual noise is learned.
 const BASELINE_MEMORY: f64 = 200.0;
 /// So many times the usual noise is a fault, if it is also beyond what the sensor claims.
@@ -16,7 +16,7 @@ const CAP: f64 = 2.0;
 
 /// Noise is what second differences show: a ramp, however steep, has none.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Scatter {
+pub(super) struct Scatter {
     recent: [f64; 2],
     now: f64,
     usual: f64,
@@ -26,27 +26,27 @@ pub struct Scatter {
 
 impl Scatter {
     /// Starts from a sensor's first reading.
-    pub fn new(value: f64) -> Self {
+    pub(super) fn new(value: f64) -> Self {
         Self { recent: [value; 2], now: 0.0, usual: 0.0, sample_count: 0 }
     }
 
     /// The noise of the last readings, as a standard deviation.
-    pub fn now(&self) -> f64 {
+    pub(super) fn now(&self) -> f64 {
         self.now
     }
 
     /// The usual noise, once it is known.
-    pub fn usual(&self) -> Option<f64> {
+    pub(super) fn usual(&self) -> Option<f64> {
         (self.sample_count >= WARM_UP).then_some(self.usual)
     }
 
     /// Goes on from another level: a jump is no noise.
-    pub fn jump(&mut self, value: f64) {
+    pub(super) fn jump(&mut self, value: f64) {
         self.recent = [value; 2];
     }
 
     /// Takes a value; whether the sensor scatters more than usual and than it claims.
-    pub fn next(&mut self, value: f64, claimed: f64) -> bool {
+    pub(super) fn next(&mut self, value: f64, claimed: f64) -> bool {
         let rough = (value - 2.0 * self.recent[1] + self.recent[0]).abs() / SECOND_DIFFERENCE;
         self.recent = [self.recent[1], value];
         let limit = self.usual().map(|baseline| (NOISY * baseline).max(SIGMAS * claimed));

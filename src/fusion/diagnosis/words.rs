@@ -6,7 +6,7 @@ use crate::diagnosis::impossible::Impossible;
 
 /// What led to a verdict. Values are in the sensor's unit, times in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Reason {
+pub(super) enum Reason {
     Impossible { value: f64, why: Impossible },
     TooLow { value: f64, min: f64 },
     TooHigh { value: f64, max: f64 },
@@ -22,7 +22,7 @@ pub enum Reason {
 }
 
 /// A reason with the sensor's unit.
-pub struct Words<'a>(pub Reason, pub Option<&'a str>);
+pub(super) struct Words<'a>(pub Reason, pub Option<&'a str>);
 
 impl fmt::Display for Words<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

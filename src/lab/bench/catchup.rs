@@ -30,7 +30,7 @@ use sensorctl_runtime::clock::machine_micros;
     after_help = "Three nodes hold the entries, each in its own process. A fourth joins with an empty store while the \
     three go on pushing; then one of the three is stopped as by SIGSTOP for a while, and another is written to meanwhile."
 )]
-pub struct CatchupArgs {
+pub(super) struct CatchupArgs {
     /// Number of entries that the gateways hold
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     entries: u64,
@@ -190,7 +190,7 @@ fn memory(kib: Option<u64>) -> String {
     or_dash(kib.map(|kib| format!("{:.1} MiB", kib as f64 / 1024.0)))
 }
 
-pub async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: CatchupArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let progress = bar(u64::from(args.newcomers) + u64::from(args.pause_s > 0), "starting");
     let host = Host::here();

@@ -32,7 +32,7 @@ use sensorctl_runtime::clock::machine_micros;
     them, \
     applied to every row; with the prefix killed_ or stopped_, only to rows of that kind."
 )]
-pub struct DeathArgs {
+pub(super) struct DeathArgs {
     /// Number of gateways; several values, separated by commas, are measured one after another
     #[arg(long, default_value = "3,10,30", value_name = "N,...")]
     nodes: List<usize>,
@@ -115,7 +115,7 @@ const COLUMNS: &[Column<Deaths>] = &[
     number("gone by max", |deaths| or_dash(deaths.gone.map(|gone| duration_us(gone.max_us)))),
 ];
 
-pub async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: DeathArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     if let Some(wrong) = args.nodes.0.iter().find(|nodes| !NODES.contains(nodes)) {
         let (least, most) = NODES.into_inner();

@@ -24,7 +24,7 @@ use sensorctl_cli::print::output::{Column, number};
     the device of DIR gets, with the file system's journal and the writes of other programs: use a device that is otherwise idle. \
     Threshold: mb_a_day."
 )]
-pub struct DiskArgs {
+pub(super) struct DiskArgs {
     /// Number of gateways; all but the first keep their data in /dev/shm
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=5))]
     nodes: u32,
@@ -79,7 +79,7 @@ const COLUMNS: &[Column<Writes>] = &[
 /// The start is not counted: it makes the store.
 const START: Duration = Duration::from_secs(30);
 
-pub async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let listeners = (0..args.nodes).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let addrs =

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Machine and build of a measurement.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Host {
+pub(crate) struct Host {
     pub name: String,
     /// Processor model.
     pub cpu: String,
@@ -29,7 +29,7 @@ pub struct Host {
 
 impl Host {
     /// This machine and this program, now.
-    pub fn here() -> Self {
+    pub(crate) fn here() -> Self {
         use sysinfo::{CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
         let what = RefreshKind::nothing()
             .with_cpu(CpuRefreshKind::nothing())
@@ -50,7 +50,7 @@ impl Host {
     }
 
     /// Everything in one line.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         let commit = if self.commit.is_empty() { String::new() } else { format!(", commit {}", self.commit) };
         format!(
             "{} cores of {}, {} MiB, {}; sensorctl {} ({}{commit})",

@@ -13,12 +13,12 @@ use sensorctl_core::system::SystemValue;
 use sensorctl_core::view::Activity;
 
 /// Name of the top in marks. A region has its own name.
-pub const TOP: &str = "top";
+pub(super) const TOP: &str = "top";
 
 /// Something that happened at a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mark", rename_all = "snake_case")]
-pub enum Mark {
+pub(super) enum Mark {
     /// Gateway `node` says that it leads a group.
     Leads { group: String, node: String, term: u64 },
     /// Gateway `node`, the leader of a group, says that this index is committed and durable.
@@ -45,7 +45,7 @@ pub enum Mark {
 
 impl Mark {
     /// The marks in an event at gateway `node`.
-    pub fn of(seen: Activity<'_>, node: &str) -> Vec<Self> {
+    pub(super) fn of(seen: Activity<'_>, node: &str) -> Vec<Self> {
         match seen {
             Activity::Changed(key, entry) => Self::of_entry(key, entry),
             Activity::Notice(notice) => Self::of_notice(notice).into_iter().collect(),

@@ -8,7 +8,7 @@ mod death;
 mod disk;
 mod failover;
 mod fusion;
-pub mod host;
+pub(crate) mod host;
 mod mark;
 mod progress;
 mod reconcile;
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
 
-pub use progress::bar;
+pub(crate) use progress::bar;
 
 #[derive(Args)]
 pub struct BenchArgs {
@@ -58,7 +58,7 @@ enum Benchmark {
     Worker,
 }
 
-pub fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: BenchArgs) -> Result<(), CliError> {
     let is_live = matches!(&args.what, Benchmark::Convergence(args) if args.is_live());
     if !is_live && !matches!(args.what, Benchmark::Worker) {
         crate::profile::warn_if_unoptimized();
@@ -92,7 +92,7 @@ fn measure(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliErr
 
 /// Percentiles of times in µs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Percentiles {
+pub(crate) struct Percentiles {
     /// Median.
     pub p50_us: u64,
     /// 90th percentile.
@@ -105,13 +105,13 @@ pub struct Percentiles {
 
 impl Percentiles {
     /// The percentiles of a histogram.
-    pub fn of(times: &Histogram<u64>) -> Self {
+    pub(crate) fn of(times: &Histogram<u64>) -> Self {
         let at = |quantile| times.value_at_quantile(quantile);
         Self { p50_us: at(0.5), p90_us: at(0.9), p99_us: at(0.99), max_us: times.max() }
     }
 
     /// The median of each percentile over the repetitions; zeros if there are none.
-    pub fn median(repetitions: &[Self]) -> Self {
+    pub(crate) fn median(repetitions: &[Self]) -> Self {
         let median = |pick: fn(&Self) -> u64| {
             let mut values: Vec<u64> = repetitions.iter().map(pick).collect();
             values.sort_unstable();
@@ -127,12 +127,12 @@ impl Percentiles {
 }
 
 /// An auto-resizing histogram of times in µs, with three significant digits.
-pub fn histogram() -> Histogram<u64> {
+pub(crate) fn histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three significant digits are a valid precision")
 }
 
 /// Records a time.
-pub fn record(times: &mut Histogram<u64>, us: u64) {
+pub(crate) fn record(times: &mut Histogram<u64>, us: u64) {
     times.record(us).expect("the histogram resizes automatically");
 }
 

@@ -31,7 +31,7 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_runtime::clock::machine_micros;
 
 #[derive(Args)]
-pub struct ReconcileArgs {
+pub(super) struct ReconcileArgs {
     /// Number of entries that both gateways hold
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     entries: u32,
@@ -88,7 +88,7 @@ const COLUMNS: &[Column<Run>] = &[
     number("cpu", |run| format!("{:.1} ms", run.cpu_us as f64 / 1000.0)),
 ];
 
-pub fn run(cx: &Context, args: &ReconcileArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, args: &ReconcileArgs) -> Result<(), CliError> {
     if let Some(differ) = args.differ.iter().find(|differ| **differ > args.entries) {
         return Err(CliError::new(
             Kind::Usage,

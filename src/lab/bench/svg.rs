@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 /// Style of the pages.
-pub const STYLE: &str = include_str!("page.css");
+pub(super) const STYLE: &str = include_str!("page.css");
 
 /// Size of a chart. The page scales it.
 const WIDTH: f64 = 640.0;
@@ -14,7 +14,7 @@ const MARGIN: (f64, f64, f64, f64) = (74.0, 16.0, 14.0, 46.0);
 
 /// How a value is placed on an axis.
 #[derive(Clone, Debug)]
-pub struct Axis {
+pub(super) struct Axis {
     lo: f64,
     hi: f64,
     log: bool,
@@ -28,7 +28,7 @@ pub struct Axis {
 impl Axis {
     /// A logarithmic axis from the power of ten below the values to the one above. Values that are not above zero are
     /// not shown.
-    pub fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(super) fn log(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
         let mut lo = f64::INFINITY;
         let mut hi = 0.0f64;
         for value in values.filter(|value| *value > 0.0) {
@@ -47,24 +47,24 @@ impl Axis {
     }
 
     /// An axis from zero to a little above the largest value.
-    pub fn linear(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(super) fn linear(values: impl Iterator<Item = f64>, title: &'static str, label: fn(f64) -> String) -> Self {
         let hi = values.fold(0.0, f64::max);
         Self { lo: 0.0, hi: if hi > 0.0 { hi * 1.08 } else { 1.0 }, log: false, label, title, marks: None }
     }
 
     /// An axis from `lo` to `hi`.
-    pub fn fixed(lo: f64, hi: f64, title: &'static str, label: fn(f64) -> String) -> Self {
+    pub(super) fn fixed(lo: f64, hi: f64, title: &'static str, label: fn(f64) -> String) -> Self {
         Self { lo, hi, log: false, label, title, marks: None }
     }
 
     /// Puts the grid lines at exactly these values.
-    pub fn marked(mut self, values: impl Iterator<Item = f64>) -> Self {
+    pub(super) fn marked(mut self, values: impl Iterator<Item = f64>) -> Self {
         self.marks = Some(values.collect());
         self
     }
 
     /// Place of a value on the axis, from 0 to 1.
-    pub fn fraction(&self, value: f64) -> f64 {
+    pub(super) fn fraction(&self, value: f64) -> f64 {
         let position = if self.log {
             (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
         } else {
@@ -74,7 +74,7 @@ impl Axis {
     }
 
     /// Values that get a grid line.
-    pub fn ticks(&self) -> Vec<f64> {
+    pub(super) fn ticks(&self) -> Vec<f64> {
         if let Some(marks) = &self.marks {
             return marks.clone();
         }
@@ -97,7 +97,7 @@ fn nice_step(rough: f64) -> f64 {
 }
 
 /// A line through points.
-pub struct Line {
+pub(super) struct Line {
     /// Name in the legend.
     pub name: String,
     /// Number of the colour in the style of the page.
@@ -111,7 +111,7 @@ pub struct Line {
 }
 
 /// A chart with lines.
-pub fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
+pub(super) fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
     let mut svg = open(HEIGHT);
     axes(&mut svg, x, y, true);
     for line in lines.iter().filter(|line| !line.points.is_empty()) {
@@ -141,7 +141,7 @@ pub fn lines(x: &Axis, y: &Axis, lines: &[Line]) -> String {
 }
 
 /// A chart with a stacked bar for each name. Each part of a stack is (style, value), from the bottom up.
-pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[(String, usize)]) -> String {
+pub(super) fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[(String, usize)]) -> String {
     let mut svg = open(HEIGHT);
     let none = Axis::fixed(0.0, 1.0, "", |_| String::new());
     axes(&mut svg, &none, y, false);
@@ -181,7 +181,7 @@ pub fn bars(y: &Axis, names: &[String], stacks: &[Vec<(usize, f64)>], legend: &[
 }
 
 /// A heat map of `bins` rows and columns. Darker cells have larger values, and unknown values stay empty.
-pub fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
+pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, label: fn(f64) -> String) -> String {
     let side = 300.0;
     let left = 64.0;
     let top = 12.0;
@@ -312,12 +312,12 @@ fn axes(svg: &mut String, x: &Axis, y: &Axis, x_ticks: bool) {
 }
 
 /// Text with the special characters of HTML replaced.
-pub fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// A time in µs as a label.
-pub fn us(us: f64) -> String {
+pub(super) fn us(us: f64) -> String {
     match us {
         0.0 => "0".to_owned(),
         us if us < 1000.0 => format!("{} µs", trim(us)),
@@ -327,13 +327,13 @@ pub fn us(us: f64) -> String {
 }
 
 /// A number with few digits, as a label.
-pub fn trim(value: f64) -> String {
+pub(super) fn trim(value: f64) -> String {
     let text = if value < 10.0 { format!("{value:.2}") } else { format!("{value:.0}") };
     if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.').to_owned() } else { text }
 }
 
 /// A share as a label in percent.
-pub fn percent(share: f64) -> String {
+pub(super) fn percent(share: f64) -> String {
     format!("{}%", trim(share * 100.0))
 }
 

@@ -29,7 +29,7 @@ use sensorctl_cli::print::output::{Column, NONE, or_dash, text, wide};
     nodes hold its value. All nodes share this machine's processors with the writer: results are more \
     meaningful with more processors."
 )]
-pub struct ThroughputArgs {
+pub(super) struct ThroughputArgs {
     /// Number of gateways, each in its own process
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     nodes: u32,
@@ -174,7 +174,7 @@ fn columns<'a>() -> [Column<Line<'a>>; 9] {
     ]
 }
 
-pub async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: ThroughputArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let nodes = args.nodes as usize;
     let plan = PoolPlan {

@@ -9,7 +9,7 @@ use sensorctl_sim::crowd::{Links, Plan};
 
 /// Arguments that say where the gateways run, and how long messages and writes take there.
 #[derive(Args, Clone, Debug)]
-pub struct WorldArgs {
+pub(super) struct WorldArgs {
     /// Real processes (tcp), or the same gateways simulated in virtual time (sim)
     #[arg(long, value_enum, default_value = "tcp")]
     pub transport: Transport,
@@ -27,7 +27,7 @@ pub struct WorldArgs {
 /// Where the gateways run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Transport {
+pub(super) enum Transport {
     /// Real processes with stores, connected by loopback
     Tcp,
     /// The same gateways, simulated in virtual time
@@ -36,7 +36,7 @@ pub enum Transport {
 
 impl Transport {
     /// Name on the command line and in results.
-    pub const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Sim => "sim",
@@ -46,7 +46,7 @@ impl Transport {
 
 impl WorldArgs {
     /// Number of settings to measure.
-    pub fn settings(&self) -> usize {
+    pub(super) fn settings(&self) -> usize {
         match self.transport {
             Transport::Tcp => 1,
             Transport::Sim => self.far_ms.0.len(),
@@ -54,7 +54,7 @@ impl WorldArgs {
     }
 
     /// A simulated cluster of `regions` regions with `nodes` voters each, and a latency of `far_ms` between regions.
-    pub fn plan(&self, nodes: u32, regions: u32, far_ms: f64, seed: u64) -> Plan {
+    pub(super) fn plan(&self, nodes: u32, regions: u32, far_ms: f64, seed: u64) -> Plan {
         let us = |ms: f64| (ms * 1000.0) as u64;
         Plan {
             nodes: (nodes * regions) as usize,
@@ -70,7 +70,7 @@ impl WorldArgs {
 
 /// The same cluster in real processes, which report elections and commits. `top_checkpoint_ms` is the time between
 /// global checkpoints, or `None` for the default.
-pub fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPlan {
+pub(super) fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPlan {
     let all = (nodes * regions) as usize;
     PoolPlan {
         nodes: all,
@@ -89,7 +89,7 @@ pub fn pool(nodes: u32, regions: u32, top_checkpoint_ms: Option<u64>) -> PoolPla
 
 /// Three regions of three gateways, for tests. Messages within a region take a millisecond.
 #[cfg(test)]
-pub fn three_regions(far_us: u64, jitter: f64, disk_us: u64, seed: u64) -> Plan {
+pub(super) fn three_regions(far_us: u64, jitter: f64, disk_us: u64, seed: u64) -> Plan {
     let links = Links { near_us: 1_000, far_us, jitter, loss: 0.0 };
     Plan { nodes: 9, regions: 3, voters: 3, degree: 6, links, disk_us, seed }
 }

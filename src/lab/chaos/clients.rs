@@ -37,7 +37,7 @@ const CHANNELS: &str = "sensorctl-chaos/";
 
 /// Records what clients see and which faults are caused.
 #[derive(Clone, Default)]
-pub struct Recorder(Arc<Mutex<History>>);
+pub(super) struct Recorder(Arc<Mutex<History>>);
 
 impl Recorder {
     fn op(&self, op: Op) {
@@ -45,26 +45,26 @@ impl Recorder {
     }
 
     /// Records a fault that is about to hit these gateways.
-    pub fn fault(&self, fault: &str, nodes: &[&LocalNode], crash: bool) {
+    pub(super) fn fault(&self, fault: &str, nodes: &[&LocalNode], crash: bool) {
         let nodes = nodes.iter().map(|node| node.id.clone()).collect();
         let fault = FaultEvent { at_us: machine_micros(), fault: fault.to_owned(), nodes, crash };
         self.0.lock().expect("the lock is not poisoned").faults.push(fault);
     }
 
     /// Number of operations that were answered so far, and of those that were not.
-    pub fn counts(&self) -> (u64, u64) {
+    pub(super) fn counts(&self) -> (u64, u64) {
         let counts = self.0.lock().expect("the lock is not poisoned").counts();
         counts.values().fold((0, 0), |(yes, no), (answered, open)| (yes + answered, no + open))
     }
 
     /// Everything that was recorded.
-    pub fn history(&self) -> History {
+    pub(super) fn history(&self) -> History {
         self.0.lock().expect("the lock is not poisoned").clone()
     }
 }
 
 /// The running clients.
-pub struct Clients {
+pub(super) struct Clients {
     tasks: JoinSet<()>,
     stop_token: CancellationToken,
     nodes: Vec<LocalNode>,
@@ -77,7 +77,7 @@ impl Clients {
     /// Starts the clients. For every gateway, one writes at each level of safety, and another one reads the ledger
     /// again and again. `readers` more ask random gateways for the latest checkpoint. `first` must be above every value
     /// that the clients' keys hold.
-    pub fn start(nodes: &[LocalNode], readers: usize, first: u64, recorder: &Recorder, rng: &mut Rng) -> Self {
+    pub(super) fn start(nodes: &[LocalNode], readers: usize, first: u64, recorder: &Recorder, rng: &mut Rng) -> Self {
         let mut tasks = JoinSet::new();
         let stop_token = CancellationToken::new();
         let begin = |rng: Rng| Worker { rng, recorder: recorder.clone(), http: Client::new(no_target()), first };
@@ -94,7 +94,7 @@ impl Clients {
     }
 
     /// Stops all clients. Operations that are not answered yet are recorded as unanswered.
-    pub async fn stop(mut self) -> Self {
+    pub(super) async fn stop(mut self) -> Self {
         self.stop_token.cancel();
         while self.tasks.join_next().await.is_some() {}
         self
@@ -105,7 +105,7 @@ impl Clients {
     ///
     /// # Errors
     /// If a gateway does not answer.
-    pub async fn query_all(&self) -> Result<(), CliError> {
+    pub(crate) async fn query_all(&self) -> Result<(), CliError> {
         let recorder = self.recorder.clone();
         let http = Client::new(no_target());
         let worker = Worker { rng: Rng::new(0), recorder, http, first: self.first };
@@ -123,7 +123,7 @@ impl Clients {
     ///
     /// # Errors
     /// If a gateway does not answer.
-    pub async fn query_history(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
+    pub(crate) async fn query_history(&self, database: Option<&Database>, timeout: Duration) -> Result<(), CliError> {
         let http = Client::new(no_target());
         let began = tokio::time::Instant::now();
         loop {
@@ -174,7 +174,7 @@ fn no_target() -> Target {
 ///
 /// # Errors
 /// If no gateway answers.
-pub async fn first_value(client: &Client) -> Result<u64, CliError> {
+pub(crate) async fn first_value(client: &Client) -> Result<u64, CliError> {
     let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
     let stored: Readings = client.get(&path, TIMEOUT).await?;
     Ok(values(&stored).into_iter().map(|(_, _, value)| value + 1).max().unwrap_or(1))
@@ -327,7 +327,7 @@ impl Drop for OpenOp<'_> {
 }
 
 /// True if all gateways hold the same values of the clients' keys now.
-pub async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
+pub(super) async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
     let path = format!("/v1/readings?pattern={}", encode(&format!("*:{CHANNELS}*")));
     let mut seen: Option<BTreeMap<(String, String), u64>> = None;
     for node in nodes {
@@ -342,7 +342,7 @@ pub async fn agreed(client: &Client, nodes: &[LocalNode]) -> bool {
 }
 
 /// True if every gateway has this checkpoint or a newer one.
-pub async fn all_have_checkpoint(client: &Client, nodes: &[LocalNode], index: u64) -> bool {
+pub(crate) async fn all_have_checkpoint(client: &Client, nodes: &[LocalNode], index: u64) -> bool {
     for node in nodes {
         let response = client.get_from::<Checkpoints>(&node.api, "/v1/checkpoints?limit=1", TIMEOUT).await;
         if !response.is_ok_and(|response| response.checkpoints.first().is_some_and(|row| row.index >= index)) {

@@ -15,7 +15,7 @@ use sensorctl_runtime::task;
 
 /// The database. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Database {
+pub(super) struct Database {
     pub addr: String,
     /// Gateway, channel and value of each reading.
     values: Arc<Mutex<BTreeSet<(String, String, u64)>>>,
@@ -27,7 +27,7 @@ impl Database {
     ///
     /// # Errors
     /// If the address is taken.
-    pub async fn serve(addr: &str) -> Result<Self, CliError> {
+    pub(super) async fn serve(addr: &str) -> Result<Self, CliError> {
         let listener =
             TcpListener::bind(addr).await.map_err(|it| CliError::because(format!("cannot listen on {addr}"), &it))?;
         let database = Self { addr: addr.to_owned(), ..Self::default() };
@@ -37,11 +37,11 @@ impl Database {
         Ok(database)
     }
 
-    pub fn set_down(&self, is_down: bool) {
+    pub(crate) fn set_down(&self, is_down: bool) {
         self.is_down.store(is_down, Ordering::Relaxed);
     }
 
-    pub fn values(&self) -> Vec<(String, String, u64)> {
+    pub(super) fn values(&self) -> Vec<(String, String, u64)> {
         self.values.lock().expect("the lock is not poisoned").iter().cloned().collect()
     }
 

@@ -22,7 +22,7 @@ use sensorctl_runtime::storage::disk_bytes;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub enum Fault {
+pub(super) enum Fault {
     /// Kill a gateway (kill -9), and start it some time later
     Kill,
     /// Kill all gateways at once, and start them again
@@ -49,7 +49,7 @@ pub enum Fault {
 
 impl Fault {
     /// The non-destructive faults.
-    pub const DEFAULT: [Self; 10] = [
+    pub(crate) const DEFAULT: [Self; 10] = [
         Self::Kill,
         Self::Storm,
         Self::Pause,
@@ -62,7 +62,7 @@ impl Fault {
         Self::Outage,
     ];
 
-    pub const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Kill => "kill",
             Self::Storm => "storm",
@@ -89,7 +89,7 @@ const END_TIMEOUT: Duration = Duration::from_secs(5);
 const BALLAST: &str = "ballast";
 
 /// Causes faults in one cluster, one after another, and ends them.
-pub struct Injector {
+pub(super) struct Injector {
     nodes: Vec<LocalNode>,
     database: Option<Database>,
     recorder: Recorder,
@@ -104,7 +104,7 @@ pub struct Injector {
 }
 
 impl Injector {
-    pub fn new(cluster: &LocalCluster, database: Option<Database>, recorder: Recorder, rng: Rng) -> Self {
+    pub(super) fn new(cluster: &LocalCluster, database: Option<Database>, recorder: Recorder, rng: Rng) -> Self {
         let done = BTreeMap::new();
         let cuts = BTreeSet::new();
         let skewed = BTreeSet::new();
@@ -112,7 +112,7 @@ impl Injector {
     }
 
     /// Why this fault cannot be caused here; `None` if it can.
-    pub fn unavailable_reason(&self, fault: Fault) -> Option<String> {
+    pub(crate) fn unavailable_reason(&self, fault: Fault) -> Option<String> {
         match fault {
             Fault::Kill | Fault::Storm | Fault::Pause | Fault::Restart | Fault::Clock | Fault::StopAll => None,
             Fault::Outage => self.database.is_none().then(|| "there is no --database".to_owned()),
@@ -150,7 +150,7 @@ impl Injector {
     ///
     /// # Errors
     /// If that fails, for instance because a process does not start again.
-    pub async fn inject(&mut self, fault: Fault) -> Result<(), CliError> {
+    pub(super) async fn inject(&mut self, fault: Fault) -> Result<(), CliError> {
         let fault = if fault == Fault::Wipe && self.done.contains_key(fault.as_str()) { Fault::Kill } else { fault };
         *self.done.entry(fault.as_str()).or_default() += 1;
         self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
@@ -238,7 +238,7 @@ impl Injector {
     ///
     /// # Errors
     /// If a gateway does not start.
-    pub async fn heal(&mut self) -> Result<(), CliError> {
+    pub(crate) async fn heal(&mut self) -> Result<(), CliError> {
         self.restore_network()?;
         self.database.iter().for_each(|database| database.set_down(false));
         for node in &self.nodes {

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use sensorctl_cli::error::CliError;
 
 /// A key that clients write: gateway and channel.
-pub type Key = (String, String);
+pub(super) type Key = (String, String);
 
 /// One operation of one client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Op {
+pub(super) struct Op {
     /// The gateway that was asked.
     pub node: String,
     /// When the operation started, in microseconds of one monotonic clock.
@@ -30,7 +30,7 @@ pub struct Op {
 /// A client operation and its response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub(super) enum Action {
     /// Writes a value that is larger than all earlier ones of the same key.
     Put { channel: String, value: u64, ack: Level },
     /// Reads the newest committed checkpoint, confirmed by a quorum after the request.
@@ -50,7 +50,7 @@ pub enum Action {
 /// How safe an acknowledged write is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Level {
+pub(super) enum Level {
     /// May be lost in any crash.
     Memory,
     /// Survives a crash of its gateway.
@@ -62,10 +62,10 @@ pub enum Level {
 }
 
 impl Level {
-    pub const ALL: [Self; 4] = [Self::Memory, Self::Disk, Self::Peers, Self::Checkpoint];
+    pub(super) const ALL: [Self; 4] = [Self::Memory, Self::Disk, Self::Peers, Self::Checkpoint];
 
     /// Name of the level in the API.
-    pub const fn ack(self) -> &'static str {
+    pub(super) const fn ack(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Disk => "disk",
@@ -77,7 +77,7 @@ impl Level {
 
 /// A checkpoint that a client saw.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeenCheckpoint {
+pub(super) struct SeenCheckpoint {
     pub index: u64,
     pub hash: String,
     /// Hash of the checkpoint before it.
@@ -87,7 +87,7 @@ pub struct SeenCheckpoint {
 
 /// A fault that was caused in the cluster, or the end of one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct FaultEvent {
+pub(super) struct FaultEvent {
     /// Time by the clock of the operations.
     pub at_us: u64,
     /// Name of the fault, or `heal`.
@@ -100,7 +100,7 @@ pub struct FaultEvent {
 
 /// All operations and faults of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct History {
+pub(super) struct History {
     /// Operations, in the order in which they ended.
     pub ops: Vec<Op>,
     /// Faults, in their order.
@@ -119,7 +119,7 @@ impl History {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn save(&self, path: &Path) -> Result<(), CliError> {
+    pub(super) fn save(&self, path: &Path) -> Result<(), CliError> {
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", path.display()), &error);
         let mut file = BufWriter::new(std::fs::File::create(path).map_err(failed)?);
         let faults = self.faults.iter().cloned().map(Line::Fault);
@@ -134,7 +134,7 @@ impl History {
     ///
     /// # Errors
     /// If the file cannot be read, or a line does not belong to a history.
-    pub fn load(path: &Path) -> Result<Self, CliError> {
+    pub(super) fn load(path: &Path) -> Result<Self, CliError> {
         let failed = |error: std::io::Error| CliError::because(format!("cannot read {}", path.display()), &error);
         let mut history = Self::default();
         for (number, line) in BufReader::new(std::fs::File::open(path).map_err(failed)?).lines().enumerate() {
@@ -151,7 +151,7 @@ impl History {
     }
 
     /// For each kind of operation, how many were answered and how many were not.
-    pub fn counts(&self) -> BTreeMap<&'static str, (u64, u64)> {
+    pub(super) fn counts(&self) -> BTreeMap<&'static str, (u64, u64)> {
         let mut counts: BTreeMap<&'static str, (u64, u64)> = BTreeMap::new();
         for op in &self.ops {
             let (answered, open) = counts.entry(op.what.kind()).or_default();
@@ -163,7 +163,7 @@ impl History {
 
 impl Action {
     /// Name of the operation in reports.
-    pub const fn kind(&self) -> &'static str {
+    pub(super) const fn kind(&self) -> &'static str {
         match self {
             Self::Put { ack: Level::Memory, .. } => "put memory",
             Self::Put { ack: Level::Disk, .. } => "put disk",

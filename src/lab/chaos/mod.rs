@@ -94,7 +94,7 @@ struct Operations {
     unanswered: u64,
 }
 
-pub fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: &ChaosArgs) -> Result<(), CliError> {
     if let Some(file) = &args.judge {
         let history = History::load(file)?;
         let found = ChaosReport::of("-", 0, 0.0, &history, BTreeMap::new(), BTreeMap::new());

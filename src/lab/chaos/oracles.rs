@@ -31,7 +31,7 @@ use crate::chaos::history::{Action, FaultEvent, History, Key, Level, Op, SeenChe
 
 /// A violated guarantee.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Violation {
+pub(super) struct Violation {
     /// Name of the oracle that found it.
     #[serde(rename = "judge")]
     pub oracle: &'static str,
@@ -46,7 +46,7 @@ const REPORTED: usize = 5;
 const SETTLED_US: u64 = 10_000_000;
 
 /// Number of different checkpoints that clients saw.
-pub fn checkpoints(history: &History) -> u64 {
+pub(super) fn checkpoints(history: &History) -> u64 {
     seen_checkpoints(history).map(|(_, position)| position.index).collect::<BTreeSet<_>>().len() as u64
 }
 
@@ -63,7 +63,7 @@ const ORACLES: [(&str, Oracle); 6] = [
 ];
 
 /// Finds all violations in a history.
-pub fn check(history: &History) -> Vec<Violation> {
+pub(super) fn check(history: &History) -> Vec<Violation> {
     let violations = |(oracle, find): (&'static str, Oracle)| {
         find(history).into_iter().take(REPORTED).map(move |detail| Violation { oracle, detail })
     };
@@ -290,7 +290,7 @@ fn acknowledged(history: &History) -> Vec<String> {
 }
 
 /// In the end, the history of every gateway and the database have every acknowledged value.
-pub fn kept(history: &History) -> Vec<String> {
+pub(super) fn kept(history: &History) -> Vec<String> {
     let must_survive = must_survive(history);
     let mut broken = Vec::new();
     for (op, _) in answered(history) {

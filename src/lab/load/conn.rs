@@ -19,7 +19,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a request failed. Failures are counted by these kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum RequestError {
+pub(super) enum RequestError {
     /// The gateway does not accept connections, or the connection broke.
     Connection,
     /// There was no answer in time.
@@ -34,7 +34,7 @@ pub enum RequestError {
 
 impl RequestError {
     /// Name in results.
-    pub const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Connection => "connection",
             Self::Timeout => "timeout",
@@ -55,18 +55,18 @@ impl RequestError {
 }
 
 /// A connection to one gateway. It is opened when it is needed, and again after it broke.
-pub struct Conn {
+pub(super) struct Conn {
     addr: String,
     login: Option<Login>,
     sender: Option<SendRequest<Body>>,
 }
 
 /// The token for a closed cluster, and the TLS over which it is sent.
-pub type Login = (String, TlsConnector);
+pub(super) type Login = (String, TlsConnector);
 
 impl Conn {
     /// Does not connect yet.
-    pub fn new(addr: String, login: Option<Login>) -> Self {
+    pub(super) fn new(addr: String, login: Option<Login>) -> Self {
         Self { addr, login, sender: None }
     }
 
@@ -109,7 +109,7 @@ impl Conn {
     ///
     /// # Errors
     /// [`RequestError`] if there is no successful answer within `limit`.
-    pub async fn ask(
+    pub(super) async fn ask(
         &mut self,
         method: Method,
         path: &str,
@@ -138,7 +138,7 @@ impl Conn {
     ///
     /// # Errors
     /// [`RequestError`] if it does not open.
-    pub async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
+    pub(super) async fn events(&mut self, path: &str) -> Result<Events, RequestError> {
         let request = self.request(Method::GET, path, Body::empty());
         let opened = async {
             let answer = self.sender().await?.send_request(request).await.map_err(|_| RequestError::Connection)?;
@@ -159,7 +159,7 @@ impl Conn {
     ///
     /// # Errors
     /// [`RequestError`] if there is none within `limit`.
-    pub async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
+    pub(crate) async fn first_event(&mut self, path: &str, limit: Duration) -> Result<(), RequestError> {
         let mut events = self.events(path).await?;
         let received = timeout(limit, events.next(|_| {})).await.map_err(|_| RequestError::Timeout);
         self.sender = None;
@@ -168,7 +168,7 @@ impl Conn {
 }
 
 /// Server-sent events, one at a time.
-pub struct Events {
+pub(super) struct Events {
     stream: axum::body::BodyDataStream,
     buffer: Vec<u8>,
     /// Number of bytes at the start of the buffer that were handed out already.
@@ -177,7 +177,7 @@ pub struct Events {
 
 impl Events {
     /// Waits for the next part of the stream, and hands every complete event to `each`. Returns false at the end.
-    pub async fn next(&mut self, mut each: impl FnMut(&str)) -> bool {
+    pub(super) async fn next(&mut self, mut each: impl FnMut(&str)) -> bool {
         let Some(Ok(bytes)) = self.stream.next().await else { return false };
         self.take(&bytes, &mut each);
         true

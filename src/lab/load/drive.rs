@@ -20,7 +20,7 @@ use sensorctl_runtime::task;
 
 /// What to send, and to which gateways.
 #[derive(Clone)]
-pub struct Job {
+pub(super) struct Job {
     /// The operations with their times.
     pub plan: Plan,
     /// API addresses of the target gateways. Operations refer to them by index.
@@ -52,18 +52,18 @@ pub struct Job {
 
 impl Job {
     /// The channel of a reading.
-    pub fn channel(&self, number: u64) -> u64 {
+    pub(super) fn channel(&self, number: u64) -> u64 {
         number % self.channels
     }
 
     /// A number for the channel of a reading that no other channel of any target has.
-    pub fn key(&self, op: &Op, number: u64) -> u64 {
+    pub(super) fn key(&self, op: &Op, number: u64) -> u64 {
         op.target as u64 * self.channels + self.channel(number)
     }
 }
 
 /// Result of a run.
-pub struct RunResult {
+pub(super) struct RunResult {
     pub stats: Stats,
     /// Acknowledged writes.
     pub acked: Vec<Op>,
@@ -75,7 +75,7 @@ pub struct RunResult {
 
 /// What the progress bar shows.
 #[derive(Default)]
-pub struct Live {
+pub(super) struct Live {
     /// Outcomes since the bar was last updated.
     pub recent: Mutex<Vec<Outcome>>,
     /// Number of finished operations.
@@ -83,7 +83,7 @@ pub struct Live {
 }
 
 /// Prefix of the channels that are written. By default, gateways do not take those directly below it for sensors.
-pub const CHANNELS: &str = "sensorctl-load";
+pub(crate) const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
 const LEAD_TIME_US: u64 = 100_000;
 /// How long the last acknowledged readings may take to reach the watchers.
@@ -93,7 +93,7 @@ const SEEN_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// If a gateway cannot be watched.
-pub async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<RunResult, CliError> {
+pub(super) async fn run(job: &Job, live: &Arc<Live>, stop: &Arc<AtomicBool>) -> Result<RunResult, CliError> {
     let mut watchers = Vec::new();
     for addr in &job.watched {
         watchers.push(Watcher::start(addr, job.login.clone(), job.base).await?);

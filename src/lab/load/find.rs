@@ -3,7 +3,7 @@
 
 /// The rates that were tried, and the next one.
 #[derive(Debug)]
-pub struct Search {
+pub(super) struct Search {
     rate: f64,
     holds: Option<f64>,
     fails: Option<f64>,
@@ -16,12 +16,12 @@ const RATE_MIN: f64 = 1.0;
 
 impl Search {
     /// A search that begins at this rate.
-    pub fn new(rate: f64) -> Self {
+    pub(super) fn new(rate: f64) -> Self {
         Self { rate, holds: None, fails: None }
     }
 
     /// The rate to try next; `None` when the search is over.
-    pub fn next(&self) -> Option<f64> {
+    pub(super) fn next(&self) -> Option<f64> {
         let over = match (self.holds, self.fails) {
             (Some(holds), Some(fails)) => fails <= holds * CLOSE,
             (None, Some(fails)) => fails <= RATE_MIN,
@@ -31,7 +31,7 @@ impl Search {
     }
 
     /// Takes the result of the last rate.
-    pub fn tried(&mut self, is_met: bool) {
+    pub(super) fn tried(&mut self, is_met: bool) {
         if is_met {
             self.holds = Some(self.rate);
         } else {
@@ -46,7 +46,7 @@ impl Search {
     }
 
     /// The highest rate that held.
-    pub fn found(&self) -> Option<f64> {
+    pub(super) fn found(&self) -> Option<f64> {
         self.holds
     }
 }

@@ -196,7 +196,7 @@ fn span(text: &str) -> Result<Duration, String> {
     text.parse::<Span>().map(|span| span.0)
 }
 
-pub fn run(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     crate::profile::warn_if_unoptimized();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let done = runtime.block_on(load(cx, args));

@@ -9,7 +9,7 @@ use sensorctl_core::rng::Rng;
 
 /// Why a text is not a [`Ramp`] or a [`Mix`].
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub enum ParseError {
+pub(super) enum ParseError {
     #[error("{0:?} is not FROM..TO")]
     NotARange(String),
     #[error("{0:?}: {1}")]
@@ -24,7 +24,7 @@ pub enum ParseError {
 
 /// Readings per second over time: constant, or rising in a straight line.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Ramp {
+pub(super) struct Ramp {
     /// Rate at the start.
     pub from: f64,
     /// Rate at the end.
@@ -66,14 +66,14 @@ impl Ramp {
     }
 
     /// Number of readings in a run of this length.
-    pub fn readings(&self, duration: Duration) -> u64 {
+    pub(super) fn readings(&self, duration: Duration) -> u64 {
         ((self.from + self.to) / 2.0 * duration.as_secs_f64()).round() as u64
     }
 }
 
 /// Kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Kind {
+pub(super) enum Kind {
     /// Writes a batch of readings.
     Put,
     /// Reads the loaded channels from a gateway.
@@ -85,10 +85,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 4] = [Self::Put, Self::Get, Self::Watch, Self::Read];
+    pub(super) const ALL: [Self; 4] = [Self::Put, Self::Get, Self::Watch, Self::Read];
 
     /// Name on the command line and in results.
-    pub const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Put => "put",
             Self::Get => "get",
@@ -100,7 +100,7 @@ impl Kind {
 
 /// The share of each kind of operation.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Mix(Vec<(Kind, f64)>);
+pub(super) struct Mix(Vec<(Kind, f64)>);
 
 impl FromStr for Mix {
     type Err = ParseError;
@@ -136,7 +136,7 @@ impl Mix {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Op {
+pub(super) struct Op {
     /// When it is due, in µs after the start.
     pub due_us: u64,
     pub kind: Kind,
@@ -150,7 +150,7 @@ pub struct Op {
 
 /// Settings of a schedule.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub(super) struct Plan {
     /// Readings per second.
     pub ramp: Ramp,
     /// Length of the run.
@@ -167,7 +167,7 @@ pub struct Plan {
 
 impl Plan {
     /// All operations, in the order in which they are due. An operation that writes nothing counts as one reading.
-    pub fn ops(&self) -> impl Iterator<Item = Op> {
+    pub(super) fn ops(&self) -> impl Iterator<Item = Op> {
         let plan = self.clone();
         let mut rng = Rng::new(self.seed);
         let total_s = self.duration.as_secs_f64();
@@ -190,7 +190,7 @@ impl Plan {
 
     /// An operation counts as sent in time if it is sent no later than this after it was due, in µs. This is the time
     /// between two operations at the highest rate, and at least 1 ms.
-    pub fn lateness_allowed_us(&self) -> u64 {
+    pub(crate) fn lateness_allowed_us(&self) -> u64 {
         let fastest = self.ramp.from.max(self.ramp.to) / self.batch as f64;
         ((1e6 / fastest) as u64).max(1000)
     }

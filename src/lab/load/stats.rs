@@ -10,7 +10,7 @@ use crate::load::schedule::{Kind, Op};
 
 /// Percentiles of times in µs; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Latency {
+pub(super) struct Latency {
     /// Number of samples.
     pub count: u64,
     /// Median.
@@ -27,7 +27,7 @@ pub struct Latency {
 
 impl Latency {
     /// The percentiles of a histogram.
-    pub fn of(times: &Histogram<u64>) -> Self {
+    pub(super) fn of(times: &Histogram<u64>) -> Self {
         let at = |quantile| times.value_at_quantile(quantile);
         Self {
             count: times.len(),
@@ -41,18 +41,18 @@ impl Latency {
 }
 
 /// A histogram of times in µs.
-pub fn histogram() -> Histogram<u64> {
+pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new(3).expect("three significant digits are a valid precision")
 }
 
 /// Records a time.
-pub fn record(times: &mut Histogram<u64>, us: u64) {
+pub(super) fn record(times: &mut Histogram<u64>, us: u64) {
     times.record(us).expect("the histogram resizes automatically");
 }
 
 /// Result of one operation. Times are in µs after the start.
 #[derive(Clone, Copy, Debug)]
-pub struct Outcome {
+pub(super) struct Outcome {
     pub op: Op,
     /// When the operation was sent.
     pub sent_us: u64,
@@ -62,7 +62,7 @@ pub struct Outcome {
 }
 
 /// Sums over all operations.
-pub struct Stats {
+pub(super) struct Stats {
     /// Latencies from the time at which an operation was due.
     pub corrected: Histogram<u64>,
     /// Latencies from the time at which an operation was sent. They are too low if it was sent late.
@@ -86,7 +86,7 @@ pub struct Stats {
 
 impl Stats {
     /// Empty sums. An operation that is sent later than `lateness_allowed_us` after it was due counts as missed.
-    pub fn new(lateness_allowed_us: u64) -> Self {
+    pub(super) fn new(lateness_allowed_us: u64) -> Self {
         Self {
             corrected: histogram(),
             uncorrected: histogram(),
@@ -102,7 +102,7 @@ impl Stats {
     }
 
     /// Adds the result of an operation. A failure is counted, without a latency.
-    pub fn add(&mut self, outcome: &Outcome) {
+    pub(super) fn add(&mut self, outcome: &Outcome) {
         let Outcome { op, sent_us, done_us, result } = outcome;
         let weight = op.batch.max(1) as u64;
         self.requests += 1;
@@ -124,7 +124,7 @@ impl Stats {
 
 /// When readings reached the gateways that were watched.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Convergence {
+pub(super) struct Convergence {
     /// Number of gateways that were watched.
     pub watched: usize,
     /// Readings that all of them showed. A newer reading of the same channel counts as well.
@@ -140,10 +140,10 @@ pub struct Convergence {
 }
 
 /// What one watcher saw, in order: the number of each reading, and the time in µs after the start.
-pub type Arrivals = Vec<(u64, u64)>;
+pub(super) type Arrivals = Vec<(u64, u64)>;
 
 /// Computes when each acknowledged reading reached the watched gateways. `key` gives the number of a reading's channel.
-pub fn convergence(
+pub(super) fn convergence(
     acked: &[Op],
     seen: &[Arrivals],
     gaps: u64,

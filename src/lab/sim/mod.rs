@@ -214,7 +214,7 @@ struct FailedSeed {
     replay: String,
 }
 
-pub fn run(cx: &Context, args: SimArgs) -> Result<(), CliError> {
+pub(crate) fn run(cx: &Context, args: SimArgs) -> Result<(), CliError> {
     match args.command {
         SimCommand::Run(args) => run_seed(cx, &args),
         SimCommand::Sweep(args) => sweep::run(cx, &args),

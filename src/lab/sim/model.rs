@@ -11,7 +11,7 @@ use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_sim::model::{Bounds, walk};
 
 #[derive(Args)]
-pub struct ModelArgs {
+pub(super) struct ModelArgs {
     /// Number of regions; with one, their voters are one group, with several they are the top
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=3))]
     regions: u64,
@@ -77,7 +77,7 @@ const COLUMNS: &[Column<ModelResult>] = &[
     text("verdict", |walked| walked.violation.clone().unwrap_or_else(|| "holds".to_owned())),
 ];
 
-pub fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, args: &ModelArgs) -> Result<(), CliError> {
     let bounds = Bounds {
         regions: args.regions as usize,
         voters: args.voters as usize,

@@ -52,12 +52,12 @@ const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// The names of the scenarios that come with the program.
-pub fn names() -> impl Iterator<Item = &'static str> {
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
     BUILT_IN.iter().map(|(name, _)| *name)
 }
 
 /// All scenarios that come with the program.
-pub fn all() -> Vec<Scenario> {
+pub(super) fn all() -> Vec<Scenario> {
     BUILT_IN.iter().map(|(name, text)| parse(name, text).expect("built-in scenarios are valid")).collect()
 }
 
@@ -65,7 +65,7 @@ pub fn all() -> Vec<Scenario> {
 ///
 /// # Errors
 /// If there is none, or a setting is wrong.
-pub fn find(name: &str) -> Result<Scenario, CliError> {
+pub(super) fn find(name: &str) -> Result<Scenario, CliError> {
     if let Some((name, text)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
         return parse(name, text);
     }

@@ -19,7 +19,7 @@ use sensorctl_sim::swarm::{Cut, Plan};
 use sensorctl_sim::trace::Trace;
 
 #[derive(Args)]
-pub struct SweepArgs {
+pub(super) struct SweepArgs {
     /// Scenarios that come with the program, or files [default: all that have at most 12 gateways]
     #[arg(add = ArgValueCandidates::new(super::candidates))]
     scenarios: Vec<String>,
@@ -53,7 +53,7 @@ struct Sweeps {
     scenarios: Vec<SweepReport>,
 }
 
-pub fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, args: &SweepArgs) -> Result<(), CliError> {
     let all: Vec<Scenario> = if args.scenarios.is_empty() {
         scenarios::all().into_iter().filter(|scenario| scenario.nodes() <= SMALL_NODES_MAX && !scenario.week).collect()
     } else {

@@ -20,7 +20,7 @@ pub(crate) struct KeySigner {
 }
 
 impl KeySigner {
-    pub fn new(identity: &Identity) -> Option<Self> {
+    pub(crate) fn new(identity: &Identity) -> Option<Self> {
         let random = SystemRandom::new();
         let public = identity.public();
         let pkcs8 = identity.pkcs8().secret_pkcs8_der();

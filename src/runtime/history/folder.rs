@@ -23,7 +23,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error; [`io::ErrorKind::NotFound`] if there is none.
-    pub fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+    pub(super) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => fs::read(dir.join(name)),
             Self::Memory(files) => {
@@ -36,7 +36,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error, or if the file is too short.
-    pub fn read_at(&self, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
+    pub(super) fn read_at(&self, name: &str, at: u64, length: usize) -> io::Result<Vec<u8>> {
         match self {
             Self::Disk { dir, .. } => {
                 let mut bytes = vec![0; length];
@@ -55,7 +55,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error. Some of the bytes may have been written.
-    pub fn write_at(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn write_at(&self, name: &str, at: u64, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Disk { dir, depth } => {
                 let path = dir.join(name);
@@ -87,7 +87,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
+    pub(super) fn replace(&self, name: &str, bytes: &[u8], aside: Option<&str>) -> io::Result<()> {
         let Self::Disk { dir, depth } = self else { return self.write_at(name, 0, bytes) };
         if let Some(aside) = aside {
             fs::copy(dir.join(name), dir.join(aside))?;
@@ -99,7 +99,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn remove(&self, name: &str) -> io::Result<()> {
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
         match self {
             Self::Disk { dir, .. } => fs::remove_file(dir.join(name)),
             Self::Memory(files) => {
@@ -113,7 +113,7 @@ impl Folder {
     ///
     /// # Errors
     /// Any I/O error. A folder that is not there has no files.
-    pub fn list(&self) -> io::Result<Vec<(String, u64)>> {
+    pub(super) fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let Self::Disk { dir, .. } = self else { return Ok(Vec::new()) };
         let files = match fs::read_dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -36,20 +36,20 @@ pub(super) struct Line {
 }
 
 impl Line {
-    pub fn write(&self) -> Vec<u8> {
+    pub(super) fn write(&self) -> Vec<u8> {
         let json = serde_json::to_string(self).expect("the type serializes to JSON");
         format!("{:0SUM_DIGITS$x} {json}\n", xxh3_64(json.as_bytes())).into_bytes()
     }
 
     /// What [`write`](Self::write) wrote, unless it is damaged.
-    pub fn read(line: &[u8]) -> Option<Self> {
+    pub(super) fn read(line: &[u8]) -> Option<Self> {
         let (sum, json) = line.strip_suffix(b"\n")?.split_at_checked(SUM_DIGITS + 1)?;
         let sum = u64::from_str_radix(std::str::from_utf8(sum).ok()?.trim_end(), 16).ok()?;
         (sum == xxh3_64(json)).then(|| serde_json::from_slice(json).ok())?
     }
 
     /// The payload's location, if there is one.
-    pub fn extent(&self) -> Option<(u32, Extent)> {
+    pub(super) fn extent(&self) -> Option<(u32, Extent)> {
         let length = u32::try_from(self.block.header.len).ok()?;
         self.payload.map(|(segment, at)| (segment, Extent { at, length }))
     }

@@ -35,7 +35,7 @@ impl Entry {
         self.kind == kind && self.payload.is_none()
     }
 
-    pub fn new(line: &Line, extent: Extent) -> Self {
+    pub(super) fn new(line: &Line, extent: Extent) -> Self {
         let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
         let is_current = kind == Kind::Raw || line.has_tallies;
         let payload = line.extent();
@@ -88,14 +88,14 @@ pub(super) struct Index {
 
 impl Index {
     /// Adds a payload file or updates its length.
-    pub fn set_segment(&mut self, number: u32, bytes: u64, class: Option<Class>) {
+    pub(crate) fn set_segment(&mut self, number: u32, bytes: u64, class: Option<Class>) {
         let segment = self.segments.entry(number).or_default();
         segment.bytes = bytes;
         segment.class = class;
     }
 
     /// Adds a block. Its payload counts only if the payload file exists.
-    pub fn insert(&mut self, line: &Line, extent: Extent) {
+    pub(super) fn insert(&mut self, line: &Line, extent: Extent) {
         let header = &line.block.header;
         let mut entry = Entry::new(line, extent);
         entry.payload = entry.payload.filter(|(number, extent)| {
@@ -127,7 +127,7 @@ impl Index {
     }
 
     /// Notes the block before this one as damaged if its header is missing.
-    pub fn find_hole_before(&mut self, header: &Header) {
+    pub(crate) fn find_hole_before(&mut self, header: &Header) {
         let chain = Voter { node: header.node.clone(), store: header.store };
         if header.number <= 1 {
             return;
@@ -142,29 +142,29 @@ impl Index {
     }
 
     /// The blocks whose predecessor is missing.
-    pub fn after_holes(&self) -> Vec<Entry> {
+    pub(crate) fn after_holes(&self) -> Vec<Entry> {
         let lacks = |(chain, number): &(u32, u64)| *number > 1 && !self.blocks.contains_key(&(*chain, number - 1));
         self.blocks.values().filter(|entry| lacks(&entry.key)).copied().collect()
     }
 
     /// The block after this one, or the first.
-    pub fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
+    pub(crate) fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
         let first = key.map_or((0, 0), |(chain, number)| (chain, number + 1));
         self.blocks.range(first..).next().map(|(_, entry)| *entry)
     }
 
-    pub fn incarnation_of(&self, entry: &Entry) -> Hlc {
+    pub(crate) fn incarnation_of(&self, entry: &Entry) -> Hlc {
         self.incarnations[entry.key.0 as usize]
     }
 
     /// The gateway of the chain with this number.
-    pub fn node_of(&self, chain: u32) -> &NodeId {
+    pub(crate) fn node_of(&self, chain: u32) -> &NodeId {
         &self.chains[chain as usize].node
     }
 
     /// The blocks of a chain that determine which rollups are due. Rollups of a released version are recomputed while
     /// their samples are stored; deleted rollups are not.
-    pub fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
+    pub(crate) fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
         let lacks_samples =
             |rows: &Entry| self.overlapping(rows.from, rows.to, Some(owner)).any(|(_, it)| it.is_gone(Kind::Raw));
         let counts = |entry: &Entry| match entry.kind {
@@ -180,22 +180,22 @@ impl Index {
     }
 
     /// The earliest block of a kind within this time whose payload is gone.
-    pub fn first_gone(&self, kind: Kind, from: Wall, to: Wall) -> Option<Entry> {
+    pub(crate) fn first_gone(&self, kind: Kind, from: Wall, to: Wall) -> Option<Entry> {
         let first = |length| self.in_order(length, from, to).find(|entry| entry.is_gone(kind));
         [0, 1].into_iter().filter_map(first).min_by_key(|entry| entry.from).copied()
     }
 
-    pub fn has_segment(&self, number: u32) -> bool {
+    pub(crate) fn has_segment(&self, number: u32) -> bool {
         self.segments.contains_key(&number)
     }
 
-    pub fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
+    pub(super) fn get(&self, chain: &Voter, number: u64) -> Option<Entry> {
         let chain = self.chains.iter().position(|existing| existing == chain)?;
         self.blocks.get(&(chain as u32, number)).copied()
     }
 
     /// Records the checksum of a verified payload.
-    pub fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
+    pub(crate) fn set_sum(&mut self, chain: &Voter, number: u64, sum: u64) {
         let chain = self.chains.iter().position(|existing| existing == chain);
         if let Some(entry) = chain.and_then(|chain| self.blocks.get_mut(&(chain as u32, number))) {
             entry.sum = Some(sum);
@@ -204,7 +204,7 @@ impl Index {
 
     /// Marks a block that could not be read at this entry. Returns false if it is already marked or the entry is
     /// outdated.
-    pub fn mark_damaged(&mut self, read: &Entry) -> bool {
+    pub(crate) fn mark_damaged(&mut self, read: &Entry) -> bool {
         let is_current = |existing: &&mut Entry| {
             existing.line == read.line && (read.payload.is_none() || existing.payload.is_some())
         };
@@ -220,7 +220,7 @@ impl Index {
     }
 
     /// All blocks that overlap `from..to`, with their chain and number, unordered. `owner` restricts them to one chain.
-    pub fn overlapping(
+    pub(super) fn overlapping(
         &self,
         from: Wall,
         to: Wall,
@@ -239,13 +239,13 @@ impl Index {
     }
 
     /// The first time from this one on that is within a block.
-    pub fn next_time(&self, from: Wall) -> Option<Wall> {
+    pub(super) fn next_time(&self, from: Wall) -> Option<Wall> {
         let first = |class| self.in_order(class, from, Wall::from_millis(u64::MAX)).next();
         [0, 1].into_iter().filter_map(first).map(|entry| entry.from.max(from)).min()
     }
 
     /// The blocks with samples from one time until before another, by their numbers.
-    pub fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
+    pub(super) fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
         let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
         let mut found: Vec<_> = self.overlapping(from, to, owner).filter(|(_, entry)| raw(entry)).collect();
         found.sort_by_key(|((chain, number), _)| (*number, *chain));
@@ -253,7 +253,7 @@ impl Index {
     }
 
     /// The blocks of a chain whose payloads are stored.
-    pub fn marks(&self, owner: &Voter) -> Vec<Mark> {
+    pub(super) fn marks(&self, owner: &Voter) -> Vec<Mark> {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let existing = all.filter(|(_, entry)| entry.payload.is_some());
         existing
@@ -262,7 +262,7 @@ impl Index {
     }
 
     /// The end of a prefix of `from..to` whose blocks have at most `samples_max` samples, or one block more.
-    pub fn part(&self, from: Wall, to: Wall, samples_max: u64) -> Wall {
+    pub(super) fn part(&self, from: Wall, to: Wall, samples_max: u64) -> Wall {
         let mut found = self.between(from, to, None);
         found.sort_by_key(|entry| entry.from);
         let mut samples = 0;
@@ -276,7 +276,7 @@ impl Index {
     }
 
     /// The time from which on no samples were deleted, or no rows of this length.
-    pub fn earliest(&self, kind: Kind) -> Option<Wall> {
+    pub(super) fn earliest(&self, kind: Kind) -> Option<Wall> {
         let deleted = self.blocks.values().filter(|entry| entry.is_gone(kind) && !self.damage.contains_key(&entry.key));
         let after =
             deleted.map(|entry| Wall::from_millis(entry.to.as_millis().saturating_add(1))).max().unwrap_or_default();
@@ -286,12 +286,12 @@ impl Index {
     }
 
     /// Bytes of all payloads and headers.
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.headers + self.segments.values().map(|segment| segment.bytes).sum::<u64>()
     }
 
     /// File and offset for the next payload of this class, with files limited to `bytes_max`.
-    pub fn room(&self, class: Class, bytes_max: u64) -> (u32, u64) {
+    pub(super) fn room(&self, class: Class, bytes_max: u64) -> (u32, u64) {
         let newest = self.of_class(class).next_back().filter(|(_, segment)| segment.bytes < bytes_max);
         let fresh = self.segments.last_key_value().map_or(1, |(number, _)| number + 1);
         newest.map_or((fresh, 0), |(number, segment)| (number, segment.bytes))
@@ -304,14 +304,14 @@ impl Index {
     }
 
     /// The files of a class except the active one, in ascending order of their newest time.
-    pub fn closed_files(&self, class: Class) -> Vec<u32> {
+    pub(crate) fn closed_files(&self, class: Class) -> Vec<u32> {
         let mut files: Vec<_> = self.of_class(class).rev().skip(1).map(|(number, file)| (file.to, number)).collect();
         files.sort_unstable();
         files.into_iter().map(|(_, number)| number).collect()
     }
 
     /// The oldest closed file of the kind that exceeds its share most.
-    pub fn most_expendable(&self) -> Option<u32> {
+    pub(crate) fn most_expendable(&self) -> Option<u32> {
         let bytes = |kind| self.of_class(Class::Of(kind)).map(|(_, segment)| segment.bytes).sum::<u64>();
         let mut kinds = SHARES.map(|(kind, share)| (bytes(kind) as f64 / share, kind));
         kinds.sort_by(|a, b| b.0.total_cmp(&a.0));
@@ -319,7 +319,7 @@ impl Index {
     }
 
     /// The blocks of samples in each file.
-    pub fn raw_by_file(&self) -> BTreeMap<u32, Vec<Entry>> {
+    pub(crate) fn raw_by_file(&self) -> BTreeMap<u32, Vec<Entry>> {
         let mut files = BTreeMap::<_, Vec<_>>::new();
         for entry in self.blocks.values().filter(|entry| entry.kind == Kind::Raw) {
             if let Some((file, _)) = entry.payload {
@@ -330,13 +330,13 @@ impl Index {
     }
 
     /// The blocks in the files for retained samples.
-    pub fn retained(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn retained(&self) -> impl Iterator<Item = &Entry> {
         let is_retained = |file| self.segments.get(&file).is_some_and(|it| it.class == Some(Class::Retained));
         self.blocks.values().filter(move |entry| entry.payload.is_some_and(|(file, _)| is_retained(file)))
     }
 
     /// Forgets the payloads of a file.
-    pub fn remove_file(&mut self, file: u32) {
+    pub(super) fn remove_file(&mut self, file: u32) {
         self.has_deleted = true;
         self.segments.remove(&file);
         for entry in self.blocks.values_mut() {

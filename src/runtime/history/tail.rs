@@ -90,7 +90,7 @@ impl<O> Default for Tail<O> {
 
 impl Tail<()> {
     /// A durable block covers all segments up to this one.
-    pub fn cover(&mut self, up_to: TailPosition) {
+    pub(super) fn cover(&mut self, up_to: TailPosition) {
         let before = self.pieces.len();
         self.pieces.retain(|((), position), _| *position > up_to);
         if self.pieces.len() < before {
@@ -101,7 +101,7 @@ impl Tail<()> {
 
 impl<O: Owner> Tail<O> {
     /// Loads all readable segments. For the local tail this includes those already covered by a block.
-    pub fn open(folder: &Folder) -> Self {
+    pub(super) fn open(folder: &Folder) -> Self {
         let mut tail = Self::default();
         // Other gateways have replicas of unreadable data.
         let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
@@ -124,12 +124,12 @@ impl<O: Owner> Tail<O> {
     }
 
     /// The stored segments, with their owners.
-    pub fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Segment>)> {
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (&O, &Arc<Segment>)> {
         self.pieces.iter().map(|((owner, _), segment)| (owner, segment))
     }
 
     /// Omits a segment from later writes. Returns false if it is not stored.
-    pub fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
+    pub(super) fn remove(&mut self, owner: &O, position: TailPosition) -> bool {
         let was_held = self.pieces.remove(&(owner.clone(), position)).is_some();
         self.end = if was_held { None } else { self.end };
         was_held
@@ -144,7 +144,7 @@ impl<O: Owner> Tail<O> {
     ///
     /// # Errors
     /// Any I/O error. The segments may be found by the next start, or not.
-    pub fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
+    pub(super) fn write(&mut self, folder: &Folder, new: Vec<(O, Arc<Segment>)>) -> io::Result<usize> {
         self.pieces.extend(new.iter().map(|(owner, segment)| ((owner.clone(), segment.place), Arc::clone(segment))));
         let (round, at, packed) = match self.end.filter(|end| !self.is_full(*end)) {
             Some(end) => (self.round, end, pack(new.iter().map(|(owner, segment)| (owner, segment)))),

@@ -13,7 +13,7 @@ pub(super) struct Written(VecDeque<(u64, u64)>);
 
 impl Written {
     /// Counts whole pages.
-    pub fn add(&mut self, bytes: u64) {
+    pub(super) fn add(&mut self, bytes: u64) {
         let now = Clock::default().now().mono.as_micros() / HOUR_MICROS;
         let bytes = bytes.next_multiple_of(PAGE_BYTES as u64);
         match self.0.back_mut().filter(|(hour, _)| *hour == now) {
@@ -24,7 +24,7 @@ impl Written {
     }
 
     /// The sum of the last 24 hours.
-    pub fn within_a_day(&mut self) -> u64 {
+    pub(crate) fn within_a_day(&mut self) -> u64 {
         self.add(0);
         self.0.iter().map(|(_, bytes)| bytes).sum()
     }

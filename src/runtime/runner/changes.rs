@@ -45,7 +45,7 @@ struct Queue {
 
 impl Watchers {
     /// Adds a watcher, until what is returned is dropped.
-    pub fn add(&self, wants: Box<dyn Fn(&Key) -> bool + Send>) -> Changes {
+    pub(super) fn add(&self, wants: Box<dyn Fn(&Key) -> bool + Send>) -> Changes {
         let queue = Arc::new(Mutex::new(Queue { wants, waiting: VecDeque::new(), missed: 0, task: None }));
         let mut all = lock(&self.queues);
         all.retain(|queue| queue.strong_count() > 0);
@@ -53,11 +53,11 @@ impl Watchers {
         Changes(queue)
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         lock(&self.queues).is_empty()
     }
 
-    pub fn publish(&self, changes: &[Change]) {
+    pub(super) fn publish(&self, changes: &[Change]) {
         let mut queues = lock(&self.queues);
         queues.retain(|queue| queue.upgrade().inspect(|queue| lock(queue).add(changes)).is_some());
         let added: usize = changes.iter().map(|change| bytes_of(change) + queues.len() * size_of::<Change>()).sum();

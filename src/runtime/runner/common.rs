@@ -35,7 +35,7 @@ struct Cache {
 
 impl SharedCache {
     /// The cache of this process.
-    pub fn of_process() -> Self {
+    pub(super) fn of_process() -> Self {
         OF_PROCESS.clone()
     }
 
@@ -44,7 +44,7 @@ impl SharedCache {
     }
 
     /// Replaces values by equal ones that other nodes hold.
-    pub fn share(&self, entries: &mut [KeyedEntry]) {
+    pub(super) fn share(&self, entries: &mut [KeyedEntry]) {
         if !self.is_worthwhile() {
             return;
         }
@@ -61,7 +61,7 @@ impl SharedCache {
     }
 
     /// Does the work, unless another node has just done the same.
-    pub fn run(&self, work: Work) -> Done {
+    pub(super) fn run(&self, work: Work) -> Done {
         if !self.is_worthwhile() || !matches!(work, Work::Body { .. } | Work::Compare { .. }) {
             return work.run();
         }

@@ -111,7 +111,7 @@ pub(super) async fn drive(driver: Arc<Mutex<Driver>>) -> Result<StopReason, Stop
 }
 
 impl Driver {
-    pub fn new(node: Node, executor: Executor, queues: Queues, clock: Clock) -> Self {
+    pub(super) fn new(node: Node, executor: Executor, queues: Queues, clock: Clock) -> Self {
         Self {
             rules: (LiveRules::new(node.fusion_rules().clone()), node.fusion_rules().clone()),
             node,

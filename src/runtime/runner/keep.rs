@@ -42,7 +42,11 @@ impl HistoryWorker {
     /// Starts the history task. It ends when this handle is dropped and all jobs are done.
     ///
     /// It holds on to the store, and so to the lock of the data directory, in which it writes.
-    pub fn start(history: Option<History>, storage: Storage, inputs: mpsc::Sender<Input>) -> (Self, JoinHandle<()>) {
+    pub(super) fn start(
+        history: Option<History>,
+        storage: Storage,
+        inputs: mpsc::Sender<Input>,
+    ) -> (Self, JoinHandle<()>) {
         let (jobs, mut waiting) = mpsc::unbounded_channel();
         let history_worker = Self { jobs, history: history.clone(), inputs: inputs.clone() };
         if let Some(history) = history.clone().filter(|history| !history.is_in_memory()) {
@@ -81,17 +85,17 @@ impl HistoryWorker {
     }
 
     /// Persists these items after all earlier ones.
-    pub fn keep(&self, seq: u64, items: Vec<Keep>) {
+    pub(super) fn keep(&self, seq: u64, items: Vec<Keep>) {
         let _ = self.jobs.send(Job::Keep { seq, items });
     }
 
     /// Reads a block.
-    pub fn read(&self, chain: Voter, number: u64) {
+    pub(super) fn read(&self, chain: Voter, number: u64) {
         let _ = self.jobs.send(Job::Read { chain, number });
     }
 
     /// Computes the due rollups. That may take seconds, during which writes continue.
-    pub fn sum_up(&self, now: Wall) {
+    pub(super) fn sum_up(&self, now: Wall) {
         let Some(history) = self.history.clone() else { return };
         let inputs = self.inputs.clone();
         task::spawn_blocking(move || {

@@ -58,7 +58,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    pub fn new(
+    pub(super) fn new(
         shared: Arc<Shared>,
         watchers: Arc<Watchers>,
         storage: Storage,
@@ -92,17 +92,17 @@ impl Executor {
         }
     }
 
-    pub fn metrics(&self) -> &Metrics {
+    pub(super) fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
 
-    pub fn on_link_up(&mut self, handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash>) -> Event {
+    pub(super) fn on_link_up(&mut self, handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash>) -> Event {
         let link = handle.id;
         self.links.insert(link, handle);
         Event::LinkUp { link, dialed, key }
     }
 
-    pub fn on_event(&mut self, mut event: Event) -> Event {
+    pub(super) fn on_event(&mut self, mut event: Event) -> Event {
         match &mut event {
             Event::LinkDown { link } => {
                 self.links.remove(link);
@@ -132,16 +132,16 @@ impl Executor {
     }
 
     /// The events produced by effects since the last call.
-    pub fn take_at_once(&mut self) -> Vec<Event> {
+    pub(crate) fn take_at_once(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.at_once)
     }
 
     /// True if events wait for [`Executor::take_at_once`].
-    pub fn has_more(&self) -> bool {
+    pub(super) fn has_more(&self) -> bool {
         !self.at_once.is_empty()
     }
 
-    pub fn on_ask(&mut self, answer: oneshot::Sender<Reply>) -> RequestId {
+    pub(crate) fn on_ask(&mut self, answer: oneshot::Sender<Reply>) -> RequestId {
         self.next_request += 1;
         let request = RequestId(self.next_request);
         // Drop abandoned requests.
@@ -151,7 +151,7 @@ impl Executor {
     }
 
     /// Performs everything in `fx` and empties it. A reason to stop ends it at once.
-    pub fn perform(&mut self, fx: &mut Vec<Effect>, wall: Wall) -> Option<StopReason> {
+    pub(super) fn perform(&mut self, fx: &mut Vec<Effect>, wall: Wall) -> Option<StopReason> {
         let is_watched = OnceCell::new();
         for effect in fx.drain(..) {
             match effect {
@@ -207,12 +207,12 @@ impl Executor {
     }
 
     /// Logs and counts a notice.
-    pub fn log(&self, notice: &Notice) {
+    pub(super) fn log(&self, notice: &Notice) {
         self.shared.span.in_scope(|| log_notice(notice, &self.shared.metrics));
     }
 
     /// Shrinks the buffer after large frames.
-    pub fn shrink_buffers(&mut self) {
+    pub(crate) fn shrink_buffers(&mut self) {
         if self.frame.capacity() > FRAME_IDLE_CAPACITY {
             self.frame = Vec::new();
         }

@@ -44,7 +44,7 @@ struct Open<'a>(&'a Queries, u64);
 
 impl Queries {
     /// Takes what the node has received. Returns the answer to a query that the API cannot take.
-    pub fn deliver(&self, me: &NodeId, message: QueryMessage) -> Option<Event> {
+    pub(super) fn deliver(&self, me: &NodeId, message: QueryMessage) -> Option<Event> {
         let mut state = self.state();
         let query = match message {
             QueryMessage::Query(query) => query,

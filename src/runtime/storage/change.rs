@@ -39,28 +39,28 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub fn put(table: TableId, key: impl Into<Cow<'a, [u8]>>, value: impl Into<Cow<'a, [u8]>>) -> Self {
+    pub(super) fn put(table: TableId, key: impl Into<Cow<'a, [u8]>>, value: impl Into<Cow<'a, [u8]>>) -> Self {
         Self { table, key: Some(key.into()), value: Some(value.into()) }
     }
 
-    pub fn remove(table: TableId, key: impl Into<Cow<'a, [u8]>>) -> Self {
+    pub(super) fn remove(table: TableId, key: impl Into<Cow<'a, [u8]>>) -> Self {
         Self { table, key: Some(key.into()), value: None }
     }
 
     /// Removes all rows.
-    pub fn clear(table: TableId) -> Self {
+    pub(super) fn clear(table: TableId) -> Self {
         Self { table, key: None, value: None }
     }
 
     /// Compresses the value if it is a document or a body.
-    pub fn compress(&mut self) {
+    pub(super) fn compress(&mut self) {
         if let (TableId::Documents | TableId::Bodies, Some(Cow::Borrowed(value))) = (self.table, &self.value) {
             self.value = Some(compress(value));
         }
     }
 
     /// Adds the changes for a record, except the clock watermark: see `marks`.
-    pub fn of(record: &'a Record, all: &mut Vec<Self>) {
+    pub(super) fn of(record: &'a Record, all: &mut Vec<Self>) {
         let change = match record {
             Record::Cluster(id) => Self::put(TableId::Meta, tables::CLUSTER.as_bytes(), seal(id)),
             Record::NoCluster => {
@@ -93,7 +93,7 @@ impl<'a> Change<'a> {
     }
 
     /// Bytes that [`encode`] makes of it.
-    pub fn encoded_len(&self) -> usize {
+    pub(crate) fn encoded_len(&self) -> usize {
         1 + [&self.key, &self.value]
             .into_iter()
             .map(|part| 4 + part.as_ref().map_or(0, |part| part.len()))

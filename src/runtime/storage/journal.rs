@@ -43,7 +43,7 @@ pub(super) struct Journal {
 
 impl Journal {
     /// The journal that belongs to the store in this file.
-    pub fn path_of(store: &Path) -> PathBuf {
+    pub(crate) fn path_of(store: &Path) -> PathBuf {
         let mut path = store.as_os_str().to_owned();
         path.push(".journal");
         path.into()
@@ -54,7 +54,7 @@ impl Journal {
     /// # Errors
     /// If the file cannot be read or, unless `is_new`, is gone. [`io::ErrorKind::InvalidData`] if a batch is damaged that
     /// was durable.
-    pub fn open(path: &Path, chain: u64, is_new: bool, syncs: bool) -> io::Result<(Self, Vec<Vec<u8>>)> {
+    pub(super) fn open(path: &Path, chain: u64, is_new: bool, syncs: bool) -> io::Result<(Self, Vec<Vec<u8>>)> {
         let mut file = OpenOptions::new().read(true).write(true).create(is_new).truncate(false).open(path)?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
@@ -90,7 +90,7 @@ impl Journal {
     }
 
     /// Fills the file with zeros to its full length. Syncing a file that grows also writes the file system's own journal.
-    pub fn preallocate(&self) {
+    pub(crate) fn preallocate(&self) {
         let Ok(metadata) = self.file.metadata() else { return };
         // Page by page, or the kernel would cache and account for it in larger units. On a full disk it stays shorter.
         let mut offsets = (metadata.len()..JOURNAL_BYTES as u64).step_by(PAGE_BYTES);
@@ -98,7 +98,7 @@ impl Journal {
     }
 
     /// Whether a batch of this length fits.
-    pub fn takes(&self, length: usize) -> bool {
+    pub(super) fn takes(&self, length: usize) -> bool {
         length <= BATCH_BYTES_MAX && self.end + HEAD_BYTES + length <= JOURNAL_BYTES
     }
 
@@ -106,7 +106,7 @@ impl Journal {
     ///
     /// # Errors
     /// If the write fails. The batch may be found by the next start, or not.
-    pub fn append(&mut self, batch: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, batch: &[u8]) -> io::Result<()> {
         if !batch.is_empty() {
             let sum = xxh3_64_with_seed(batch, self.chain);
             let length = (batch.len() as u32).to_le_bytes();
@@ -119,7 +119,7 @@ impl Journal {
     }
 
     /// Restarts the journal, once the store's main file has all batches and this seed.
-    pub fn restart(&mut self, chain: u64) {
+    pub(super) fn restart(&mut self, chain: u64) {
         self.end = 0;
         self.round = chain as u32;
         self.chain = chain;

@@ -89,17 +89,17 @@ pub(super) struct Marks {
 
 impl Marks {
     /// Persists every watermark from now on.
-    pub fn write_each(&mut self) {
+    pub(crate) fn write_each(&mut self) {
         self.is_each_written = true;
     }
 
     /// Persists a far watermark next time, and rarely after that.
-    pub fn write_rarely(&mut self) {
+    pub(crate) fn write_rarely(&mut self) {
         *self = Self { newest: self.newest, ..Self::default() };
     }
 
     /// Accepts a watermark, and adds the changes that must be durable first: usually none.
-    pub fn take(&mut self, mark: Hlc, changes: &mut Vec<Change<'_>>) {
+    pub(super) fn take(&mut self, mark: Hlc, changes: &mut Vec<Change<'_>>) {
         self.take_at(Moment::now(), mark, changes);
     }
 
@@ -124,7 +124,7 @@ impl Marks {
     }
 
     /// Piggybacks fresh watermarks on another write if half of the lead is used up.
-    pub fn piggyback(&mut self, changes: &mut Vec<Change<'_>>) {
+    pub(crate) fn piggyback(&mut self, changes: &mut Vec<Change<'_>>) {
         if !self.is_each_written && self.newest > Hlc::ZERO && self.far.wall() < self.newest.wall() + LEAD / 2 {
             self.renew(Moment::now(), changes);
         }
@@ -144,7 +144,7 @@ impl Marks {
     ///
     /// # Errors
     /// [`Corrupt`] if the far mark is corrupt.
-    pub fn recover(far: Option<&[u8]>, near: Option<&[u8]>) -> Result<Option<Hlc>, Corrupt> {
+    pub(super) fn recover(far: Option<&[u8]>, near: Option<&[u8]>) -> Result<Option<Hlc>, Corrupt> {
         let far: Option<Hlc> = far.map(|far| unseal("clock mark", far)).transpose()?;
         let near: Option<Near> = near.and_then(|near| unseal("near clock mark", near).ok());
         let bound = near.zip(Moment::now()).and_then(|(near, now)| near.bound(&now));

@@ -20,7 +20,7 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    pub fn write(&mut self, record: Record) {
+    pub(super) fn write(&mut self, record: Record) {
         match record {
             Record::Document(document) => drop(self.documents.insert(document.hash(), document)),
             Record::Body(body) => drop(self.bodies.insert(body.hash(), body)),
@@ -42,7 +42,7 @@ impl Memory {
     }
 
     /// Committed positions of a group's ledger, ascending.
-    pub fn positions(
+    pub(super) fn positions(
         &self,
         group: &GroupId,
         indices: RangeInclusive<Index>,

@@ -8,56 +8,56 @@ use xxhash_rust::xxh3::xxh3_64;
 use sensorctl_core::hard_state::LAYOUT;
 
 /// Single values by name: see the constants below.
-pub const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
+pub(crate) const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 /// Hard states by group.
-pub const HARD: TableDefinition<&str, &[u8]> = TableDefinition::new("hard");
+pub(crate) const HARD: TableDefinition<&str, &[u8]> = TableDefinition::new("hard");
 /// Documents by hash. They and the bodies may be compressed.
-pub const DOCUMENTS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("documents");
+pub(super) const DOCUMENTS: TableDefinition<&[u8], &[u8]> = TableDefinition::new("documents");
 /// Packed bodies by hash.
-pub const BODIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("bodies");
+pub(super) const BODIES: TableDefinition<&[u8], &[u8]> = TableDefinition::new("bodies");
 /// Committed document hashes by group and index.
-pub const LEDGER: TableDefinition<(&str, u64), &[u8]> = TableDefinition::new("ledger");
+pub(crate) const LEDGER: TableDefinition<(&str, u64), &[u8]> = TableDefinition::new("ledger");
 /// `HeldBody` by body hash.
-pub const HELD: TableDefinition<&[u8], &[u8]> = TableDefinition::new("held");
+pub(super) const HELD: TableDefinition<&[u8], &[u8]> = TableDefinition::new("held");
 /// Own entries by channel: see `own`.
-pub const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
+pub(crate) const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
 /// The key of their snapshot in that table, which is no channel.
-pub const OWN_SNAPSHOT: &str = "";
+pub(crate) const OWN_SNAPSHOT: &str = "";
 
 /// Layout of the store; a newer one is refused.
-pub const FORMAT: &str = "format";
+pub(super) const FORMAT: &str = "format";
 /// The data directory's 128-bit id.
-pub const STORE_ID: &str = "store_id";
+pub(crate) const STORE_ID: &str = "store_id";
 /// The cluster it belongs to.
-pub const CLUSTER: &str = "cluster";
+pub(super) const CLUSTER: &str = "cluster";
 /// The hybrid clock's high-water mark, far ahead: see `marks`.
-pub const CLOCK_MARK: &str = "clock_mark";
+pub(crate) const CLOCK_MARK: &str = "clock_mark";
 /// The exact one, and when it was written.
-pub const CLOCK_NEAR: &str = "clock_near";
+pub(crate) const CLOCK_NEAR: &str = "clock_near";
 /// The journal's checksum seed: see `journal`.
-pub const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL: &str = "journal";
 /// The number of entries in the snapshot of own entries.
-pub const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
+pub(crate) const OWN_SNAPSHOT_LEN: &str = "own_snapshot_len";
 /// Where members were last seen.
-pub const LAST_SEEN: &str = "last_seen";
+pub(crate) const LAST_SEEN: &str = "last_seen";
 /// Key prefix of roster entries; the entry's subject follows.
-pub const ROSTER: &str = "roster/";
+pub(super) const ROSTER: &str = "roster/";
 /// How far each ledger has been pruned: see `thin`.
-pub const THINNED: &str = "thinned";
+pub(crate) const THINNED: &str = "thinned";
 
 /// The newest layout: see `layout`.
-pub const FORMAT_VERSION: u32 = LAYOUT;
+pub(crate) const FORMAT_VERSION: u32 = LAYOUT;
 
 /// A value that fails its checksum or does not parse: changed outside this program.
 #[derive(Debug, thiserror::Error)]
 #[error("{what} is corrupt: {why}")]
-pub struct Corrupt {
+pub(super) struct Corrupt {
     pub what: String,
     pub why: String,
 }
 
 /// JSON of `value` behind its checksum.
-pub fn seal<T: Serialize>(value: &T) -> Vec<u8> {
+pub(super) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
     let json = serde_json::to_vec(value).expect("the type serializes to JSON");
     let mut sealed = xxh3_64(&json).to_le_bytes().to_vec();
     sealed.extend_from_slice(&json);
@@ -68,7 +68,7 @@ pub fn seal<T: Serialize>(value: &T) -> Vec<u8> {
 ///
 /// # Errors
 /// [`Corrupt`] if the checksum does not fit or the JSON is another type's.
-pub fn unseal<T: DeserializeOwned>(what: &str, sealed: &[u8]) -> Result<T, Corrupt> {
+pub(crate) fn unseal<T: DeserializeOwned>(what: &str, sealed: &[u8]) -> Result<T, Corrupt> {
     let corrupt = |why: String| Corrupt { what: what.to_owned(), why };
     let Some((sum, json)) = sealed.split_first_chunk::<8>() else {
         return Err(corrupt("shorter than its checksum".into()));

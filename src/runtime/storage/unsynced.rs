@@ -14,7 +14,7 @@ pub(super) struct Unsynced(FileBackend);
 
 impl Unsynced {
     /// Opens the file, or creates it.
-    pub fn open(path: &Path) -> Result<Self, DatabaseError> {
+    pub(super) fn open(path: &Path) -> Result<Self, DatabaseError> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
         let file = file.map_err(|error| DatabaseError::Storage(error.into()))?;
         FileBackend::new(file).map(Self)

@@ -27,7 +27,7 @@ struct Occurrences {
 impl Repeats {
     /// Takes a line and returns what is to be written: lines that were counted and whose minute is over, each with its
     /// number, and this one unless it has come too often.
-    pub fn take(&mut self, now: Mono, line: &str) -> String {
+    pub(super) fn take(&mut self, now: Mono, line: &str) -> String {
         let (time, text) = split(line);
         let mut written = String::new();
         self.0.retain(|text, seen| {

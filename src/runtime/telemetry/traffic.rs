@@ -31,7 +31,7 @@ struct Count {
 impl Frames {
     /// Counts a frame.
     #[inline]
-    pub fn add(&self, direction: &str, kind: &str, bytes: usize) {
+    pub(super) fn add(&self, direction: &str, kind: &str, bytes: usize) {
         if let Some(count) = self.count(direction, kind) {
             count.frames.fetch_add(1, Ordering::Relaxed);
             count.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -39,7 +39,7 @@ impl Frames {
     }
 
     /// Number of frames so far, and of their bytes.
-    pub fn get(&self, direction: &str, kind: &str) -> (u64, u64) {
+    pub(super) fn get(&self, direction: &str, kind: &str) -> (u64, u64) {
         let read = |count: &Count| (count.frames.load(Ordering::Relaxed), count.bytes.load(Ordering::Relaxed));
         self.count(direction, kind).map_or((0, 0), read)
     }
@@ -75,7 +75,7 @@ impl Default for Lags {
 
 impl Lags {
     /// Notes an arrival.
-    pub fn add(&self, millis: u64) {
+    pub(super) fn add(&self, millis: u64) {
         let mut last = self.last.lock().expect("the lock is not poisoned");
         let at = last.noted as usize % LAGS_RETAINED;
         last.millis[at] = millis.try_into().unwrap_or(u32::MAX);
@@ -86,12 +86,12 @@ impl Lags {
     }
 
     /// Gives the histogram what it lacks.
-    pub fn catch_up(&self) {
+    pub(super) fn catch_up(&self) {
         self.last.lock().expect("the lock is not poisoned").flush(&self.histogram);
     }
 
     /// Median of the last arrivals, in milliseconds.
-    pub fn median(&self) -> Option<u32> {
+    pub(super) fn median(&self) -> Option<u32> {
         let last = self.last.lock().expect("the lock is not poisoned");
         let mut millis = last.millis[..last.noted.min(LAGS_RETAINED as u64) as usize].to_vec();
         drop(last);

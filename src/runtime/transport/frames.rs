@@ -31,7 +31,7 @@ pub(super) struct Frames<R> {
 }
 
 impl<R: AsyncRead + Unpin> Frames<R> {
-    pub fn new(read: R) -> Self {
+    pub(super) fn new(read: R) -> Self {
         Self { read, buffer: Vec::new(), taken: 0, budget: &LONG_BYTES, permit: None }
     }
 
@@ -39,7 +39,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] as soon as a frame of more than `bytes_max` is announced, or any I/O error.
-    pub async fn next(&mut self, bytes_max: usize) -> io::Result<Option<&[u8]>> {
+    pub(super) async fn next(&mut self, bytes_max: usize) -> io::Result<Option<&[u8]>> {
         loop {
             let waiting = &self.buffer[self.taken..];
             let len = waiting.first_chunk().map_or(0, |head| u32::from_be_bytes(*head) as usize);

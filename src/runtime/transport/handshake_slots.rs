@@ -19,10 +19,10 @@ const WRONG_WINDOW: Duration = Duration::from_secs(60);
 
 /// The unit of rate limiting: an IPv4 address or an IPv6 /64, since one machine can have any number of IPv6 addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Origin(IpAddr);
+pub(super) struct Origin(IpAddr);
 
 /// Connections whose handshake is not done.
-pub struct HandshakeSlots {
+pub(super) struct HandshakeSlots {
     /// Total limit.
     all_max: usize,
     /// Limit per address.
@@ -38,7 +38,7 @@ struct Occupied {
 }
 
 /// The slot of one connection. Dropping it frees the slot.
-pub struct HandshakeSlot {
+pub(super) struct HandshakeSlot {
     slots: Arc<HandshakeSlots>,
     number: u64,
     lost: Arc<Notify>,
@@ -55,12 +55,12 @@ impl From<IpAddr> for Origin {
 
 impl HandshakeSlots {
     /// Creates slots with a total and a per-address limit.
-    pub fn new(all_max: usize, each_max: usize) -> Arc<Self> {
+    pub(super) fn new(all_max: usize, each_max: usize) -> Arc<Self> {
         Arc::new(Self { all_max, each_max, taken: Mutex::default() })
     }
 
     /// Takes a slot for a connection from `origin`, possibly evicting another.
-    pub fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
+    pub(super) fn take(self: &Arc<Self>, origin: Origin) -> HandshakeSlot {
         let mut taken = self.taken();
         let of_origin = taken.occupied.iter().filter(|(_, (other, _))| *other == origin);
         let oldest = if of_origin.clone().count() >= self.each_max {
@@ -87,7 +87,7 @@ impl HandshakeSlots {
 
 impl HandshakeSlot {
     /// Resolves when this connection is evicted.
-    pub async fn lost(&self) {
+    pub(super) async fn lost(&self) {
         self.lost.notified().await;
     }
 }
@@ -100,11 +100,11 @@ impl Drop for HandshakeSlot {
 
 /// The wrong tokens of the last minute, by address.
 #[derive(Default)]
-pub struct WrongTokens(Mutex<BTreeMap<Origin, (Instant, u32)>>);
+pub(super) struct WrongTokens(Mutex<BTreeMap<Origin, (Instant, u32)>>);
 
 impl WrongTokens {
     /// Takes note of a wrong token.
-    pub fn count(&self, origin: Origin, now: Instant) {
+    pub(super) fn count(&self, origin: Origin, now: Instant) {
         let mut seen = self.0.lock().expect("the lock is not poisoned");
         seen.retain(|_, (since, _)| now < *since + WRONG_WINDOW);
         if seen.len() < WRONG_ADDRS_MAX || seen.contains_key(&origin) {
@@ -113,7 +113,7 @@ impl WrongTokens {
     }
 
     /// True if there were too many of late.
-    pub fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
+    pub(crate) fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
         let seen = self.0.lock().expect("the lock is not poisoned");
         seen.get(&origin).is_some_and(|(since, count)| *count >= WRONG_MAX && now < *since + WRONG_WINDOW)
     }

@@ -49,7 +49,7 @@ pub enum JoinError {
 
 /// A join request.
 #[derive(Serialize, Deserialize)]
-pub struct Request {
+pub(super) struct Request {
     secret: Secret,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     node: Option<NodeId>,
@@ -112,14 +112,14 @@ async fn ask(stream: impl AsyncRead + AsyncWrite + Unpin, request: &Request) -> 
 }
 
 /// Reads a join request.
-pub async fn request(stream: &mut server::TlsStream<TcpStream>) -> io::Result<Request> {
+pub(super) async fn request(stream: &mut server::TlsStream<TcpStream>) -> io::Result<Request> {
     let mut frames = Framed::new(stream, codec(REQUEST_BYTES_MAX));
     let request = frames.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
     Ok(serde_json::from_slice(&request)?)
 }
 
 /// Admits or refuses the joining gateway; false if its token is invalid.
-pub async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Request, sink: &S) -> bool {
+pub(super) async fn answer<S: Sink>(stream: server::TlsStream<TcpStream>, request: Request, sink: &S) -> bool {
     let Some(key) = tls::key_of(stream.get_ref().1) else { return false };
     let Request { secret, node, region } = request;
     let answered = sink.knock(Newcomer { key, token: secret.id(), node, region }).await;

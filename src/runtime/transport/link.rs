@@ -103,20 +103,25 @@ impl Waiting {
 }
 
 /// Runs a connection until it ends, and reports that it has.
-pub async fn run_tcp<S: Sink>(stream: TcpStream, dialed: Option<Addr>, sink: Arc<S>) {
+pub(crate) async fn run_tcp<S: Sink>(stream: TcpStream, dialed: Option<Addr>, sink: Arc<S>) {
     let (read, write) = halves(stream, None);
     run(read, Writing::Tcp(Arc::new(write)), dialed, None, sink).await;
 }
 
 /// Runs a TLS connection after its handshake.
-pub async fn run_tls<S: Sink>(stream: TcpStream, session: Connection, dialed: Option<Addr>, sink: Arc<S>) {
+pub(crate) async fn run_tls<S: Sink>(stream: TcpStream, session: Connection, dialed: Option<Addr>, sink: Arc<S>) {
     let key = tls::key_of(&session);
     let (read, write) = halves(stream, Some(session));
     run(read, Writing::Tcp(Arc::new(write)), dialed, key, sink).await;
 }
 
 /// Runs an in-process connection to a peer with the known key `key`.
-pub async fn run_in_memory<S: Sink>(stream: DuplexStream, dialed: Option<Addr>, key: Option<Hash>, sink: Arc<S>) {
+pub(crate) async fn run_in_memory<S: Sink>(
+    stream: DuplexStream,
+    dialed: Option<Addr>,
+    key: Option<Hash>,
+    sink: Arc<S>,
+) {
     let (read, write) = tokio::io::split(stream);
     run(read, Writing::Memory(write), dialed, key, sink).await;
 }

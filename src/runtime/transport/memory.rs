@@ -13,7 +13,7 @@ use sensorctl_core::system::Addr;
 const PIPE_BYTES: usize = 64 * 1024;
 
 /// One end of a connection, and the peer's key, which needs no proof within a process.
-pub type Met = (DuplexStream, Option<Hash>);
+pub(super) type Met = (DuplexStream, Option<Hash>);
 
 /// The listener at an address.
 struct Port {

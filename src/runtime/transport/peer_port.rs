@@ -33,7 +33,7 @@ const NEIGHBOURS: (usize, usize) = (256, 64);
 const NO_LINK: LinkId = LinkId(0);
 
 /// Accepts the connections of one gateway.
-pub struct PeerPort<S> {
+pub(super) struct PeerPort<S> {
     sink: Arc<S>,
     links: Arc<Semaphore>,
     keys: Option<Keys>,
@@ -71,7 +71,7 @@ enum HandshakeError {
 }
 
 impl<S: Sink> PeerPort<S> {
-    pub fn new(sink: Arc<S>) -> Self {
+    pub(super) fn new(sink: Arc<S>) -> Self {
         let keys = sink.keyring().map(|keyring| Keys {
             keyring: keyring.clone(),
             members: tls::server(keyring.identity(), tls::MEMBERS, tls::members(keyring)),
@@ -85,7 +85,7 @@ impl<S: Sink> PeerPort<S> {
     }
 
     /// Waits until another connection may be accepted. A closed cluster accepts all, and checks their keys afterwards.
-    pub async fn permit(&self) -> Option<OwnedSemaphorePermit> {
+    pub(super) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         if self.keys.as_ref().is_some_and(|keys| keys.keyring.is_closed()) {
             return None;
         }
@@ -93,7 +93,7 @@ impl<S: Sink> PeerPort<S> {
     }
 
     /// Identifies the peer and runs the link until it ends.
-    pub async fn open(&self, stream: TcpStream, from: SocketAddr, permit: Option<OwnedSemaphorePermit>) {
+    pub(super) async fn open(&self, stream: TcpStream, from: SocketAddr, permit: Option<OwnedSemaphorePermit>) {
         let Some(keys) = &self.keys else { return link::run_tcp(stream, None, self.sink.clone()).await };
         let is_open = permit.is_some() && !keys.keyring.is_closed();
         if is_open {

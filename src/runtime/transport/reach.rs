@@ -15,7 +15,7 @@ const NEXT_AFTER: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// If no address accepts. Only if all refuse is the error [`io::ErrorKind::ConnectionRefused`].
-pub async fn connect(name: &str) -> io::Result<TcpStream> {
+pub(super) async fn connect(name: &str) -> io::Result<TcpStream> {
     first_of(lookup_host(name).await?.collect()).await
 }
 

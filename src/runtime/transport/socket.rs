@@ -16,20 +16,20 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 type Session = Arc<Mutex<Connection>>;
 
 /// The half that reads.
-pub struct SocketReader {
+pub(super) struct SocketReader {
     socket: OwnedReadHalf,
     session: Option<Session>,
 }
 
 /// The write half. Dropping it signals end of stream.
-pub struct SocketWriter {
+pub(super) struct SocketWriter {
     socket: OwnedWriteHalf,
     session: Option<Session>,
 }
 
 /// How much of some bytes went out.
 #[derive(Clone, Copy, Default)]
-pub struct WriteProgress {
+pub(super) struct WriteProgress {
     /// Number of leading bytes consumed.
     pub bytes: usize,
     /// Some of them are encrypted but still buffered: [`SocketWriter::write`] sends them, even with empty input.
@@ -37,7 +37,7 @@ pub struct WriteProgress {
 }
 
 /// Divides a socket; `session` is that of its finished handshake, if there was one.
-pub fn halves(stream: TcpStream, session: Option<Connection>) -> (SocketReader, SocketWriter) {
+pub(super) fn halves(stream: TcpStream, session: Option<Connection>) -> (SocketReader, SocketWriter) {
     // Without it every short frame would wait for the acknowledgement of the one before.
     let _ = stream.set_nodelay(true);
     let (read, write) = stream.into_split();
@@ -54,7 +54,7 @@ impl SocketWriter {
     ///
     /// # Errors
     /// [`io::ErrorKind::WouldBlock`] if it takes nothing now, others if it never will.
-    pub fn try_write(&self, bytes: &[u8]) -> io::Result<WriteProgress> {
+    pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<WriteProgress> {
         let Some(session) = &self.session else {
             return Ok(WriteProgress { bytes: self.socket.try_write(bytes)?, rest: false });
         };
@@ -71,7 +71,7 @@ impl SocketWriter {
     ///
     /// # Errors
     /// If the connection has ended.
-    pub async fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
+    pub(super) async fn write(&self, mut bytes: &[u8]) -> io::Result<()> {
         let mut rest = self.session.is_some();
         while !bytes.is_empty() || rest {
             self.socket.writable().await?;
@@ -85,7 +85,7 @@ impl SocketWriter {
     }
 
     /// Sends the TLS `close_notify`.
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         if let Some(session) = &self.session {
             let mut session = lock(session);
             session.send_close_notify();

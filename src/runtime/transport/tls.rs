@@ -29,14 +29,14 @@ use crate::access::{Identity, Keyring};
 use sensorctl_core::id::Hash;
 
 /// The first byte of every handshake. A plain frame starts with the high byte of its length, which is smaller.
-pub const HANDSHAKE: u8 = 0x16;
+pub(super) const HANDSHAKE: u8 = 0x16;
 /// ALPN protocol of cluster members.
-pub const MEMBERS: &[u8] = b"sensorctl";
+pub(crate) const MEMBERS: &[u8] = b"sensorctl";
 /// ALPN protocol of gateways that join with a token.
-pub const NEWCOMERS: &[u8] = b"sensorctl-join";
+pub(crate) const NEWCOMERS: &[u8] = b"sensorctl-join";
 
 /// A peer without TLS answers a handshake by closing or with HELLO.
-pub const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an \
+pub(crate) const NO_TLS: &str = "the server there speaks no TLS, so it is not a gateway of this cluster, or it runs an \
     older version: check the address";
 
 /// Decides whether a key is accepted.
@@ -49,12 +49,12 @@ struct Verifier {
 }
 
 /// The peer's key, always present after a completed handshake.
-pub fn key_of(session: &CommonState) -> Option<Hash> {
+pub(super) fn key_of(session: &CommonState) -> Option<Hash> {
     session.peer_certificates()?.first().map(|key| Hash::of(key))
 }
 
 /// Server configuration for `protocol` and the accepted keys.
-pub fn server(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<ServerConfig> {
+pub(super) fn server(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<ServerConfig> {
     let provider = provider();
     let verifier = Arc::new(Verifier { verifier: accepts_key, provider: provider.clone() });
     let config = ServerConfig::builder_with_details(provider, Arc::new(NoTime)).with_protocol_versions(&[&TLS13]);
@@ -87,7 +87,7 @@ fn client(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<C
 ///
 /// # Errors
 /// [`why`] puts them into words.
-pub async fn call(
+pub(super) async fn call(
     stream: TcpStream,
     identity: &Identity,
     protocol: &[u8],
@@ -99,7 +99,7 @@ pub async fn call(
 }
 
 /// Accepts the keys on the roster, or any key while there is no roster.
-pub fn members(keyring: &Arc<Keyring>) -> KeyFilter {
+pub(super) fn members(keyring: &Arc<Keyring>) -> KeyFilter {
     let keyring = keyring.clone();
     Box::new(move |key| {
         let roster = keyring.roster();
@@ -108,17 +108,17 @@ pub fn members(keyring: &Arc<Keyring>) -> KeyFilter {
 }
 
 /// Whether a handshake failed because we rejected the peer's key.
-pub fn is_stranger(error: &io::Error) -> bool {
+pub(super) fn is_stranger(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::InvalidCertificate(_)))
 }
 
 /// Whether the authenticated peer rejected our key.
-pub fn is_denied(error: &io::Error) -> bool {
+pub(super) fn is_denied(error: &io::Error) -> bool {
     matches!(of_tls(error), Some(Error::AlertReceived(AlertDescription::AccessDenied)))
 }
 
 /// Describes a failed handshake; `None` if the failure is unrelated to the peer's identity.
-pub fn why(error: &io::Error) -> Option<&'static str> {
+pub(super) fn why(error: &io::Error) -> Option<&'static str> {
     match of_tls(error)? {
         Error::InvalidCertificate(_) => Some(
             "the gateway there does not belong to this cluster: its key is not on the roster. If it has a new disk, it \

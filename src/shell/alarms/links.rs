@@ -25,7 +25,7 @@ pub(crate) struct LinkedAlarm {
 pub(crate) struct LinkSigner(hmac::Key);
 
 impl LinkSigner {
-    pub fn new(identity: &Identity) -> Self {
+    pub(crate) fn new(identity: &Identity) -> Self {
         let purpose = hmac::Key::new(hmac::HMAC_SHA256, b"sensorctl acknowledgement links");
         let derived = hmac::sign(&purpose, identity.pkcs8().secret_pkcs8_der());
         Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
@@ -44,7 +44,7 @@ impl LinkSigner {
     }
 
     /// The alarm of the last part of a link, if this gateway has signed it.
-    pub fn verify(&self, token: &str) -> Option<LinkedAlarm> {
+    pub(crate) fn verify(&self, token: &str) -> Option<LinkedAlarm> {
         let alarm = LinkedAlarm::claimed_by(token)?;
         // Hashes are compared, so that the time this takes says nothing about the signature.
         (Hash::of(self.token(&alarm).as_bytes()) == Hash::of(token.as_bytes())).then_some(alarm)
@@ -53,7 +53,7 @@ impl LinkSigner {
 
 impl LinkedAlarm {
     /// Parses a token without verifying its signature.
-    pub fn claimed_by(token: &str) -> Option<Self> {
+    pub(crate) fn claimed_by(token: &str) -> Option<Self> {
         let [signature, fired, number, region] = token.rsplitn(4, '.').collect::<Vec<_>>().try_into().ok()?;
         u128::from_str_radix(signature, 16).ok()?;
         let fired = Wall::from_millis(fired.parse().ok()?);

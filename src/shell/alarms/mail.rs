@@ -43,7 +43,7 @@ struct Progress {
 }
 
 impl Mailer {
-    pub fn new(backlog: Backlog) -> Self {
+    pub(super) fn new(backlog: Backlog) -> Self {
         Self { progress: Mutex::default(), backlog }
     }
 
@@ -51,7 +51,7 @@ impl Mailer {
     ///
     /// # Errors
     /// If no address got the messages, an address should be retried, or the backlog cannot be written.
-    pub async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
+    pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
         self.send_deferred(send).await;
         let Progress { partial, refused } = &mut *self.progress.lock().await;
         partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
@@ -103,7 +103,7 @@ impl Mailer {
     }
 
     /// Sends the backlog of each address in order, as far as it takes it. Returns true if any mail was sent.
-    pub async fn send_deferred(&self, send: &SendConfig) -> bool {
+    pub(crate) async fn send_deferred(&self, send: &SendConfig) -> bool {
         let refused = &mut self.progress.lock().await.refused;
         let mut has_sent = false;
         for to in &send.to {
@@ -133,7 +133,7 @@ impl Mailer {
     ///
     /// # Errors
     /// Those that did not, and why.
-    pub async fn check_addresses(&self, send: &SendConfig) -> Result<(), String> {
+    pub(crate) async fn check_addresses(&self, send: &SendConfig) -> Result<(), String> {
         let refused = &self.progress.lock().await.refused;
         let refusals = self.describe_refusals(send, refused).await;
         if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
@@ -153,7 +153,7 @@ impl Mailer {
 #[cfg(test)]
 impl Mailer {
     /// As if [`DEFERRED_MAX`] had passed.
-    pub async fn outlast_greylisting(&self) {
+    pub(super) async fn outlast_greylisting(&self) {
         self.progress.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
     }
 }

@@ -109,7 +109,7 @@ struct Fields<'a> {
 
 impl Message {
     /// `acknowledge` is the acknowledgement link.
-    pub fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
+    pub(super) fn of(notification: &Notification, context: &Context<'_>, acknowledge: Option<&str>) -> Self {
         let names = &context.names;
         let alarm = &notification.alarm;
         let observation = &notification.alarm.sight;
@@ -169,13 +169,13 @@ impl Message {
     }
 
     /// A message that shows whether a receiver works. Its state is neither `ringing` nor `over`.
-    pub fn test(receiver: &str, gateway: &str, context: &Context<'_>) -> Self {
+    pub(super) fn test(receiver: &str, gateway: &str, context: &Context<'_>) -> Self {
         let text = format!("test: {gateway} can send alarms to {receiver}");
         Self::of_gateway("test", "test", Severity::default(), &text, gateway, context)
     }
 
     /// The last message of a gateway that cannot go on.
-    pub fn stop(why: &str, gateway: &str, context: &Context<'_>) -> Self {
+    pub(super) fn stop(why: &str, gateway: &str, context: &Context<'_>) -> Self {
         let text = format!("gateway {gateway} has to stop, and sends no alarms until it runs again: {why}");
         let mut message = Self::of_gateway("gateway stops", "ringing", Severity::Critical, &text, gateway, context);
         message.fields["cause"] = json!(Cause::Unhealthy);
@@ -217,12 +217,12 @@ impl Message {
     }
 
     /// The same for each attempt to send it, although its value may change.
-    pub fn identity(&self) -> String {
+    pub(super) fn identity(&self) -> String {
         format!("{} {} {}", self.key, self.fields["rang"], self.fields["message"])
     }
 
     /// What its link is for.
-    pub fn link_label(&self) -> &'static str {
+    pub(crate) fn link_label(&self) -> &'static str {
         if self.fields["acknowledge"].is_string() { "Acknowledge" } else { "Page" }
     }
 }

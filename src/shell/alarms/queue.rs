@@ -61,7 +61,7 @@ struct Pace {
 }
 
 impl Receiver {
-    pub fn new(send: SendConfig, backlog: Backlog) -> Self {
+    pub(super) fn new(send: SendConfig, backlog: Backlog) -> Self {
         Self {
             send,
             client: WebClient::default(),
@@ -72,7 +72,7 @@ impl Receiver {
     }
 
     /// Queues a message, and makes requests until it is sent or has failed, unless another caller does.
-    pub async fn send(&self, message: Message) -> Result<(), String> {
+    pub(super) async fn send(&self, message: Message) -> Result<(), String> {
         let (done, mut outcome) = oneshot::channel();
         self.enqueue([(message, done)]);
         loop {
@@ -151,7 +151,7 @@ impl Receiver {
     }
 
     /// Makes one request with these messages, of which there is at least one.
-    pub async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
+    pub(super) async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
         let send = &self.send;
         match (send.kind, send.command.split_first()) {
             (Some(Service::Email), _) => Ok(self.mailer.send(send, messages).await?),

@@ -34,12 +34,12 @@ pub(super) struct WebClient(Mutex<Option<(bool, Client)>>);
 
 impl WebClient {
     /// Posts messages.
-    pub async fn post(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), Refusal> {
+    pub(super) async fn post(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), Refusal> {
         self.request(send, Some(messages)).await
     }
 
     /// Sends a heartbeat.
-    pub async fn get(&self, send: &SendConfig) -> Result<(), Refusal> {
+    pub(super) async fn get(&self, send: &SendConfig) -> Result<(), Refusal> {
         self.request(send, None).await
     }
 

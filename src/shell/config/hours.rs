@@ -22,7 +22,7 @@ impl Hours {
     ///
     /// # Errors
     /// The setting that is wrong, and why.
-    pub fn parse(hours: &str, days: &[String], zone: &str) -> Result<Self, (&'static str, String)> {
+    pub(crate) fn parse(hours: &str, days: &[String], zone: &str) -> Result<Self, (&'static str, String)> {
         let range = hours.split_once('-').and_then(|(from, until)| Some((minutes(from)?, minutes(until)?)));
         let (from, until) = match range {
             _ if hours.is_empty() => (0, DAY_MINUTES),
@@ -50,13 +50,13 @@ impl Hours {
     }
 
     /// One minute of the same days. `None` if `time` is no time of day.
-    pub fn minute_at(self, time: &str) -> Option<Self> {
+    pub(crate) fn minute_at(self, time: &str) -> Option<Self> {
         let from = minutes(time).filter(|minute| *minute < DAY_MINUTES)?;
         Some(Self { from, until: from + 1, ..self })
     }
 
     /// Whether a moment lies within them.
-    pub fn contains(&self, moment: Timestamp) -> bool {
+    pub(crate) fn contains(&self, moment: Timestamp) -> bool {
         let local = self.zone.to_datetime(moment);
         let minute = u32::from(local.hour().unsigned_abs()) * 60 + u32::from(local.minute().unsigned_abs());
         let today = usize::from(local.weekday().to_monday_zero_offset().unsigned_abs());

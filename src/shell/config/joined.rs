@@ -24,7 +24,7 @@ pub(super) struct ExplicitSettings(Vec<&'static str>);
 
 impl ExplicitSettings {
     /// Collects the settings given in a parseable file and in its overrides.
-    pub fn new(file: &str, overrides: &Overrides) -> Self {
+    pub(super) fn new(file: &str, overrides: &Overrides) -> Self {
         let table: Table = file.parse().unwrap_or_default();
         let has = |path: &str| {
             let (section, key) = path.split_once('.').expect("the keys were inserted above");
@@ -34,7 +34,7 @@ impl ExplicitSettings {
     }
 
     /// Whether the user has written this one.
-    pub fn has(&self, path: &str) -> bool {
+    pub(super) fn has(&self, path: &str) -> bool {
         self.0.contains(&path)
     }
 }

@@ -24,23 +24,23 @@ pub(super) struct Locator<'a> {
 
 impl<'a> Locator<'a> {
     /// For the settings of a file.
-    pub fn new(text: &'a str, file: &'a str) -> Self {
+    pub(super) fn new(text: &'a str, file: &'a str) -> Self {
         Self { file, text, document: OnceCell::new(), roots: vec![(Path::new(), 0)], note: String::new() }
     }
 
     /// A locator for settings nested in parts of the same file. The first root that has a setting wins; the last is the
     /// fallback.
-    pub fn under(&self, roots: Vec<(Path, usize)>, note: String) -> Self {
+    pub(super) fn under(&self, roots: Vec<(Path, usize)>, note: String) -> Self {
         Self { file: self.file, text: self.text, document: OnceCell::new(), roots, note }
     }
 
     /// This locator for another version of the text with the same offsets.
-    pub fn of_text<'b>(&'b self, text: &'b str) -> Locator<'b> {
+    pub(super) fn of_text<'b>(&'b self, text: &'b str) -> Locator<'b> {
         Locator { file: self.file, text, document: OnceCell::new(), roots: self.roots.clone(), note: self.note.clone() }
     }
 
     /// `file:line` of a setting, or of the innermost table that would hold it.
-    pub fn place(&self, path: &[impl AsRef<str>]) -> String {
+    pub(super) fn place(&self, path: &[impl AsRef<str>]) -> String {
         match self.start(path) {
             Some(start) => self.line(start),
             None => format!("{}{}", self.file, self.note),
@@ -48,7 +48,7 @@ impl<'a> Locator<'a> {
     }
 
     /// The first byte of a setting, or of the innermost table that would hold it.
-    pub fn start(&self, path: &[impl AsRef<str>]) -> Option<usize> {
+    pub(super) fn start(&self, path: &[impl AsRef<str>]) -> Option<usize> {
         let mut start = None;
         for (root, skipped) in &self.roots {
             let steps = root.iter().map(String::as_str).chain(path.iter().skip(*skipped).map(AsRef::as_ref));
@@ -63,7 +63,7 @@ impl<'a> Locator<'a> {
 
     /// One message for each string that contains an invisible character; none if this locator covers only parts of the
     /// file.
-    pub fn hidden(&self) -> Vec<String> {
+    pub(super) fn hidden(&self) -> Vec<String> {
         let mut found = Vec::new();
         if !self.note.is_empty() {
             return found;
@@ -79,13 +79,13 @@ impl<'a> Locator<'a> {
     }
 
     /// The line of a byte of the file, as it is written.
-    pub fn line_text(&self, at: usize) -> &'a str {
+    pub(crate) fn line_text(&self, at: usize) -> &'a str {
         let line = line_of(self.text, at);
         self.text.lines().nth(line - 1).unwrap_or_default()
     }
 
     /// `file:line` of a byte of the file.
-    pub fn line(&self, at: usize) -> String {
+    pub(super) fn line(&self, at: usize) -> String {
         format!("{}:{}{}", self.file, line_of(self.text, at), self.note)
     }
 

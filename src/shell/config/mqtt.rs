@@ -111,7 +111,7 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&'static s
 
 impl BrokerSettings<'_> {
     /// The broker, if one is named; what is wrong is given to `add` with its key.
-    pub fn broker(&self, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<Broker> {
+    pub(super) fn broker(&self, folder: &Path, mut add: impl FnMut(&'static str, String)) -> Option<Broker> {
         let Self { server, user, password_file, ca_file } = *self;
         if server.is_empty() {
             for (key, _) in

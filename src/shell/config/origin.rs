@@ -20,12 +20,12 @@ impl Origin {
     }
 
     /// Reads and checks the file as it is now.
-    pub fn load(&self) -> Result<NodeConfig, ConfigError> {
+    pub(crate) fn load(&self) -> Result<NodeConfig, ConfigError> {
         NodeConfig::load(&self.path, &self.overrides)
     }
 
     /// True if more than comments and layout has changed.
-    pub fn is_edited(&self) -> bool {
+    pub(crate) fn is_edited(&self) -> bool {
         // Reading a pipe again could block.
         self.path.is_file()
             && !text::read(&self.path)

@@ -18,7 +18,7 @@ use sensorctl_core::ledger::rules::{ALARM, Table};
 use sensorctl_core::time::Wall;
 
 /// Maximum size of the rules as `rules show` prints them. With quotes escaped, they must pass between gateways unsplit.
-pub const TEXT_BYTES_MAX: usize = 48 * 1024;
+pub(crate) const TEXT_BYTES_MAX: usize = 48 * 1024;
 /// Most bytes of a file, with comments.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 const ALARMS_MAX: usize = 256;
@@ -179,7 +179,7 @@ pub fn render(tables: &[Table]) -> String {
 }
 
 /// One table of a file. Keys without a value are left out.
-pub fn render_keys(kind: &str, keys: &Map<String, Value>) -> String {
+pub(crate) fn render_keys(kind: &str, keys: &Map<String, Value>) -> String {
     const FIRST: [&str; 10] =
         ["name", "sensors", "label", REGIONS, "channels", "group", "sensor", "gateway", "region", "quantity"];
     let mut keys: Vec<_> = keys.iter().filter_map(|(key, value)| Some((key, inline(value)?))).collect();

@@ -55,13 +55,18 @@ pub(crate) enum FetchError {
 }
 
 impl<'a> Page<'a> {
-    pub fn new(settings: WebSettings<'a>, server_label: &'static str, accept: &'static str, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        settings: WebSettings<'a>,
+        server_label: &'static str,
+        accept: &'static str,
+        timeout: Duration,
+    ) -> Self {
         Self { settings, server_label, accept, timeout, client: None, scheme: None }
     }
 
     /// # Errors
     /// Why there is no page. The address is not repeated, since it may hold a key.
-    pub async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
+    pub(crate) async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
         // Made anew after a failure: another authority may have signed the server's certificate by then.
         let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;

@@ -114,12 +114,12 @@ pub(crate) struct Device {
 }
 
 impl Device {
-    pub fn new(endpoint: Endpoint, unit: u8, timing: Timing) -> Self {
+    pub(crate) fn new(endpoint: Endpoint, unit: u8, timing: Timing) -> Self {
         Self { server: Server::of(&endpoint), endpoint, unit, timing }
     }
 
     /// Reads `count` registers or switches from `first` on. A switch that is on is 1.
-    pub async fn read(&self, table: Table, first: u16, count: usize) -> Result<Vec<u16>, ReadError> {
+    pub(crate) async fn read(&self, table: Table, first: u16, count: usize) -> Result<Vec<u16>, ReadError> {
         self.server.query(&self.endpoint, self.timing, self.unit, (table, first, count)).await
     }
 }

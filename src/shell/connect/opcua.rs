@@ -29,7 +29,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The server's keep-alive interval. It drops clients that are silent for three times as long.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// The publishing interval, unless the sampling interval is shorter.
-pub const PUBLISHED_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const PUBLISHED_EVERY: Duration = Duration::from_secs(1);
 /// Where a variable has its unit.
 const UNIT: &str = "/0:EngineeringUnits";
 /// Where the library may keep certificates. It needs none, and finds no such folder.

@@ -82,8 +82,7 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
 
 /// How long a server asks to be left alone: `Retry-After` in seconds or as a date (RFC 9110, section 10.2.3), an hour at
 /// most.
-#[doc(hidden)]
-pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let until = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().duration_since(jiff::Timestamp::now()));
     let seconds = text.parse::<f64>().ok().or_else(|| Some(until()?.as_secs_f64()))?;

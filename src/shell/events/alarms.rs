@@ -18,13 +18,13 @@ pub(super) struct AlarmEvents(BTreeMap<u64, Event>, BTreeMap<u64, Cause>);
 
 impl AlarmEvents {
     /// Restores the state from past events, oldest first.
-    pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
+    pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let numbered = events.filter_map(|event| Some((event.alarm.as_deref().and_then(number)?, event.clone())));
         Self(numbered.collect(), BTreeMap::new())
     }
 
     /// Takes a region's agreed alarms, and returns the events to emit. `before` is the prefix of each alarm number.
-    pub fn update(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
+    pub(super) fn update(&mut self, region: &str, before: &str, alarms: &Alarms, names: &Names) -> Vec<Event> {
         let mut new_events = Vec::new();
         let fired: BTreeMap<u64, &Alarm> =
             alarms.alarms.iter().filter_map(|alarm| Some((alarm.number?, alarm))).collect();

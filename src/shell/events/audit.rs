@@ -23,7 +23,7 @@ const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
 const ACTOR_SEPARATOR: &str = ", by ";
 
 /// Notes each change once.
-pub struct Audit {
+pub(crate) struct Audit {
     events: Events,
     state: Mutex<State>,
 }
@@ -50,7 +50,7 @@ struct Change<'a> {
 }
 
 impl Audit {
-    pub fn new(events: Events) -> Self {
+    pub(crate) fn new(events: Events) -> Self {
         let before = events.list(|_| true);
         let since = if before.len() >= EVENTS_MAX { before.first().map(|first| first.time.clone()) } else { None };
         let what = |text: &str| text.split(ACTOR_SEPARATOR).next().unwrap_or_default().to_owned();
@@ -63,7 +63,7 @@ impl Audit {
     }
 
     /// Notes the changes that are new in this roster.
-    pub fn catch_up(&self, roster: &Arc<Roster>, now: Wall) {
+    pub(crate) fn catch_up(&self, roster: &Arc<Roster>, now: Wall) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.done.as_ref().is_some_and(|done| Arc::ptr_eq(done, roster)) {
             return;
@@ -93,7 +93,7 @@ impl Audit {
     }
 
     /// Notes the changes that are new in the history of these rules.
-    pub fn note_rules(&self, rules: &RuleSet) {
+    pub(crate) fn note_rules(&self, rules: &RuleSet) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         for change in &rules.history {
             let time = rfc3339(change.at);
@@ -110,7 +110,7 @@ impl Audit {
 }
 
 /// The name under which a token is listed. One for gateways has none of its own.
-pub fn token_name(id: &Hash, line: &Line) -> Option<String> {
+pub(crate) fn token_name(id: &Hash, line: &Line) -> Option<String> {
     match &line.grant {
         Grant::Client { name, .. } if line.note().is_none() => Some(name.clone()),
         Grant::Newcomers { .. } => Some(format!("join-{}", id.short())),
@@ -119,7 +119,7 @@ pub fn token_name(id: &Hash, line: &Line) -> Option<String> {
 }
 
 /// What the holder of a token may do: `read`, `write`, `admin` or `join`.
-pub fn token_role(line: &Line) -> String {
+pub(crate) fn token_role(line: &Line) -> String {
     match &line.grant {
         Grant::Client { role, .. } => format!("{role:?}").to_lowercase(),
         _ => "join".to_owned(),

@@ -48,13 +48,13 @@ pub(super) struct Debouncer(BTreeMap<Key, State>);
 
 impl Debouncer {
     /// Restores the state from past events, oldest first.
-    pub fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
+    pub(super) fn after<'a>(events: impl Iterator<Item = &'a Event>) -> Self {
         let started = || State { is_reported: true, due: Mono::NEVER, is_active: true, end_event: None, delay: GRACE };
         Self(standing(events).into_iter().map(|event| (key(&event.kind, event), started())).collect())
     }
 
     /// Takes all currently active conditions, and returns the events to emit.
-    pub fn evaluate(&mut self, now: Mono, active: Vec<Condition>) -> Vec<Event> {
+    pub(super) fn evaluate(&mut self, now: Mono, active: Vec<Condition>) -> Vec<Event> {
         let mut new_events = Vec::new();
         let mut over: Vec<Key> = self.0.keys().cloned().collect();
         for Condition { start_event, end_event: (kind, text), delay, covered } in active {

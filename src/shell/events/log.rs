@@ -29,7 +29,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    pub fn open(dir: &Path) -> Self {
+    pub(super) fn open(dir: &Path) -> Self {
         let path = dir.join(FILE);
         let bytes = fs::read(&path).unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
@@ -47,11 +47,11 @@ impl Log {
         log
     }
 
-    pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
+    pub(super) fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
         self.events.iter()
     }
 
-    pub fn add(&mut self, event: Event) -> u64 {
+    pub(super) fn add(&mut self, event: Event) -> u64 {
         let id = self.next;
         self.next += 1;
         let event = Event { id, ..event };

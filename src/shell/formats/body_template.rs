@@ -28,19 +28,19 @@ fn parts(template: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
 ///
 /// # Errors
 /// The first that is none, and all that there are.
-pub fn check(template: &str) -> Result<(), String> {
+pub(crate) fn check(template: &str) -> Result<(), String> {
     let unknown =
         parts(template).filter_map(|(_, field)| field).find(|field| !FIELDS.split(' ').any(|it| it == *field));
     unknown.map_or(Ok(()), |field| Err(format!("has {{{{{field}}}}}; the fields are {}", FIELDS.replace(' ', ", "))))
 }
 
 /// Whether a template has the token in it.
-pub fn has_token(template: &str) -> bool {
+pub(crate) fn has_token(template: &str) -> bool {
     parts(template).any(|(_, field)| field == Some("token"))
 }
 
 /// Fills a template with the fields of an object. One that is absent or null is empty.
-pub fn fill(template: &str, fields: &Value, content_type: &str) -> String {
+pub(crate) fn fill(template: &str, fields: &Value, content_type: &str) -> String {
     let filled = parts(template).map(|(text, field)| {
         let value = match field.map(|field| &fields[field]) {
             None | Some(Value::Null) => String::new(),

@@ -41,12 +41,12 @@ pub(crate) struct Description<'a> {
 
 impl Description<'_> {
     /// A sensor of which no more is known. An empty unit is none.
-    pub fn new(identity: Identity, unit: &str) -> Self {
+    pub(crate) fn new(identity: Identity, unit: &str) -> Self {
         Self { identity: Some(identity), unit: (!unit.is_empty()).then(|| unit.to_owned()), ..Self::default() }
     }
 
     /// The reading for a number of the device, or for the reason why there is none.
-    pub fn reading(&self, number: Result<f64, String>, time: Wall) -> Reading {
+    pub(crate) fn reading(&self, number: Result<f64, String>, time: Wall) -> Reading {
         match number.and_then(|number| self.value(number).map_err(|error| error.to_string())) {
             Ok(value) => self.label(Reading::new(value, time)),
             Err(why) => self.label(bad(&why, time)),
@@ -54,7 +54,7 @@ impl Description<'_> {
     }
 
     /// Adds the sensor's identifying metadata to a reading.
-    pub fn label(&self, reading: Reading) -> Reading {
+    pub(crate) fn label(&self, reading: Reading) -> Reading {
         Reading {
             unit: self.unit.clone(),
             device: self.identity.as_ref().map(Identity::id),
@@ -102,12 +102,12 @@ pub(crate) struct Identity(String);
 
 impl Identity {
     /// A name that means the same everywhere: a serial number, or one that the user has given.
-    pub fn worldwide(name: &str) -> Self {
+    pub(crate) fn worldwide(name: &str) -> Self {
         Self(name.to_owned())
     }
 
     /// A name that means another device on each machine, such as `/dev/ttyUSB0`.
-    pub fn on_this_machine(name: &str) -> Self {
+    pub(crate) fn on_this_machine(name: &str) -> Self {
         // Machines from one image have the same name, and containers the same boot id, so both count.
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let machine = digest(&format!("{boot}{}", sysinfo::System::host_name().unwrap_or_default()));
@@ -115,12 +115,12 @@ impl Identity {
     }
 
     /// A name that means another device at each broker.
-    pub fn at_broker(broker: &Self, name: &str) -> Self {
+    pub(crate) fn at_broker(broker: &Self, name: &str) -> Self {
         Self(digest(&broker.0)).below(name)
     }
 
     /// A server on the network, or on this machine.
-    pub fn of_server(host: &str, port: u16) -> Self {
+    pub(crate) fn of_server(host: &str, port: u16) -> Self {
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
         let host = if host == "localhost" { "127.0.0.1" } else { &host };
         let is_loopback = host.parse().is_ok_and(|addr: IpAddr| addr.is_loopback());
@@ -129,7 +129,7 @@ impl Identity {
     }
 
     /// A page. Its query may hold a key, and becomes a digest.
-    pub fn of_url(url: &str) -> Self {
+    pub(crate) fn of_url(url: &str) -> Self {
         let Ok(url) = url.parse::<Url>() else { return Self(digest(url)) };
         let server =
             Self::of_server(url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default());
@@ -137,22 +137,22 @@ impl Identity {
     }
 
     /// The name from the settings in its place, unless that is empty.
-    pub fn or_configured(self, name: &str) -> Self {
+    pub(crate) fn or_configured(self, name: &str) -> Self {
         if name.is_empty() { self } else { Self::worldwide(name) }
     }
 
     /// A part of this device.
-    pub fn below(&self, part: &str) -> Self {
+    pub(crate) fn below(&self, part: &str) -> Self {
         Self(format!("{}/{part}", self.0))
     }
 
     /// A series or a variable of this server.
-    pub fn item(&self, name: &str) -> Self {
+    pub(crate) fn item(&self, name: &str) -> Self {
         Self(format!("{} {name}", self.0))
     }
 
     /// As [`Reading::device`] has it.
-    pub fn id(&self) -> Arc<str> {
+    pub(crate) fn id(&self) -> Arc<str> {
         short(&self.0, DEVICE_BYTES_MAX).into()
     }
 }

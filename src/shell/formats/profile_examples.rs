@@ -10,7 +10,7 @@ impl Profiles {
     ///
     /// # Errors
     /// What is wrong with it.
-    pub fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
+    pub(crate) fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
         let own = self.add_unchecked(name, text).map_err(|error| error.to_string())?;
         check(&own.1, self)
     }

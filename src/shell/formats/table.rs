@@ -249,7 +249,7 @@ pub(crate) struct Table {
 impl Table {
     /// Finds the table in a text file or a workbook. `locate` gets the first rows; `missing` is the error if it finds
     /// nothing.
-    pub fn open<T>(
+    pub(crate) fn open<T>(
         path: &Path,
         sheet: Option<&str>,
         locate: impl Fn(&[Vec<String>]) -> Option<Located<T>>,
@@ -268,12 +268,12 @@ impl Table {
     }
 
     /// Whether semicolons stand between the columns.
-    pub fn has_semicolons(&self) -> bool {
+    pub(crate) fn has_semicolons(&self) -> bool {
         self.layout.delimiter == b';'
     }
 
     /// Reads the rows below the header with their line numbers, until `take` returns false.
-    pub fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), TableError> {
+    pub(crate) fn rows(&self, mut take: impl FnMut(u64, Cells<'_>) -> bool) -> Result<(), TableError> {
         let layout = &self.layout;
         let mut rows = 0;
         if let Some(sheet) = &self.sheet {

@@ -30,13 +30,13 @@ impl Default for Budget {
 }
 
 impl Budget {
-    pub fn buffer(&self) -> Buffer {
+    pub(super) fn buffer(&self) -> Buffer {
         Buffer { bytes: Vec::new(), budget: self.clone(), permit: None }
     }
 }
 
 impl Buffer {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
@@ -44,7 +44,7 @@ impl Buffer {
     ///
     /// # Errors
     /// 503 if the budget is used up.
-    pub fn reserve(&mut self, capacity: usize) -> Result<(), Failure> {
+    pub(crate) fn reserve(&mut self, capacity: usize) -> Result<(), Failure> {
         let reserved = self.permit.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         if capacity > SHORT_BYTES_MAX.max(reserved) {
             let more = u32::try_from(capacity - reserved)
@@ -64,7 +64,7 @@ impl Buffer {
     ///
     /// # Errors
     /// As for [`Buffer::reserve`].
-    pub fn push(&mut self, part: &[u8]) -> Result<(), Failure> {
+    pub(super) fn push(&mut self, part: &[u8]) -> Result<(), Failure> {
         let needed = self.bytes.len() + part.len();
         if needed > self.bytes.capacity() {
             self.reserve(needed.next_power_of_two())?;

@@ -11,7 +11,7 @@ use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::time::Mono;
 
 /// A chart point: an estimate's value, and its lower and upper bounds.
-pub type Point = [f64; 3];
+pub(super) type Point = [f64; 3];
 
 /// The points that are known.
 #[derive(Clone, Default)]

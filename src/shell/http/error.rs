@@ -26,7 +26,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    pub fn new(status: StatusCode, kind: &str, message: impl Into<String>) -> Self {
+    pub(super) fn new(status: StatusCode, kind: &str, message: impl Into<String>) -> Self {
         Self {
             status,
             error: ApiError { kind: kind.to_owned(), message: message.into(), hint: None, api: None },
@@ -34,41 +34,41 @@ impl Failure {
         }
     }
 
-    pub fn bad_request(message: impl Into<String>) -> Self {
+    pub(super) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_request", message)
     }
 
-    pub fn not_found(message: impl Into<String>) -> Self {
+    pub(super) fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
-    pub fn gone(message: impl Into<String>) -> Self {
+    pub(super) fn gone(message: impl Into<String>) -> Self {
         Self::new(StatusCode::GONE, "gone", message)
     }
 
     /// A limit is reached, and the same request may work a moment later.
-    pub fn busy(message: impl Into<String>) -> Self {
+    pub(super) fn busy(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, BUSY, message)
     }
 
     /// Whether the request was not understood.
-    pub fn is_bad_request(&self) -> bool {
+    pub(crate) fn is_bad_request(&self) -> bool {
         self.status == StatusCode::BAD_REQUEST
     }
 
     /// Appends to the message.
-    pub fn adding(mut self, more: &str) -> Self {
+    pub(super) fn adding(mut self, more: &str) -> Self {
         self.error.message.push_str(more);
         self
     }
 
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub(super) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.error.hint = Some(hint.into());
         self
     }
 
     /// Ask the leader instead, at this address if it is known.
-    pub fn redirect(leader: &str, api: Option<String>) -> Self {
+    pub(super) fn redirect(leader: &str, api: Option<String>) -> Self {
         let mut failure =
             Self::new(StatusCode::CONFLICT, "redirect", format!("only the leader can do this: ask {leader}"));
         failure.error.api = api;

@@ -47,37 +47,41 @@ struct Guard {
 
 impl Routes {
     /// A `GET` for everybody, which shows only that the gateway runs, or what a signed link is for.
-    pub fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(super) fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::GET, path, None, Streaming::Neither, handler)
     }
 
     /// A `POST` by a client without a role, whose handler checks its secret.
-    pub fn enter<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(super) fn enter<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::POST, path, None, Streaming::Neither, handler)
     }
 
     /// A `GET` for the role `read`.
-    pub fn read<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(super) fn read<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::GET, path, Some(Role::Read), Streaming::Neither, handler)
     }
 
     /// A `GET` for the role `read` whose answer may go on for days.
-    pub fn watch<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(super) fn watch<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::GET, path, Some(Role::Read), Streaming::Response, handler)
     }
 
     /// A `POST` for the role `write`.
-    pub fn write<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(super) fn write<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::POST, path, Some(Role::Write), Streaming::Neither, handler)
     }
 
     /// A `POST` of readings whose body may go on for days.
-    pub fn write_stream<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
+    pub(crate) fn write_stream<H: Handler<T, Api> + Signature<T>, T: 'static>(
+        self,
+        path: &'static str,
+        handler: H,
+    ) -> Self {
         self.add(Method::POST, path, Some(Role::Write), Streaming::Request, handler)
     }
 
     /// A command for administrators.
-    pub fn admin<H: Handler<T, Api> + Signature<T>, T: 'static>(
+    pub(super) fn admin<H: Handler<T, Api> + Signature<T>, T: 'static>(
         self,
         method: Method,
         path: &'static str,
@@ -101,12 +105,12 @@ impl Routes {
     }
 
     /// All routes, without their handlers.
-    pub fn into_listed(self) -> Vec<Route> {
+    pub(crate) fn into_listed(self) -> Vec<Route> {
         self.0.into_iter().map(|(route, ..)| route).collect()
     }
 
     /// The router of all routes. Other paths get the page for browsers, or an error.
-    pub fn into_router(self, api: Api) -> Router {
+    pub(crate) fn into_router(self, api: Api) -> Router {
         let streams = StreamLimit::default();
         let guard = |role, streaming, acknowledges| {
             middleware::from_fn_with_state(

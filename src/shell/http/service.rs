@@ -48,7 +48,7 @@ pub(super) struct ApiService {
 }
 
 impl ApiService {
-    pub fn new(api: Api) -> Self {
+    pub(super) fn new(api: Api) -> Self {
         let post =
             routes::all().into_listed().into_iter().find(|route| route.method == Method::POST && route.path == PATH);
         let post_role = post.expect("the route is registered").role;
@@ -56,7 +56,7 @@ impl ApiService {
     }
 
     /// Answers a request.
-    pub async fn answer(
+    pub(super) async fn answer(
         self: Arc<Self>,
         connection: Connection,
         mut request: Request<Body>,

@@ -47,7 +47,12 @@ pub(super) struct Tls {
 
 impl Tls {
     /// TLS for a gateway with these names. It shows browsers `certificate` instead of its own if there is one.
-    pub fn new(keyring: Arc<Keyring>, node: &str, names: &[String], certificate: Option<CertificateFile>) -> Self {
+    pub(super) fn new(
+        keyring: Arc<Keyring>,
+        node: &str,
+        names: &[String],
+        certificate: Option<CertificateFile>,
+    ) -> Self {
         let names: Vec<String> = names.iter().map(String::as_str).chain(["localhost"]).map(str::to_owned).collect();
         let names: Vec<String> = BTreeSet::from_iter(names).into_iter().collect();
         let certificate = certificate.map(Arc::new);
@@ -60,7 +65,7 @@ impl Tls {
     ///
     /// # Errors
     /// If the client goes away, or does not agree.
-    pub async fn open(&self, stream: TcpStream) -> io::Result<(Stream, Option<Secured>)> {
+    pub(super) async fn open(&self, stream: TcpStream) -> io::Result<(Stream, Option<Secured>)> {
         let mut first = [0];
         stream.peek(&mut first).await?;
         if first != [HANDSHAKE] {

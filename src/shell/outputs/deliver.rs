@@ -30,7 +30,7 @@ const TIME_SLICE: Duration = Duration::from_secs(2);
 const SERIES_MAX: usize = 200_000;
 
 /// Sends to one target.
-pub struct Deliverer {
+pub(super) struct Deliverer {
     output: Arc<dyn Output>,
     clock: Clock,
     request_size: usize,
@@ -45,7 +45,7 @@ pub struct Deliverer {
 }
 
 /// One delivery, of the first of some points.
-pub struct Attempt<'a> {
+pub(super) struct Attempt<'a> {
     points: &'a [Point],
     /// Points of these times may have been sent before, without a record of it.
     maybe_sent: Range<Wall>,
@@ -63,7 +63,7 @@ pub struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     /// `points` are in the order of their times.
-    pub fn new(points: &'a [Point], maybe_sent: Range<Wall>) -> Self {
+    pub(super) fn new(points: &'a [Point], maybe_sent: Range<Wall>) -> Self {
         Self {
             points,
             maybe_sent,
@@ -106,7 +106,7 @@ enum Next {
 }
 
 impl Deliverer {
-    pub fn new(output: Arc<dyn Output>, clock: Clock) -> Self {
+    pub(super) fn new(output: Arc<dyn Output>, clock: Clock) -> Self {
         Self {
             output,
             clock,
@@ -118,11 +118,11 @@ impl Deliverer {
         }
     }
 
-    pub fn request_size(&self) -> usize {
+    pub(super) fn request_size(&self) -> usize {
         self.request_size
     }
 
-    pub fn needs_order(&self) -> bool {
+    pub(crate) fn needs_order(&self) -> bool {
         self.output.needs_order()
     }
 
@@ -130,7 +130,7 @@ impl Deliverer {
     ///
     /// # Errors
     /// Why the target accepts nothing now. `attempt` says what it got before.
-    pub async fn deliver(&mut self, attempt: &mut Attempt<'_>) -> Result<(), Down> {
+    pub(super) async fn deliver(&mut self, attempt: &mut Attempt<'_>) -> Result<(), Down> {
         let points = attempt.points;
         let Some(end) = (self.request_size.min(points.len())..=points.len()).find(|at| attempt.is_boundary(*at)) else {
             return Ok(());

@@ -30,7 +30,7 @@ const CHECKPOINTS_IN_A_FILE: u64 = 30;
 const BODY_DELAY_MAX: Duration = Duration::from_secs(20);
 
 /// Which checkpoints to read.
-pub struct Request {
+pub(super) struct Request {
     pub after: Index,
     pub times: Range<Wall>,
     /// Read all checkpoints of the next file, or none if it is not complete.
@@ -43,7 +43,7 @@ pub struct Request {
 
 /// Points of checkpoints that follow each other.
 #[derive(Default)]
-pub struct Batch {
+pub(super) struct Batch {
     pub points: Vec<Point>,
     pub checkpoints: Vec<Checkpoint>,
     /// Whether the next checkpoint is missing and may still come.
@@ -55,7 +55,7 @@ pub struct Batch {
 }
 
 /// A checkpoint in a batch.
-pub struct Checkpoint {
+pub(super) struct Checkpoint {
     pub index: Index,
     /// The number of the batch's points up to and including its own.
     pub end: usize,
@@ -65,7 +65,7 @@ pub struct Checkpoint {
 
 impl Batch {
     /// Reads from the store, and blocks meanwhile.
-    pub fn read(node: &NodeHandle, request: &Request) -> Result<Self, ReadError> {
+    pub(super) fn read(node: &NodeHandle, request: &Request) -> Result<Self, ReadError> {
         let storage = node.storage();
         let group = GroupId::Region(node.params().region.clone());
         let mut next = request.after.next();

@@ -16,7 +16,7 @@ const EXPIRE_AFTER_S: u64 = 3 * REFRESH_INTERVAL.as_secs();
 
 /// Something that Home Assistant shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Entity {
+pub(super) struct Entity {
     /// The topic of its value.
     pub topic: String,
     /// The display name.
@@ -34,7 +34,7 @@ pub struct Entity {
 }
 
 /// The device that holds all entities of a cluster.
-pub struct Device<'a> {
+pub(super) struct Device<'a> {
     /// The topic prefix.
     pub prefix: &'a str,
     /// The cluster's name.
@@ -45,17 +45,17 @@ pub struct Device<'a> {
 
 impl Device<'_> {
     /// The device's stable id in Home Assistant.
-    pub fn id(&self) -> String {
+    pub(super) fn id(&self) -> String {
         format!("sensorctl-{}", short(self.prefix))
     }
 
     /// The filter that matches all discovery topics of this device.
-    pub fn topics(&self) -> String {
+    pub(super) fn topics(&self) -> String {
         format!("{}/+/{}/+/config", self.discovery, self.id())
     }
 
     /// The discovery topic and payload of an entity. It is available while one of `gateways` is online.
-    pub fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
+    pub(super) fn announce<'b>(&self, entity: &Entity, gateways: impl Iterator<Item = &'b str>) -> (String, String) {
         let id = entity.id();
         let component = if entity.is_rejection_flag || entity.is_alarm { "binary_sensor" } else { "sensor" };
         let topic = format!("{}/{component}/{}/{id}/config", self.discovery, self.id());

@@ -9,11 +9,11 @@ use crate::outputs::output::{Down, Outcome, Refusal};
 use crate::tls::ca_file::explain;
 
 /// Bytes of the answer to a write that are read, and characters of it that are shown.
-pub const ANSWER_BYTES_MAX: usize = 16 << 10;
+pub(super) const ANSWER_BYTES_MAX: usize = 16 << 10;
 const EXCERPT_MAX: usize = 300;
 
 /// An answer.
-pub struct Reply {
+pub(super) struct Reply {
     pub status: StatusCode,
     pub body: String,
     retry_after: Option<Duration>,
@@ -23,7 +23,7 @@ pub struct Reply {
 ///
 /// # Errors
 /// If there is no answer.
-pub async fn exchange(request: Result<RequestBuilder, String>, bytes_max: usize) -> Result<Reply, Down> {
+pub(super) async fn exchange(request: Result<RequestBuilder, String>, bytes_max: usize) -> Result<Reply, Down> {
     let failed = |error: reqwest::Error| Down { timed_out: error.is_timeout(), ..explain(&error.without_url()).into() };
     let mut response = request?.send().await.map_err(failed)?;
     let mut body = Vec::new();
@@ -38,24 +38,24 @@ pub async fn exchange(request: Result<RequestBuilder, String>, bytes_max: usize)
 
 impl Reply {
     #[cfg(test)]
-    pub fn example(status: u16, body: &str) -> Self {
+    pub(super) fn example(status: u16, body: &str) -> Self {
         Self { status: StatusCode::from_u16(status).unwrap(), body: body.to_owned(), retry_after: None }
     }
 
     /// Whether the target rejected the data itself, with one of these phrases in the body.
-    pub fn objects(&self, phrases: &[&str]) -> bool {
+    pub(super) fn objects(&self, phrases: &[&str]) -> bool {
         matches!(self.status.as_u16(), 400 | 409 | 422 | 500) && phrases.iter().any(|it| self.body.contains(it))
     }
 
     /// The answer in one line.
-    pub fn summary(&self) -> String {
+    pub(super) fn summary(&self) -> String {
         let body = self.body.split_whitespace().collect::<Vec<_>>().join(" ");
         let summary = format!("it answers {}: {}", self.status, body.chars().take(EXCERPT_MAX).collect::<String>());
         summary.trim_end_matches([':', ' ']).to_owned()
     }
 
     /// Classifies an answer to which the specification of `service` gives no meaning of its own.
-    pub fn classify_by_status(&self, service: &str) -> Outcome {
+    pub(crate) fn classify_by_status(&self, service: &str) -> Outcome {
         let status = self.status;
         let later =
             |timed_out| Outcome::RetryLater(Down { why: self.summary(), retry_after: self.retry_after, timed_out });

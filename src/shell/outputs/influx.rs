@@ -36,7 +36,7 @@ const PLAIN_BYTES_MAX_IF_SLOW: usize = 512;
 const SLOW: Duration = Duration::from_secs(3);
 
 /// A database.
-pub struct Influx {
+pub(super) struct Influx {
     target: Target,
     /// Where lines are written to.
     write: Url,
@@ -51,7 +51,7 @@ impl Influx {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn new(config: OutputConfig, clock: Clock) -> Result<Self, String> {
+    pub(super) fn new(config: OutputConfig, clock: Clock) -> Result<Self, String> {
         let target = Target::new(config)?;
         let (write, make) = addresses(&target.url);
         Ok(Self { target, write, make, clock, is_slow: AtomicBool::new(false) })

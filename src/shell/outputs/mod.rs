@@ -142,12 +142,12 @@ impl Drop for Outputs {
 }
 
 impl OutputHandle {
-    pub fn status(&self) -> OutputStatus {
+    pub(crate) fn status(&self) -> OutputStatus {
         OutputStatus { problems: self.monitor.problems(), ..self.monitor.status() }
     }
 
     /// Tests the address and the credentials, and returns what is wrong. A connection to an MQTT broker tests itself all the time.
-    pub async fn test(&self) -> Option<String> {
+    pub(crate) async fn test(&self) -> Option<String> {
         let status = self.monitor.status();
         match (&self.sender, status.state) {
             (Some(sender), _) => sender.target.test().await.err().map(|down| down.why),
@@ -157,7 +157,7 @@ impl OutputHandle {
     }
 
     /// Begins to send a time span again.
-    pub fn resend(&self, request: &ResendRequest) -> Result<Resend, ResendError> {
+    pub(crate) fn resend(&self, request: &ResendRequest) -> Result<Resend, ResendError> {
         match &self.sender {
             Some(sender) => resend::start(sender.clone(), request),
             None if self.monitor.status().name == MQTT_NAME => Err(ResendError::NoHistory),

@@ -18,7 +18,7 @@ const SKIPPED_REPORTED_FOR: Duration = Duration::from_secs(3600);
 
 /// A kind of problem that lasts until it is cleared.
 #[derive(Clone, Copy, Debug)]
-pub enum Problem {
+pub(super) enum Problem {
     Failing,
     Behind,
     NoSender,
@@ -27,7 +27,7 @@ pub enum Problem {
 
 /// Records the state of one output. Cheap to clone.
 #[derive(Clone)]
-pub struct Monitor {
+pub(super) struct Monitor {
     /// The output with its address, for messages.
     title: Arc<str>,
     status: Arc<Mutex<OutputStatus>>,
@@ -36,27 +36,27 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    pub fn new(status: OutputStatus, problems: Problems, clock: Clock) -> Self {
+    pub(super) fn new(status: OutputStatus, problems: Problems, clock: Clock) -> Self {
         let title = format!("output {} ({})", status.name, status.address).into();
         Self { title, status: Arc::new(Mutex::new(status)), problems, clock }
     }
 
-    pub fn status(&self) -> OutputStatus {
+    pub(super) fn status(&self) -> OutputStatus {
         self.update(|status| status.clone())
     }
 
-    pub fn update<T>(&self, change: impl FnOnce(&mut OutputStatus) -> T) -> T {
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut OutputStatus) -> T) -> T {
         change(&mut self.status.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// The target has answered as it should.
-    pub fn on_success(&self) {
+    pub(crate) fn on_success(&self) {
         self.update(|status| status.state = OutputState::Ok);
         self.clear(Problem::Failing);
     }
 
     /// The target accepts nothing. That is reported if it lasts.
-    pub fn on_failure(&self, why: &str) {
+    pub(crate) fn on_failure(&self, why: &str) {
         let lag = self.update(|status| status.lag_ms).map(|ms| duration(Duration::from_millis(ms)));
         let waiting = lag.map(|lag| format!("; values wait, the oldest of {lag} ago")).unwrap_or_default();
         self.record_failure(why);
@@ -64,7 +64,7 @@ impl Monitor {
     }
 
     /// The target refuses this gateway until an operator intervenes.
-    pub fn on_denied(&self, why: &str) {
+    pub(crate) fn on_denied(&self, why: &str) {
         self.record_failure(why);
         self.report_now(Problem::Failing, &format!("fails: {why}"));
     }
@@ -84,7 +84,7 @@ impl Monitor {
     }
 
     /// Counts values, and reports those that the target will lack.
-    pub fn count(&self, tally: &Tally) {
+    pub(super) fn count(&self, tally: &Tally) {
         let skipped = self.update(|status| {
             status.sent += tally.accepted as u64;
             status.skipped += tally.skipped as u64;
@@ -99,7 +99,7 @@ impl Monitor {
     }
 
     /// Goes on reporting values that were skipped before the output started.
-    pub fn restore_skip(&self, at: Wall, why: &str) {
+    pub(crate) fn restore_skip(&self, at: Wall, why: &str) {
         let now = self.clock.now();
         let age = Duration::from_millis(now.wall.millis_after(at).unsigned_abs());
         let title = &self.title;
@@ -113,28 +113,28 @@ impl Monitor {
     }
 
     /// Reports a problem once it has lasted for a minute. `predicate` follows the output's name.
-    pub fn report(&self, problem: Problem, predicate: &str) {
+    pub(super) fn report(&self, problem: Problem, predicate: &str) {
         self.problems.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
     }
 
     /// The same without delay.
-    pub fn report_now(&self, problem: Problem, predicate: &str) {
+    pub(crate) fn report_now(&self, problem: Problem, predicate: &str) {
         self.problems.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
     }
 
-    pub fn clear(&self, problem: Problem) {
+    pub(super) fn clear(&self, problem: Problem) {
         self.problems.end(&self.key(problem));
     }
 
     /// The output has stopped.
-    pub fn clear_all(&self) {
+    pub(crate) fn clear_all(&self) {
         for problem in [Problem::Failing, Problem::Behind, Problem::NoSender, Problem::Settings] {
             self.clear(problem);
         }
     }
 
     /// The problems that `status` reports of this output.
-    pub fn problems(&self) -> Vec<String> {
+    pub(super) fn problems(&self) -> Vec<String> {
         self.problems.reasons_below(&self.title, self.clock.now().mono)
     }
 

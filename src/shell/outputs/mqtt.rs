@@ -48,7 +48,7 @@ const ABSENT_MAX: Duration = Duration::from_secs(60);
 const INBOX: usize = 100_000;
 
 /// Sends for as long as the gateway runs.
-pub async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Monitor) {
+pub(super) async fn run(config: MqttConfig, node: NodeHandle, fuser: Fuser, monitor: Monitor) {
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);
     loop {
         let began = node.clock().now().mono;

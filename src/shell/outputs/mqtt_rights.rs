@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The messages of one connection that are expected back.
 #[derive(Debug, Default)]
-pub struct Rights {
+pub(super) struct Rights {
     /// The topic that stands for each kind of topic.
     samples: BTreeMap<String, String>,
     /// When the first and the last unanswered message of each topic was sent.
@@ -25,35 +25,35 @@ pub struct Rights {
 
 impl Rights {
     /// Makes a topic the sample of its kind, unless there is one. Returns whether it did.
-    pub fn choose_sample(&mut self, kind: &str, topic: &str) -> bool {
+    pub(crate) fn choose_sample(&mut self, kind: &str, topic: &str) -> bool {
         !self.samples.contains_key(kind) && self.samples.insert(kind.to_owned(), topic.to_owned()).is_none()
     }
 
-    pub fn is_sample(&self, kind: &str, topic: &str) -> bool {
+    pub(crate) fn is_sample(&self, kind: &str, topic: &str) -> bool {
         self.samples.get(kind).is_some_and(|sample| sample == topic)
     }
 
     /// A message was sent on a topic that the gateway subscribes to.
-    pub fn on_published(&mut self, topic: &str, now: Mono) {
+    pub(crate) fn on_published(&mut self, topic: &str, now: Mono) {
         self.pending.entry(topic.to_owned()).or_insert((now, now)).1 = now;
     }
 
-    pub fn on_received(&mut self, topic: &str) {
+    pub(super) fn on_received(&mut self, topic: &str) {
         self.pending.remove(topic);
     }
 
     /// Whether all messages have come back.
-    pub fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_confirmed(&self) -> bool {
         self.pending.is_empty()
     }
 
     /// A topic whose messages the broker drops.
-    pub fn denied(&self, now: Mono) -> Option<&str> {
+    pub(crate) fn denied(&self, now: Mono) -> Option<&str> {
         self.pending.iter().find(|(_, (first, _))| now.since(*first) >= ECHO_TIMEOUT).map(|(topic, _)| topic.as_str())
     }
 
     /// Whether everything is to be sent again now. Topics that the last retries did not use are forgotten.
-    pub fn retry_if_due(&mut self, now: Mono) -> bool {
+    pub(crate) fn retry_if_due(&mut self, now: Mono) -> bool {
         if now < self.next_retry {
             return false;
         }

@@ -21,7 +21,7 @@ const PORT: u16 = 4222;
 const ID_DIGITS: usize = 32;
 
 /// One or several NATS servers.
-pub struct Nats {
+pub(super) struct Nats {
     config: OutputConfig,
     servers: Vec<Server>,
     /// This gateway's client name.
@@ -37,7 +37,7 @@ impl Nats {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
+    pub(super) fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
         let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
         let name = format!("sensorctl {gateway}");
         let servers = servers.ok_or("the url is invalid")?;

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use crate::outputs::points::Point;
 
 /// A database or server that takes points.
-pub trait Output: Send + Sync + 'static {
+pub(super) trait Output: Send + Sync + 'static {
     /// Sends points, which are in the order of their times. Without any, it tests the address and the credentials.
     fn send<'a>(&'a self, points: &'a [Point]) -> BoxFuture<'a, Outcome>;
 
@@ -37,7 +37,7 @@ pub trait Output: Send + Sync + 'static {
 
 /// The result of one request. Texts are for people: no decision depends on them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(super) enum Outcome {
     /// The target has stored all points.
     Accepted,
     /// The target has stored all but this many points, which it refuses for good.
@@ -52,7 +52,7 @@ pub enum Outcome {
 
 /// Why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub(super) enum Refusal {
     /// A point is older than the target's retention.
     TooOld,
     /// The target has a later point of some series, and takes points only in order.
@@ -69,7 +69,7 @@ pub enum Refusal {
 
 /// Why a target accepts nothing now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Down {
+pub(super) struct Down {
     pub why: String,
     /// The pause that the target asks for.
     pub retry_after: Option<Duration>,
@@ -85,7 +85,7 @@ impl From<String> for Down {
 
 impl Outcome {
     /// Succeeds if everything was accepted.
-    pub fn into_result(self) -> Result<(), Down> {
+    pub(crate) fn into_result(self) -> Result<(), Down> {
         match self {
             Self::Accepted => Ok(()),
             Self::RetryLater(down) => Err(down),
@@ -96,7 +96,7 @@ impl Outcome {
 
 /// What became of values that need not be sent again.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Tally {
+pub(super) struct Tally {
     pub accepted: usize,
     /// The target had them already.
     pub repeated: usize,
@@ -107,7 +107,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn skip(&mut self, count: usize, why: &str) {
+    pub(super) fn skip(&mut self, count: usize, why: &str) {
         if count > 0 {
             self.skipped += count;
             self.why = Some(why.to_owned());

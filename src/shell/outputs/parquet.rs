@@ -24,7 +24,7 @@ const ESTIMATES_EXTENSION: &str = "pq";
 /// Digits of a store's name in that of a file: enough for stores of one gateway.
 const STORE_DIGITS: usize = 8;
 
-pub struct Parquet {
+pub(super) struct Parquet {
     clock: Clock,
     /// A folder takes one file at a time.
     target: Mutex<Target>,
@@ -41,7 +41,7 @@ impl Parquet {
     ///
     /// # Errors
     /// What is wrong with the address.
-    pub fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, String> {
+    pub(super) fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, String> {
         let target = match Destination::parse(&config.url)? {
             Destination::Folder(dir) => Target::Folder(Folder::new(dir, me)),
             Destination::S3 { bucket, path } => {
@@ -53,7 +53,7 @@ impl Parquet {
     }
 
     /// Tests the destination and the credentials.
-    pub async fn test(&self) -> Result<(), Down> {
+    pub(super) async fn test(&self) -> Result<(), Down> {
         Ok(match &*self.target.lock().await {
             Target::Folder(folder) => folder.find().await,
             Target::Bucket(bucket, _) => bucket.find(self.clock.now().wall).await,
@@ -61,7 +61,7 @@ impl Parquet {
     }
 
     /// Stores readings of a block.
-    pub async fn put_readings(&self, origin: Origin, block: Block, samples: Series) -> Result<(), Down> {
+    pub(crate) async fn put_readings(&self, origin: Origin, block: Block, samples: Series) -> Result<(), Down> {
         let folder = day(block.header.from);
         let name = name(&block.header);
         let write = async move {
@@ -75,7 +75,7 @@ impl Parquet {
     }
 
     /// Stores estimates in a file that is named after the first of them.
-    pub async fn put_estimates(&self, mut points: Vec<Point>) -> Result<(), Down> {
+    pub(crate) async fn put_estimates(&self, mut points: Vec<Point>) -> Result<(), Down> {
         points.retain(|point| !point.is_end_marker());
         let Some(first) = points.first() else { return Ok(()) };
         let name = format!("{}-{}.{ESTIMATES_EXTENSION}", first.at.as_millis(), first.label("region"));

@@ -21,11 +21,11 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// A point's labels, sorted by name. None is empty.
-pub type Labels = Arc<[(&'static str, String)]>;
+pub(super) type Labels = Arc<[(&'static str, String)]>;
 
 /// An estimate or a reading at a time.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Point {
+pub(super) struct Point {
     pub what: PointKind,
     pub labels: Labels,
     /// When the checkpoint was taken that holds the estimate, or the sensor was read.
@@ -45,17 +45,17 @@ pub struct Point {
 
 impl Point {
     /// The value of a label; empty if there is none.
-    pub fn label(&self, name: &str) -> &str {
+    pub(super) fn label(&self, name: &str) -> &str {
         self.labels.iter().find(|(label, _)| *label == name).map_or("", |(_, value)| value)
     }
 
     /// True if it only says that an estimate no longer exists.
-    pub fn is_end_marker(&self) -> bool {
+    pub(crate) fn is_end_marker(&self) -> bool {
         self.quality.number().is_none()
     }
 
     #[cfg(test)]
-    pub fn example(at_ms: u64) -> Self {
+    pub(super) fn example(at_ms: u64) -> Self {
         Self {
             what: PointKind::Estimate,
             labels: [].into(),
@@ -77,7 +77,7 @@ impl Dated for Point {
 
 /// The cluster and region of readings, and the rules that calibrate them.
 #[derive(Clone)]
-pub struct Origin {
+pub(super) struct Origin {
     pub cluster: String,
     pub region: RegionId,
     pub rules: Arc<Rules>,
@@ -85,7 +85,7 @@ pub struct Origin {
 
 impl Origin {
     /// The origin of a gateway's readings. A hub also holds those of metered sites, which keep their own region.
-    pub async fn of(node: &NodeHandle, gateway: NodeId) -> Result<Self, AskError> {
+    pub(super) async fn of(node: &NodeHandle, gateway: NodeId) -> Result<Self, AskError> {
         let params = node.params();
         let mut region = params.region.clone();
         if gateway != params.node {
@@ -101,7 +101,7 @@ impl Origin {
     }
 
     /// The calibrated value of a valid sample, if a record holds for its sensor at its time.
-    pub fn calibrated(&self, (node, channel): &Source, sample: &Sample) -> Option<f64> {
+    pub(super) fn calibrated(&self, (node, channel): &Source, sample: &Sample) -> Option<f64> {
         if self.rules.params().sensors.is_empty() || !sample.quality.is_usable(sample.note.as_deref()) {
             return None;
         }
@@ -117,14 +117,14 @@ impl Origin {
 
 /// What a point is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum PointKind {
+pub(super) enum PointKind {
     Estimate,
     Reading,
 }
 
 /// One number of an estimate.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Field {
+pub(super) enum Field {
     /// The field has this value.
     Is(f64),
     /// The field had a value and has none now.
@@ -143,7 +143,7 @@ impl Field {
     }
 
     /// The number, if there is one.
-    pub fn number(self) -> Option<f64> {
+    pub(super) fn number(self) -> Option<f64> {
         if let Self::Is(number) = self { Some(number) } else { None }
     }
 }
@@ -152,7 +152,7 @@ impl Field {
 type Numbers = [Option<f64>; 3];
 
 /// The estimates of a checkpoint, and an end marker for each that only the checkpoint `before` has.
-pub fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimate]) -> Vec<Point> {
+pub(crate) fn of_estimates(cluster: &str, at: Wall, now: &[Estimate], before: &[Estimate]) -> Vec<Point> {
     let now = numbers(now);
     let mut before = numbers(before);
     let point = |subject: &Subject, now: Numbers, before: Numbers| {
@@ -188,7 +188,7 @@ fn numbers_of(estimate: &Estimate) -> Numbers {
 }
 
 /// The samples of a sensor.
-pub fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
+pub(super) fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>) -> Vec<Point> {
     let named = |unit: &str| {
         let node = source.0.to_string();
         let channel = source.1.to_string();

@@ -24,7 +24,7 @@ const LABEL_VALUES_MAX: usize = 20;
 const PATH: &str = "/api/v1/write";
 
 /// A server that takes remote write.
-pub struct Prometheus {
+pub(super) struct Prometheus {
     target: Target,
     write: Url,
 }
@@ -34,7 +34,7 @@ impl Prometheus {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn new(config: OutputConfig) -> Result<Self, String> {
+    pub(super) fn new(config: OutputConfig) -> Result<Self, String> {
         let target = Target::new(config)?;
         let mut write = target.url.clone();
         if write.path() == "/" {

@@ -8,11 +8,11 @@ use sensorctl_core::time::Mono;
 /// Minimum interval between values, since subscribers may store every message.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// An unchanged value is sent again after this time, so that subscribers can tell it from an abandoned one.
-pub const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A message for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Publication {
+pub(super) struct Publication {
     /// The topic to publish on.
     pub topic: String,
     /// The body of the message.
@@ -23,11 +23,11 @@ pub struct Publication {
 
 /// The last message published on each topic.
 #[derive(Debug, Default)]
-pub struct LastPublished(BTreeMap<String, (Publication, Mono)>);
+pub(super) struct LastPublished(BTreeMap<String, (Publication, Mono)>);
 
 impl LastPublished {
     /// The publications that are due now.
-    pub fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
+    pub(super) fn due(&mut self, publications: Vec<Publication>, now: Mono) -> Vec<Publication> {
         let is_due = |publication: &Publication| match self.0.get(&publication.topic) {
             None => true,
             Some((last, at)) if last.payload == publication.payload => now.since(*at) >= REFRESH_INTERVAL,
@@ -39,7 +39,7 @@ impl LastPublished {
     }
 
     /// Removes and returns the topics that have had no message for so long that their group, sensor or rule must be gone.
-    pub fn take_abandoned(&mut self, now: Mono) -> Vec<String> {
+    pub(crate) fn take_abandoned(&mut self, now: Mono) -> Vec<String> {
         self.0.extract_if(.., |_, (_, at)| now.since(*at) >= 2 * REFRESH_INTERVAL).map(|(topic, _)| topic).collect()
     }
 }

@@ -26,11 +26,11 @@ const LIVE_AGE: Duration = Duration::from_secs(30);
 const LIVE_BLOCK_AGE: Duration = Duration::from_secs(2 * 3600);
 /// Prometheus needs order within this time before its newest sample. It takes earlier samples in any order, or not at all.
 const ORDERED_SPAN: Duration = Duration::from_secs(3600);
-pub const DELETED: &str = "the history no longer has them";
+pub(crate) const DELETED: &str = "the history no longer has them";
 
 /// Reads the wanted readings from the history. Cheap to clone.
 #[derive(Clone)]
-pub struct Reader {
+pub(super) struct Reader {
     history: History,
     origin: Origin,
     wanted: Option<Pattern>,
@@ -40,7 +40,7 @@ pub struct Reader {
 
 /// The blocks of a chain that wait to become files.
 #[derive(Default)]
-pub struct FileQueue {
+pub(super) struct FileQueue {
     pending: PendingBlocks,
     /// Pending blocks whose files are written.
     written: BTreeSet<u64>,
@@ -50,7 +50,7 @@ pub struct FileQueue {
 
 impl Reader {
     /// `sensors` is the pattern of the sender, which applies unless the task has another.
-    pub fn new(node: &NodeHandle, origin: Origin, task: &ChainTask, sensors: &str, times: Range<Wall>) -> Self {
+    pub(super) fn new(node: &NodeHandle, origin: Origin, task: &ChainTask, sensors: &str, times: Range<Wall>) -> Self {
         let sensors = task.sensors.as_deref().unwrap_or(sensors);
         Self {
             history: node.history().clone(),
@@ -67,7 +67,7 @@ impl Reader {
     }
 
     /// Fills a queue with the next points of a chain.
-    pub async fn fill(self, queue: &mut ChainQueue<Point>, task: &mut ChainTask, deliverer: &Deliverer) {
+    pub(super) async fn fill(self, queue: &mut ChainQueue<Point>, task: &mut ChainTask, deliverer: &Deliverer) {
         let live_from = if deliverer.needs_order() {
             earlier(task.progress.newest.unwrap_or_default(), ORDERED_SPAN)
         } else {
@@ -92,7 +92,7 @@ impl Reader {
     ///
     /// # Errors
     /// Why the destination takes nothing now.
-    pub async fn write_file(
+    pub(crate) async fn write_file(
         self,
         queue: &mut FileQueue,
         task: &mut ChainTask,
@@ -173,6 +173,6 @@ impl BlockStore for Reader {
     }
 }
 
-pub fn earlier(time: Wall, by: Duration) -> Wall {
+pub(super) fn earlier(time: Wall, by: Duration) -> Wall {
     Wall::from_millis(time.as_millis().saturating_sub(by.as_millis() as u64))
 }

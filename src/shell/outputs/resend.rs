@@ -17,7 +17,7 @@ use sensorctl_runtime::task;
 
 /// Why nothing is sent again.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ResendError {
+pub(crate) enum ResendError {
     #[error("an MQTT broker gets only current values")]
     NoHistory,
     #[error("the output is failing or has a backlog; try again when `sensorctl outputs` shows it as ok, without lag")]
@@ -27,7 +27,7 @@ pub enum ResendError {
 }
 
 /// Begins to send the readings that this gateway is the sender of, and the estimates if they are asked for.
-pub fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, ResendError> {
+pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, ResendError> {
     let now = sender.node.clock().now().wall;
     let resend = sender.monitor.update(|status| {
         if status.resend.as_ref().is_some_and(|resend| !resend.done) {

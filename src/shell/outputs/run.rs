@@ -39,7 +39,7 @@ const BACKLOG_MAX: Duration = Duration::from_secs(600);
 
 /// One configured output. Cheap to clone.
 #[derive(Clone)]
-pub struct Sender {
+pub(super) struct Sender {
     pub node: NodeHandle,
     pub target: Target,
     pub settings: OutputSettings,
@@ -63,7 +63,7 @@ struct Task {
 }
 
 impl Sender {
-    pub fn new(
+    pub(super) fn new(
         node: NodeHandle,
         target: Target,
         channel: Channel,
@@ -76,7 +76,7 @@ impl Sender {
     }
 
     /// Sends until the output or the node stops. `configured` are the channels of all outputs of the gateway.
-    pub async fn run(self, configured: BTreeSet<Channel>) {
+    pub(super) async fn run(self, configured: BTreeSet<Channel>) {
         let task = Task {
             sender: self,
             backoff: Backoff::new(RETRY_MIN, RETRY_MAX),
@@ -91,13 +91,13 @@ impl Sender {
     }
 
     /// Publishes the final progress, after the task has ended.
-    pub async fn finish(&self) {
+    pub(super) async fn finish(&self) {
         self.delivery().stop();
         // A node that has stopped keeps the progress that was published last.
         let _ = self.plan().await;
     }
 
-    pub fn delivery(&self) -> MutexGuard<'_, Delivery> {
+    pub(super) fn delivery(&self) -> MutexGuard<'_, Delivery> {
         self.delivery.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

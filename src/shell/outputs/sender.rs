@@ -14,7 +14,7 @@ use sensorctl_core::time::Mono;
 /// Time allowed for retained messages to arrive.
 const SETTLED: Duration = Duration::from_secs(1);
 /// Interval at which the sender renews its claim.
-pub const REPEATED: Duration = Duration::from_secs(10);
+pub(super) const REPEATED: Duration = Duration::from_secs(10);
 /// A sender that is silent for this long is gone: a broker that was down cannot report that.
 const SILENT: Duration = Duration::from_secs(30);
 /// A gateway that sees more of the cluster than the sender takes over after this time.
@@ -22,7 +22,7 @@ const TAKEOVER_DELAY: Duration = Duration::from_secs(10);
 
 /// The message that names the sender.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claim {
+pub(super) struct Claim {
     /// The gateway that sends.
     pub gateway: String,
     /// The number of gateways that it sees, itself included.
@@ -31,7 +31,7 @@ pub struct Claim {
 
 /// The state of the gateways, as the broker reports it.
 #[derive(Debug)]
-pub struct Table {
+pub(super) struct Table {
     me: String,
     connected: Mono,
     online: BTreeMap<String, bool>,
@@ -42,32 +42,32 @@ pub struct Table {
 
 impl Table {
     /// The initial state for a new connection of gateway `me`.
-    pub fn new(me: &str, now: Mono) -> Self {
+    pub(super) fn new(me: &str, now: Mono) -> Self {
         Self { me: me.to_owned(), connected: now, online: BTreeMap::new(), claim: None, better_since: None }
     }
 
     /// A gateway has come or gone.
-    pub fn on_status(&mut self, gateway: &str, is_online: bool) {
+    pub(super) fn on_status(&mut self, gateway: &str, is_online: bool) {
         self.online.insert(gateway.to_owned(), is_online);
     }
 
     /// Handles a sender's claim; `None` if the sender is no longer known.
-    pub fn on_claim(&mut self, claim: Option<Claim>, now: Mono) {
+    pub(super) fn on_claim(&mut self, claim: Option<Claim>, now: Mono) {
         self.claim = claim.map(|claim| (claim, now));
     }
 
     /// The gateways that have ever reached this broker.
-    pub fn gateways(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn gateways(&self) -> impl Iterator<Item = &str> {
         self.online.keys().map(String::as_str)
     }
 
     /// Whether this gateway sends.
-    pub fn is_mine(&self) -> bool {
+    pub(crate) fn is_mine(&self) -> bool {
         self.claim.as_ref().is_some_and(|(claim, _)| claim.gateway == self.me)
     }
 
     /// The claim to publish now, if this gateway is or should be the sender. It sees `hears` gateways.
-    pub fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
+    pub(super) fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
         let own = Claim { gateway: self.me.clone(), hears };
         let Some((claim, published)) = &self.claim else {
             return (now.since(self.connected) >= SETTLED).then_some(own);

@@ -27,14 +27,14 @@ const REPEAT_SPAN: Duration = Duration::from_secs(120);
 
 /// Where an output sends to. Cheap to clone.
 #[derive(Clone)]
-pub enum Target {
+pub(super) enum Target {
     Points(Arc<dyn Output>),
     Files(Arc<Parquet>),
 }
 
 impl Target {
     /// Tests the address and the credentials, and stores nothing.
-    pub async fn test(&self) -> Result<(), Down> {
+    pub(super) async fn test(&self) -> Result<(), Down> {
         match self {
             Self::Points(output) => output.send(&[]).await.into_result(),
             Self::Files(files) => files.test().await,
@@ -43,7 +43,7 @@ impl Target {
 }
 
 /// Receives the progress of a transfer after each request.
-pub trait Recorder: Send {
+pub(super) trait Recorder: Send {
     /// The target has this much of a chain.
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally);
     /// The target has the estimates up to this checkpoint.
@@ -55,7 +55,7 @@ pub trait Recorder: Send {
 }
 
 /// A transfer to one target.
-pub struct Transfer {
+pub(super) struct Transfer {
     node: NodeHandle,
     sink: Sink,
     sensors: String,
@@ -83,7 +83,13 @@ struct Chain {
 
 impl Transfer {
     /// Transfers estimates, and readings of `sensors`, within `times`. No request begins after `stop`.
-    pub fn new(node: NodeHandle, target: Target, sensors: String, times: Range<Wall>, stop: CancellationToken) -> Self {
+    pub(super) fn new(
+        node: NodeHandle,
+        target: Target,
+        sensors: String,
+        times: Range<Wall>,
+        stop: CancellationToken,
+    ) -> Self {
         let sink = match target {
             Target::Points(output) => Sink::Points(Box::new(Deliverer::new(output, node.clock()))),
             Target::Files(files) => Sink::Files(files),
@@ -95,7 +101,7 @@ impl Transfer {
     ///
     /// # Errors
     /// Why the target accepts nothing now.
-    pub async fn round(
+    pub(super) async fn round(
         &mut self,
         mut tasks: Vec<ChainTask>,
         estimates_after: Option<Index>,
@@ -130,13 +136,13 @@ impl Transfer {
     }
 
     /// The time of the earliest value that is next to be sent.
-    pub fn oldest(&self) -> Option<Wall> {
+    pub(super) fn oldest(&self) -> Option<Wall> {
         let readings = self.chains.values().flat_map(|chain| [chain.points.oldest(), chain.files.oldest]);
         readings.chain([self.oldest_estimate]).flatten().min()
     }
 
     /// Whether anything waits, for the target or for a repair of what is stored here.
-    pub fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         self.oldest().is_some() || self.chains.values().any(|chain| chain.points.has_backlog())
     }
 

@@ -67,7 +67,7 @@ pub(crate) enum ReloadError {
 }
 
 impl Tasks {
-    pub fn start(wiring: Wiring, config: NodeConfig) -> Arc<Self> {
+    pub(crate) fn start(wiring: Wiring, config: NodeConfig) -> Arc<Self> {
         let running = Running {
             sources: config.sources.iter().map(|source| wiring.start_source(source)).collect(),
             outputs: Some(wiring.start_outputs(&config)),
@@ -79,7 +79,7 @@ impl Tasks {
     }
 
     /// Stops all tasks for good.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         *self.is_stopped.lock().await = true;
         let mut running = self.running();
         running.sources.clear();
@@ -88,7 +88,7 @@ impl Tasks {
     }
 
     /// Stops the outputs in order, and then lets the node leave, which stores their final progress.
-    pub async fn leave(&self) {
+    pub(crate) async fn leave(&self) {
         let _no_reload = self.is_stopped.lock().await;
         self.stop_outputs().await;
         self.wiring.node.leave().await;
@@ -101,29 +101,29 @@ impl Tasks {
         }
     }
 
-    pub fn outputs(&self) -> Vec<OutputHandle> {
+    pub(crate) fn outputs(&self) -> Vec<OutputHandle> {
         self.running().outputs.iter().flat_map(Outputs::handles).cloned().collect()
     }
 
-    pub fn sources(&self) -> Vec<SourceStatus> {
+    pub(crate) fn sources(&self) -> Vec<SourceStatus> {
         self.running().sources.iter().flat_map(|(_, source)| source.status()).collect()
     }
 
-    pub fn notifier(&self) -> Notifier {
+    pub(crate) fn notifier(&self) -> Notifier {
         self.wiring.receivers.current()
     }
 
-    pub fn origin(&self) -> Option<Origin> {
+    pub(crate) fn origin(&self) -> Option<Origin> {
         self.running().config.origin.clone()
     }
 
     /// The settings in effect, as a file.
-    pub fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         self.running().config.to_toml_without_secrets()
     }
 
     /// A sentence for `status`, if the file has changes that are not in effect.
-    pub fn note(&self) -> Option<String> {
+    pub(crate) fn note(&self) -> Option<String> {
         let node = &self.wiring.node.params().node;
         if self.origin()?.is_edited() {
             return Some(format!("the file of {node} was edited and is not loaded: `sensorctl reload --node {node}`"));
@@ -134,7 +134,7 @@ impl Tasks {
     }
 
     /// Reads the file again, and applies what needs no restart. It must not be cancelled.
-    pub async fn reload(self: Arc<Self>) -> Result<Reloaded, ReloadError> {
+    pub(crate) async fn reload(self: Arc<Self>) -> Result<Reloaded, ReloadError> {
         let is_stopped = self.is_stopped.lock().await;
         if *is_stopped || self.wiring.node.is_leaving() {
             return Err(ReloadError::Stopped);

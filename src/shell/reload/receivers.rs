@@ -13,11 +13,11 @@ use sensorctl_runtime::runner::Notify;
 pub(crate) struct Receivers(Arc<Mutex<Notifier>>);
 
 impl Receivers {
-    pub fn new(notifier: Notifier) -> Self {
+    pub(crate) fn new(notifier: Notifier) -> Self {
         Self(Arc::new(Mutex::new(notifier)))
     }
 
-    pub fn current(&self) -> Notifier {
+    pub(crate) fn current(&self) -> Notifier {
         self.0.lock().expect("the lock is not poisoned").clone()
     }
 

@@ -25,7 +25,7 @@ const REST_TIMEOUT: Duration = Duration::from_millis(200);
 /// Characters of output that an error quotes.
 const EXCERPT_MAX: usize = 80;
 
-pub async fn run(config: ExecSource, feed: &Feed) {
+pub(super) async fn run(config: ExecSource, feed: &Feed) {
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -77,7 +77,7 @@ impl Feed {
     }
 
     /// The same feed, which completes each reading with `defaults`.
-    pub fn with_defaults(self, defaults: ReadingDefaults) -> Self {
+    pub(crate) fn with_defaults(self, defaults: ReadingDefaults) -> Self {
         Self { defaults, ..self }
     }
 
@@ -111,12 +111,12 @@ impl Feed {
     }
 
     /// Sends readings, and takes note of what was refused of the same input. The source works if nothing was.
-    pub async fn send_partial(&self, readings: Readings, refused: Vec<String>) {
+    pub(crate) async fn send_partial(&self, readings: Readings, refused: Vec<String>) {
         self.send_with_query(readings, refused, None).await;
     }
 
     /// Does the same with readings of the past, and waits until the node has taken them.
-    pub async fn send_past(&self, readings: Readings, refused: Vec<String>) {
+    pub(crate) async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
         self.send_with_query(readings, refused, Some(SourceQuery::Past(answer))).await;
         // No query is sent if there are no readings.
@@ -124,7 +124,7 @@ impl Feed {
     }
 
     /// Asks whether all that was sent before is on disk.
-    pub async fn request_sync(&self) -> oneshot::Receiver<bool> {
+    pub(crate) async fn request_sync(&self) -> oneshot::Receiver<bool> {
         let (answer, stored) = oneshot::channel();
         let question = Some(SourceQuery::Kept(answer));
         let _ = self.out.send(Sensed { at: self.clock.now().mono, readings: Readings::new(), question }).await;

@@ -15,7 +15,7 @@ use sensorctl_core::time::Wall;
 /// Longest page that is read as JSON, in bytes.
 const JSON_BYTES_MAX: usize = 1 << 20;
 
-pub async fn run(config: HttpSource, feed: &Feed) {
+pub(super) async fn run(config: HttpSource, feed: &Feed) {
     let identity = Identity::of_url(&config.url).or_configured(&config.device);
     let mut page = Page::new(config.web(), "the device", "application/json", config.timeout.0);
     let mut ticks = tokio::time::interval(config.interval.0);

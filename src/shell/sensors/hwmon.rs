@@ -21,7 +21,7 @@ use sensorctl_core::time::Wall;
 /// How long the drivers may take, all together. Some read slow buses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn run(config: HwmonSource, feed: &Feed) {
+pub(super) async fn run(config: HwmonSource, feed: &Feed) {
     let root = PathBuf::from(&config.root);
     let mut names = Names::default();
     let mut reader = Reader::new(read_device);
@@ -50,7 +50,7 @@ struct Sensor {
 
 /// Everything below `root` that can be read; a sensor that cannot is a reading of quality bad.
 #[cfg(test)]
-pub fn read_tree(root: &Path, time: Wall) -> Readings {
+pub(super) fn read_tree(root: &Path, time: Wall) -> Readings {
     let sensors = devices(root).iter().flat_map(|device| read_device(device)).collect();
     readings(sensors, &mut Names::default(), time)
 }

@@ -34,7 +34,7 @@ struct Input {
     value: Result<f64, String>,
 }
 
-pub async fn run(config: IioSource, feed: &Feed) {
+pub(super) async fn run(config: IioSource, feed: &Feed) {
     let mut reader = Reader::new(read_device);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -21,25 +21,25 @@ use crate::sensors::feed::Feed;
 /// Connections at a time. Further ones are closed at once.
 const CONNECTIONS_MAX: usize = 512;
 /// How long a device may take for a TLS handshake, and after it for its first message.
-pub const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const OPENING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Wait before a port that failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A connection, with or without TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The two ends of a connection.
 #[derive(Clone, Copy, Debug)]
-pub struct Peer {
+pub(crate) struct Peer {
     pub addr: SocketAddr,
     pub own: SocketAddr,
     pub has_tls: bool,
 }
 
 /// Decides who may write readings.
-pub trait Admission: Send + Sync {
+pub(crate) trait Admission: Send + Sync {
     /// Opens a connection with or without TLS, as the client chooses, and returns which.
     fn open(&self, stream: TcpStream) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, bool)>>;
 
@@ -51,10 +51,10 @@ pub trait Admission: Send + Sync {
 }
 
 /// The admission of a gateway, which is there once its API is.
-pub type PendingAdmission = watch::Receiver<Option<Arc<dyn Admission>>>;
+pub(crate) type PendingAdmission = watch::Receiver<Option<Arc<dyn Admission>>>;
 
 /// The admission of sources that run without a gateway.
-pub fn everybody() -> PendingAdmission {
+pub(crate) fn everybody() -> PendingAdmission {
     watch::channel(Some(Arc::new(Everybody(None)) as Arc<dyn Admission>)).1
 }
 
@@ -79,19 +79,19 @@ impl Admission for Everybody {
 }
 
 /// A device that has connected, and has not been checked yet.
-pub struct Connection {
+pub(crate) struct Connection {
     pub stream: Box<dyn Stream>,
     pub peer: Peer,
     pub admission: Arc<dyn Admission>,
 }
 
 /// Puts a device's password where the API looks for a token.
-pub fn add_password(headers: &mut HeaderMap, password: &[u8]) {
+pub(crate) fn add_password(headers: &mut HeaderMap, password: &[u8]) {
     headers.extend(HeaderValue::from_bytes(&[b"Bearer ", password].concat()).map(|value| (AUTHORIZATION, value)));
 }
 
 /// Gives each connection to `serve`. They all end with this future.
-pub async fn run<F: Future<Output = ()> + Send + 'static>(
+pub(crate) async fn run<F: Future<Output = ()> + Send + 'static>(
     addr: &str,
     admits_anyone: bool,
     mut admission: PendingAdmission,

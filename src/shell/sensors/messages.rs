@@ -30,7 +30,7 @@ const RECENT_IDS: usize = 32;
 
 /// How a message has come.
 #[derive(Clone, Copy, Default)]
-pub struct Delivery<'a> {
+pub(super) struct Delivery<'a> {
     /// Whether it may have waited at the broker for long.
     pub is_late: bool,
     /// The MQTT client that has sent it, if that is known.
@@ -38,7 +38,7 @@ pub struct Delivery<'a> {
 }
 
 /// The reader of one source's messages.
-pub struct Messages {
+pub(super) struct Messages {
     filters: Vec<String>,
     picks: Vec<Pick>,
     profiles: Profiles,
@@ -62,7 +62,7 @@ struct ZigbeeDevice {
 }
 
 impl Messages {
-    pub fn new(subscriptions: &[String], picks: Vec<Pick>, profiles: Profiles, broker: Identity) -> Self {
+    pub(super) fn new(subscriptions: &[String], picks: Vec<Pick>, profiles: Profiles, broker: Identity) -> Self {
         let filters = subscriptions.iter().map(|subscription| without_share(subscription).to_owned()).collect();
         Self {
             filters,
@@ -78,16 +78,16 @@ impl Messages {
     }
 
     /// Topics outside the source's filters that say whether its sensors are online.
-    pub fn availability_topics(&self) -> &BTreeSet<String> {
+    pub(crate) fn availability_topics(&self) -> &BTreeSet<String> {
         &self.availability_topics
     }
 
     /// Whether announced units count. A pick has its own.
-    pub fn reads_units(&self) -> bool {
+    pub(crate) fn reads_units(&self) -> bool {
         self.picks.is_empty()
     }
 
-    pub async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
+    pub(super) async fn take(&mut self, message: &IncomingMessage, delivery: Delivery<'_>, feed: &Feed) {
         let topic = message.topic.as_str();
         let now = feed.now();
         let base = topic.strip_suffix("/bridge/devices").or_else(|| topic.strip_suffix("/bridge/info"));

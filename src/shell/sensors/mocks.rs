@@ -27,11 +27,11 @@ use sensorctl_core::reading::Reading;
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::task;
 
-pub const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A reading as its value and unit, or its quality.
-pub fn shown(reading: &Reading) -> String {
+pub(super) fn shown(reading: &Reading) -> String {
     if reading.quality.is_good()
         && let Some(value) = reading.value
     {
@@ -42,18 +42,18 @@ pub fn shown(reading: &Reading) -> String {
 }
 
 /// A running source, and the last reading of each of its channels.
-pub struct Running {
+pub(super) struct Running {
     sources: Sources,
     last: watch::Receiver<BTreeMap<String, String>>,
 }
 
 impl Running {
     /// Starts the sources of a file that is written into `dir`, which is the data folder too.
-    pub fn start(dir: &tempfile::TempDir, toml: &str) -> Self {
+    pub(super) fn start(dir: &tempfile::TempDir, toml: &str) -> Self {
         Self::guarded(dir, toml, &everybody())
     }
 
-    pub fn guarded(dir: &tempfile::TempDir, toml: &str, admission: &PendingAdmission) -> Self {
+    pub(super) fn guarded(dir: &tempfile::TempDir, toml: &str, admission: &PendingAdmission) -> Self {
         let file = dir.path().join("sources.toml");
         std::fs::write(&file, toml).unwrap();
         let (out, mut sensed) = mpsc::channel(16);
@@ -76,7 +76,7 @@ impl Running {
     }
 
     /// Waits until each channel shows this, written as `channel shown`.
-    pub async fn expect(&mut self, expected: &[&str]) {
+    pub(super) async fn expect(&mut self, expected: &[&str]) {
         let shows = |last: &BTreeMap<String, String>, line: &str| {
             last.iter().any(|(name, last_value)| line == format!("{name} {last_value}"))
         };
@@ -86,7 +86,7 @@ impl Running {
     }
 
     /// Waits for a status.
-    pub async fn status(&self, predicate: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
+    pub(super) async fn status(&self, predicate: impl Fn(&SourceStatus) -> bool) -> SourceStatus {
         until(async || Some(self.sources.status().remove(0)).filter(&predicate)).await
     }
 }
@@ -103,25 +103,25 @@ async fn until<T>(poll: impl AsyncFn() -> Option<T>) -> T {
     timeout(TIMEOUT, polling).await.expect("the condition holds before the timeout")
 }
 
-pub async fn port() -> (TcpListener, String) {
+pub(super) async fn port() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap().to_string();
     (listener, addr)
 }
 
 /// An address for a source to listen on. Its port is reserved while the listener on the neighbouring address lives.
-pub async fn free_address() -> (TcpListener, String) {
+pub(super) async fn free_address() -> (TcpListener, String) {
     let (reservation, addr) = port().await;
     (reservation, addr.replace("127.0.0.1", "127.0.0.2"))
 }
 
 /// Connects as soon as the port is open.
-pub async fn connect(addr: &str) -> TcpStream {
+pub(super) async fn connect(addr: &str) -> TcpStream {
     until(async || TcpStream::connect(addr).await.ok()).await
 }
 
 /// What a Modbus device does with a request.
-pub enum ModbusAnswer {
+pub(super) enum ModbusAnswer {
     /// The device with this number sends these registers.
     Words(u8, Vec<u16>),
     Exception(u8),
@@ -129,7 +129,7 @@ pub enum ModbusAnswer {
 }
 
 /// A server of Modbus TCP, with how many connections it has had, and how many requests.
-pub struct ModbusServer {
+pub(super) struct ModbusServer {
     pub port: u16,
     pub connections: Arc<AtomicUsize>,
     pub requests: Arc<AtomicUsize>,
@@ -137,7 +137,7 @@ pub struct ModbusServer {
 
 impl ModbusServer {
     /// `answer` is given the unit and the addresses of each request.
-    pub async fn start(answer: impl Fn(u8, Range<u16>) -> ModbusAnswer + Clone + Send + 'static) -> Self {
+    pub(super) async fn start(answer: impl Fn(u8, Range<u16>) -> ModbusAnswer + Clone + Send + 'static) -> Self {
         let (listener, _) = port().await;
         let server =
             Self { port: listener.local_addr().unwrap().port(), connections: Arc::default(), requests: Arc::default() };
@@ -176,15 +176,15 @@ async fn serve_modbus(
 }
 
 /// The other end of an MQTT connection.
-pub struct MqttPeer(Framed<TcpStream, Codec>);
+pub(super) struct MqttPeer(Framed<TcpStream, Codec>);
 
 impl MqttPeer {
-    pub fn new(stream: TcpStream) -> Self {
+    pub(super) fn new(stream: TcpStream) -> Self {
         Self(Framed::new(stream, Codec { max_incoming_size: 1 << 20, max_outgoing_size: 1 << 20 }))
     }
 
     /// As a broker, lets the next client in.
-    pub async fn accept(listener: &TcpListener, has_session: bool) -> (Self, Connect) {
+    pub(super) async fn accept(listener: &TcpListener, has_session: bool) -> (Self, Connect) {
         let mut peer = Self::new(timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap().0);
         let Some(Packet::Connect(connect)) = peer.next().await else { panic!("a client begins with CONNECT") };
         peer.send(Packet::ConnAck(ConnAck::new(ConnectReturnCode::Success, has_session))).await;
@@ -192,7 +192,7 @@ impl MqttPeer {
     }
 
     /// As a broker, answers subscriptions up to the one to `last`, and grants all but that to `refused`.
-    pub async fn grant(&mut self, last: &str, refused: &str) {
+    pub(super) async fn grant(&mut self, last: &str, refused: &str) {
         loop {
             let Packet::Subscribe(subscribe) = self.next().await.unwrap() else { continue };
             let filter = &subscribe.filters[0];
@@ -209,7 +209,7 @@ impl MqttPeer {
     }
 
     /// As a device, connects, and says what the answer is.
-    pub async fn connect(addr: &str, first: Connect) -> (Self, ConnectReturnCode) {
+    pub(super) async fn connect(addr: &str, first: Connect) -> (Self, ConnectReturnCode) {
         let mut peer = Self::new(connect(addr).await);
         peer.send(Packet::Connect(first)).await;
         let Some(Packet::ConnAck(answer)) = peer.next().await else { panic!("a server begins with CONNACK") };
@@ -217,7 +217,7 @@ impl MqttPeer {
     }
 
     /// Publishes with the packet id 1, if the QoS has ids.
-    pub async fn publish(&mut self, topic: &str, payload: &str, qos: QoS) {
+    pub(super) async fn publish(&mut self, topic: &str, payload: &str, qos: QoS) {
         self.send(Packet::Publish(Publish {
             pkid: u16::from(qos != QoS::AtMostOnce),
             ..Publish::new(topic, qos, payload)
@@ -225,12 +225,12 @@ impl MqttPeer {
         .await;
     }
 
-    pub async fn send(&mut self, packet: Packet) {
+    pub(super) async fn send(&mut self, packet: Packet) {
         self.0.send(packet).await.unwrap();
     }
 
     /// The next packet that is no ping; `None` when the connection has ended.
-    pub async fn next(&mut self) -> Option<Packet> {
+    pub(super) async fn next(&mut self) -> Option<Packet> {
         loop {
             match timeout(TIMEOUT, self.0.next()).await.expect("a packet comes in time")?.ok()? {
                 Packet::PingReq => self.send(Packet::PingResp).await,

@@ -41,7 +41,7 @@ struct Session {
     topics: Vec<String>,
 }
 
-pub async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
+pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
     // The configuration was checked: there is one.
     let Some(broker) = config.broker.clone() else { return };
     let file = StateFile::of(positions, &config.name, "session");

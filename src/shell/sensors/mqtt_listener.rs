@@ -44,7 +44,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
 const REPLAY_GAP: Duration = Duration::from_secs(2);
 const REPLAY_TOPICS_MAX: usize = 100_000;
 
-pub async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: PendingAdmission) {
+pub(super) async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: PendingAdmission) {
     let broker = Identity::on_this_machine(&config.listen);
     let messages = Mutex::new(Messages::new(&config.topics, config.pick, config.profiles.loaded, broker));
     let shared = Arc::new(Shared { feed: feed.clone(), messages, clients: Mutex::default(), count: AtomicU64::new(0) });

@@ -7,7 +7,7 @@ use sensorctl_core::id::Channel;
 
 /// The owners of all such channels. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Owners(Arc<Mutex<BTreeMap<Channel, Owner>>>);
+pub(super) struct Owners(Arc<Mutex<BTreeMap<Channel, Owner>>>);
 
 struct Owner {
     /// Its name, while it runs.
@@ -20,18 +20,18 @@ struct Owner {
 
 /// The claims of one source. They end with it.
 #[derive(Default)]
-pub struct Claims {
+pub(super) struct Claims {
     owners: Owners,
     pub source: Arc<String>,
 }
 
 impl Claims {
-    pub fn new(owners: Owners, source: &str) -> Self {
+    pub(super) fn new(owners: Owners, source: &str) -> Self {
         Self { owners, source: Arc::new(source.to_owned()) }
     }
 
     /// Takes a channel, unless another source feeds it from another sensor.
-    pub fn claim(&self, channel: &Channel, sensor: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
+    pub(super) fn claim(&self, channel: &Channel, sensor: Option<&Arc<str>>, key: Option<&Arc<str>>) -> bool {
         let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
         match owners.get(channel) {
             Some(owner) if self.is_other(owner) => owner.sensor.as_ref() == sensor,
@@ -46,12 +46,12 @@ impl Claims {
     }
 
     /// The sensor that had a channel in a source that has stopped, and may be this one under its former name.
-    pub fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
+    pub(crate) fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
         let owners = self.owners.0.lock().expect("the lock is not poisoned");
         owners.get(channel).filter(|owner| owner.source.strong_count() == 0)?.key.clone()
     }
 
-    pub fn release(&self, channel: &Channel) {
+    pub(super) fn release(&self, channel: &Channel) {
         let mut owners = self.owners.0.lock().expect("the lock is not poisoned");
         if !owners.get(channel).is_some_and(|owner| self.is_other(owner)) {
             owners.remove(channel);

@@ -24,7 +24,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Longest time between two rows that is waited for, in recorded milliseconds.
 const GAP_MAX_MS: i64 = 7 * 24 * 3600 * 1000;
 
-pub async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
+pub(super) async fn run(mut config: ReplaySource, feed: Arc<Feed>) {
     loop {
         match config.locate() {
             Ok(path) => config.path = path.display().to_string(),

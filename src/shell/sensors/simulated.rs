@@ -12,7 +12,7 @@ use sensorctl_core::time::Wall;
 /// How long a stuck sensor sticks.
 const STUCK_FOR: Duration = Duration::from_secs(60);
 
-pub async fn run(config: SimulatedSource, node: &NodeId, feed: &Feed) {
+pub(super) async fn run(config: SimulatedSource, node: &NodeId, feed: &Feed) {
     let Ok(channel) = Channel::new(&config.channel) else { return };
     let mut sensor = Simulated::new(config, node, feed.now());
     let mut ticks = tokio::time::interval(sensor.config.interval.0);

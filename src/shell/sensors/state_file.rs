@@ -20,19 +20,19 @@ const WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// One file of a source. Without a data folder there is none.
 #[derive(Clone, Default)]
-pub struct StateFile(Option<PathBuf>);
+pub(super) struct StateFile(Option<PathBuf>);
 
 impl StateFile {
-    pub fn of(positions: &Positions, source: &str, what: &str) -> Self {
+    pub(super) fn of(positions: &Positions, source: &str, what: &str) -> Self {
         Self(positions.dir().map(|dir| dir.join("sources").join(format!("{}-{what}.json", digest(source)))))
     }
 
-    pub fn read<T: DeserializeOwned>(&self) -> Option<T> {
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Option<T> {
         serde_json::from_slice(&std::fs::read(self.0.as_ref()?).ok()?).ok()
     }
 
     /// Writes the state, and returns whether it is on disk.
-    pub async fn write(&self, state: &(impl Serialize + Sync)) -> bool {
+    pub(super) async fn write(&self, state: &(impl Serialize + Sync)) -> bool {
         let bytes = serde_json::to_vec(state).expect("the value serializes to JSON");
         let file = self.clone();
         task::spawn_blocking(move || file.replace(&bytes)).await.unwrap_or(false)
@@ -49,7 +49,7 @@ impl StateFile {
 
 /// Runs a source with the channels and announcements that it had before. They are written when they have changed, and when
 /// it is stopped.
-pub async fn with_state(positions: &Positions, name: &str, feed: &Arc<Feed>, source: impl Future<Output = ()>) {
+pub(super) async fn with_state(positions: &Positions, name: &str, feed: &Arc<Feed>, source: impl Future<Output = ()>) {
     let files = Files {
         channels: StateFile::of(positions, name, "channels"),
         announced: StateFile::of(positions, name, "announced"),

@@ -9,13 +9,13 @@ use crate::sensors::feed::Feed;
 /// Bytes that are read at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
 
-pub async fn run(_: StdinSource, feed: &Feed) {
+pub(super) async fn run(_: StdinSource, feed: &Feed) {
     read_lines(tokio::io::stdin(), feed).await;
     feed.fail("stdin", "standard input has ended").await;
 }
 
 /// Sends every line's reading until the input ends.
-pub async fn read_lines(mut input: impl AsyncRead + Unpin, feed: &Feed) {
+pub(super) async fn read_lines(mut input: impl AsyncRead + Unpin, feed: &Feed) {
     let mut lines = Lines::default();
     let mut chunk = vec![0; CHUNK_BYTES];
     loop {

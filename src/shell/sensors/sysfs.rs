@@ -13,20 +13,20 @@ use crate::sensors::feed::Feed;
 use sensorctl_runtime::task;
 
 /// Asks devices by `read`, which blocks.
-pub struct Reader<T> {
+pub(super) struct Reader<T> {
     read: fn(&Path) -> Vec<T>,
     /// Devices that have not answered in time. They are waited for once, and asked again when they have answered.
     late: BTreeMap<PathBuf, JoinHandle<Vec<T>>>,
 }
 
 impl<T: Send + 'static> Reader<T> {
-    pub fn new(read: fn(&Path) -> Vec<T>) -> Self {
+    pub(super) fn new(read: fn(&Path) -> Vec<T>) -> Self {
         Self { read, late: BTreeMap::new() }
     }
 
     /// Reads all devices concurrently. Returns the results that arrive `within` this time, and an error for each late
     /// device.
-    pub async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
+    pub(super) async fn read(&mut self, devices: Vec<PathBuf>, within: Duration) -> (Vec<T>, Vec<String>) {
         let known: BTreeSet<PathBuf> = self.late.keys().cloned().collect();
         let deadline = Instant::now() + within;
         let read = self.read;
@@ -50,7 +50,7 @@ impl<T: Send + 'static> Reader<T> {
 }
 
 /// Sends a bus's readings. `none` is the error if it has no sensor, published on `channel` if it never had one.
-pub async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
+pub(super) async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
     if readings.is_empty() && silent.is_empty() {
         feed.fail(channel, none).await
     } else {
@@ -59,7 +59,7 @@ pub async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), chan
 }
 
 /// The entries of a folder, by name.
-pub fn entries(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
     let mut entries: Vec<PathBuf> =
         fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
     entries.sort();
@@ -67,18 +67,18 @@ pub fn entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// The number in a file.
-pub fn number(path: &Path) -> Result<f64, String> {
+pub(super) fn number(path: &Path) -> Result<f64, String> {
     let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
     let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
     number.ok_or_else(|| format!("{:?} is not a number", text.trim().chars().take(40).collect::<String>()))
 }
 
-pub fn first_line(path: &Path) -> Option<String> {
+pub(crate) fn first_line(path: &Path) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     let line = text.lines().next()?.trim().to_owned();
     (!line.is_empty()).then_some(line)
 }
 
-pub fn file_name(path: &Path) -> String {
+pub(super) fn file_name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
-pub async fn run(config: SystemSource, feed: &Feed) {
+pub(super) async fn run(config: SystemSource, feed: &Feed) {
     let kinds = RefreshKind::nothing()
         .with_cpu(CpuRefreshKind::nothing().with_usage())
         .with_memory(MemoryRefreshKind::nothing().with_ram());

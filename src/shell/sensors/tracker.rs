@@ -19,16 +19,16 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
 /// Channels that a source feeds at most if its devices name them: a broker may carry everything that there is.
-pub const CHANNELS_MAX: usize = 1000;
+pub(super) const CHANNELS_MAX: usize = 1000;
 /// A channel that has been silent for so long, and for two of its intervals, makes room for a new one.
 const SILENCE_MS: i64 = 3_600_000;
 /// How far readings that arrive together may be moved ahead before the source waits.
-pub const AHEAD_MAX_MS: i64 = 20;
+pub(super) const AHEAD_MAX_MS: i64 = 20;
 
 /// What is known of a channel. Sources whose devices name their channels store it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Known {
+pub(super) struct Known {
     /// The name under which its device is reported offline.
     pub device: String,
     pub bridge: Option<String>,
@@ -132,7 +132,7 @@ impl Known {
 
 /// The channels of one source.
 #[derive(Default)]
-pub struct Tracker {
+pub(super) struct Tracker {
     known: BTreeMap<Channel, Known>,
     claims: Claims,
     /// Whether what is stored of them is out of date.
@@ -140,7 +140,7 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    pub fn restore(mut known: BTreeMap<Channel, Known>, claims: Claims, now: Wall) -> Self {
+    pub(super) fn restore(mut known: BTreeMap<Channel, Known>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
             claims.claim(channel, known.vote.as_ref(), known.sensor.as_ref());
@@ -148,23 +148,23 @@ impl Tracker {
         Self { known, claims, is_changed: false }
     }
 
-    pub fn is_changed(&self) -> bool {
+    pub(super) fn is_changed(&self) -> bool {
         self.is_changed
     }
 
     /// What is to be stored, if it has changed since the last call.
-    pub fn take_changed(&mut self) -> Option<Vec<u8>> {
+    pub(crate) fn take_changed(&mut self) -> Option<Vec<u8>> {
         std::mem::take(&mut self.is_changed)
             .then(|| serde_json::to_vec(&self.known).expect("the value serializes to JSON"))
     }
 
     /// The channels that have had a reading since the source started.
-    pub fn fed(&self) -> impl Iterator<Item = (&Channel, &Known)> {
+    pub(super) fn fed(&self) -> impl Iterator<Item = (&Channel, &Known)> {
         self.known.iter().filter(|(_, known)| known.is_fed)
     }
 
     /// Takes note of a reading that the source sends.
-    pub fn record(&mut self, channel: &Channel, reading: &Reading) {
+    pub(super) fn record(&mut self, channel: &Channel, reading: &Reading) {
         let known = self.known.entry(channel.clone()).or_default();
         if (reading.value.is_some() || reading.unit.is_some()) && known.unit != reading.unit {
             known.unit.clone_from(&reading.unit);
@@ -179,13 +179,13 @@ impl Tracker {
     }
 
     /// The bad readings that report sensors as gone.
-    pub fn fail(&mut self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str, now: Wall) -> Readings {
+    pub(super) fn fail(&mut self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str, now: Wall) -> Readings {
         let gone = self.known.iter_mut().filter(|(channel, known)| has_gone(channel, known));
         gone.map(|(channel, known)| (channel.clone(), known.fail(why, now))).collect()
     }
 
     /// The readings of a message that has arrived `now`, and bad ones for what it lacks.
-    pub fn take(&mut self, message: &mut Decoded, now: Wall) -> Readings {
+    pub(super) fn take(&mut self, message: &mut Decoded, now: Wall) -> Readings {
         let values = std::mem::take(&mut message.values);
         let has_listed = values.iter().any(|value| value.is_listed);
         let unlisted = values.iter().filter(|value| !value.is_listed);
@@ -308,6 +308,6 @@ fn has_moved(known: &Known, value: &Measured) -> bool {
 }
 
 /// Whether a name is `above`, or lies below it.
-pub fn is_within(name: &str, above: &str) -> bool {
+pub(super) fn is_within(name: &str, above: &str) -> bool {
     name.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

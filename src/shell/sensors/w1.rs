@@ -21,7 +21,7 @@ const THERMOMETERS: [&str; 5] = ["10-", "22-", "28-", "3b-", "42-"];
 /// A conversion takes 750 ms, and the bus may do one at a time.
 const TIMEOUT_EACH: Duration = Duration::from_secs(2);
 
-pub async fn run(config: W1Source, feed: &Feed) {
+pub(super) async fn run(config: W1Source, feed: &Feed) {
     let mut reader = Reader::new(|device| vec![(file_name(device), read(device))]);
     let mut ticks = tokio::time::interval(config.interval.0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -44,13 +44,13 @@ pub async fn run(config: W1Source, feed: &Feed) {
 }
 
 /// The thermometer with this serial number.
-pub fn describe<'a>(profiles: &'a Profiles, serial: &str) -> Description<'a> {
+pub(super) fn describe<'a>(profiles: &'a Profiles, serial: &str) -> Description<'a> {
     let identity = Some(Identity::worldwide("w1").below(serial));
     Description { identity, ..profiles.describe(Transport::W1, [serial, "temperature"], None) }
 }
 
 /// Whether this is the serial number of a thermometer: its family, and twelve digits.
-pub fn is_thermometer(name: &str) -> bool {
+pub(crate) fn is_thermometer(name: &str) -> bool {
     let digits = THERMOMETERS.iter().find_map(|family| name.strip_prefix(family));
     digits.is_some_and(|digits| digits.len() == 12 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }

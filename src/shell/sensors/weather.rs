@@ -25,7 +25,7 @@ const UPLOAD_BYTES_MAX: usize = 16 << 10;
 /// How long an upload may take.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub async fn run(config: WeatherSource, feed: Arc<Feed>, admission: PendingAdmission) {
+pub(super) async fn run(config: WeatherSource, feed: Arc<Feed>, admission: PendingAdmission) {
     let prefix = if config.prefix.is_empty() { config.name } else { config.prefix };
     let stations = Arc::new(Stations { prefix, feed: feed.clone(), profiles: config.profiles.loaded });
     listener::run(&config.listen, config.anyone, admission, &feed, move |connection| {

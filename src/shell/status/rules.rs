@@ -35,7 +35,7 @@ pub(crate) struct Findings {
 }
 
 impl Reports {
-    pub fn of(view: &View) -> Self {
+    pub(crate) fn of(view: &View) -> Self {
         let read = |node: &NodeId| view.rules_reports.get(node).and_then(|value| value.read().ok()).unwrap_or_default();
         // Reports came with the same version as queries.
         let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
@@ -53,13 +53,13 @@ impl Reports {
     }
 
     /// The running gateways that do not use the newest agreed rules.
-    pub fn behind(&self) -> Vec<&NodeId> {
+    pub(crate) fn behind(&self) -> Vec<&NodeId> {
         let number = |gateway: &Gateway| gateway.report.as_ref().map_or(0, |report| report.number);
         self.gateways.iter().filter(|gateway| number(gateway) < self.newest).map(|gateway| &gateway.node).collect()
     }
 
     /// The number of firing alarms per rule, and whether all regions have reported.
-    pub fn ringing(&self) -> (BTreeMap<&str, u64>, bool) {
+    pub(crate) fn ringing(&self) -> (BTreeMap<&str, u64>, bool) {
         let mut firing = BTreeMap::new();
         for (rule, count) in self.leaders.iter().filter_map(|(_, report)| report.as_ref()).flat_map(|it| &it.ringing) {
             *firing.entry(rule.as_str()).or_default() += count;
@@ -67,7 +67,7 @@ impl Reports {
         (firing, self.leaders.iter().all(|(_, report)| report.is_some()))
     }
 
-    pub fn findings(&self) -> Findings {
+    pub(crate) fn findings(&self) -> Findings {
         let mut found = Findings::default();
         let behind = self.behind();
         if !behind.is_empty() {

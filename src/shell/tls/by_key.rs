@@ -18,7 +18,7 @@ use sensorctl_runtime::access::Keyring;
 
 /// Clients that offer this ALPN protocol authenticate gateways by key, and get the gateway's own certificate even if
 /// browsers get another.
-pub const BY_KEY: &[u8] = b"sensorctl";
+pub(crate) const BY_KEY: &[u8] = b"sensorctl";
 
 /// An HTTP client for gateways. Over TLS it trusts the keys that `accepts` allows, and authenticates with `keyring` if
 /// there is one.

@@ -61,7 +61,7 @@ pub enum TrustError {
 ///
 /// # Errors
 /// If the file is wrong, or this machine trusts no authority.
-pub fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, TrustError> {
+pub(crate) fn client_config(ca_file: Option<&Path>) -> Result<ClientConfig, TrustError> {
     let mut store = RootCertStore::empty();
     store.add_parsable_certificates(match ca_file {
         Some(file) => read(file)?,

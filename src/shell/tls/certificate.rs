@@ -53,12 +53,12 @@ pub(crate) struct CertificateFile {
 }
 
 impl CertificateFile {
-    pub fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         Self { path, cached: Mutex::default() }
     }
 
     /// The current certificate, or the previous one while the file is invalid.
-    pub fn get(&self) -> Option<Arc<CertifiedKey>> {
+    pub(crate) fn get(&self) -> Option<Arc<CertifiedKey>> {
         let written = fs::metadata(&self.path).and_then(|file| file.modified()).ok();
         let mut current = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
         if current.0 != written || current.1.is_none() {

@@ -37,11 +37,11 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub fn is_down(&self, member: usize, now: u64) -> bool {
+    pub(super) fn is_down(&self, member: usize, now: u64) -> bool {
         [None, Some(member)].iter().any(|whom| self.down.get(whom).is_some_and(|until| now < *until))
     }
 
-    pub fn fail(&mut self, member: Option<usize>, until: u64) {
+    pub(super) fn fail(&mut self, member: Option<usize>, until: u64) {
         self.down.insert(member, until);
     }
 }

@@ -43,7 +43,7 @@ pub(super) enum Phase {
 
 impl Phase {
     /// The phase as shown to the user.
-    pub fn as_str(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             Phase::Faults => "faults strike",
             Phase::Quorum => "a quorum works again",
@@ -206,7 +206,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// A simulation without gateways, in which nothing is going to happen yet.
-    pub fn new(plan: &Plan, trace: Trace) -> Self {
+    pub(super) fn new(plan: &Plan, trace: Trace) -> Self {
         let mut rng = Rng::new(plan.seed);
         let mut net = Network::new(rng.fork());
         let (least, most) = plan.scenario.wan_ms;
@@ -250,26 +250,26 @@ impl Cluster {
         }
     }
 
-    pub fn member_by_name(&self, node: &NodeId) -> Option<usize> {
+    pub(crate) fn member_by_name(&self, node: &NodeId) -> Option<usize> {
         self.by_name.get(node).copied()
     }
 
     /// The group of a member's region.
-    pub fn group_of(&self, m: usize) -> GroupId {
+    pub(super) fn group_of(&self, m: usize) -> GroupId {
         GroupId::Region(self.members[m].params.region.clone())
     }
 
-    pub fn is_hierarchical(&self) -> bool {
+    pub(crate) fn is_hierarchical(&self) -> bool {
         self.plan.scenario.regions > 1
     }
 
     /// Takes the answer of an oracle. The first broken rule ends the run.
-    pub fn check(&mut self, oracle: &'static str, answer: OracleResult) {
+    pub(super) fn check(&mut self, oracle: &'static str, answer: OracleResult) {
         self.end_on(by_oracle(oracle, answer));
     }
 
     /// Ends the run if a rule is broken.
-    pub fn end_on(&mut self, answer: Result<(), Violation>) {
+    pub(crate) fn end_on(&mut self, answer: Result<(), Violation>) {
         if let Err(violation) = answer
             && self.violation.is_none()
         {

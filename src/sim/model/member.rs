@@ -50,7 +50,7 @@ enum Machine {
 
 /// The state of a gateway.
 #[derive(Clone)]
-pub struct ModelNode {
+pub(super) struct ModelNode {
     /// Number of the gateway.
     pub node_index: u8,
     machine: Machine,
@@ -64,7 +64,7 @@ pub struct ModelNode {
 
 /// A claim of a gateway, which the search checks.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Claim {
+pub(super) enum Claim {
     /// It leads in this term.
     Leads(Term),
     /// This document is committed.
@@ -74,7 +74,7 @@ pub enum Claim {
 }
 
 /// Result of a step.
-pub struct StepResult {
+pub(super) struct StepResult {
     /// The gateway after the step.
     pub member: ModelNode,
     /// Numbers of everything that it sent.
@@ -129,7 +129,7 @@ impl Machine {
 
 impl ModelNode {
     /// A gateway that starts with what its disk holds.
-    pub fn recover(registry: &Registry, index: u8, durable: HardState) -> Self {
+    pub(super) fn recover(registry: &Registry, index: u8, durable: HardState) -> Self {
         // With a limit of seven, the group always has room for two more voters, which it adds together.
         let params = ConsensusParams { election_timeout: TIMEOUT, voters_max: 7, ..ConsensusParams::default() };
         let accepted = registry.document(&durable.accepted.hash).clone();
@@ -152,14 +152,14 @@ impl ModelNode {
     }
 
     /// True if the gateway leads its region, and so may campaign (H1).
-    pub fn leads(&self) -> bool {
+    pub(super) fn leads(&self) -> bool {
         match &self.machine {
             Machine::Region(_) => true,
             Machine::Top { lead, .. } => lead.leads,
         }
     }
 
-    pub fn group(&self) -> &Group {
+    pub(super) fn group(&self) -> &Group {
         match &self.machine {
             Machine::Region(group) => group,
             Machine::Top { hierarchy, .. } => hierarchy.group(),
@@ -167,14 +167,14 @@ impl ModelNode {
     }
 
     /// Forgets everything that the gateway was relaying.
-    pub fn settle(&mut self, registry: &Registry) {
+    pub(super) fn settle(&mut self, registry: &Registry) {
         if let Machine::Top { hierarchy, .. } = &mut self.machine {
             **hierarchy = Hierarchy::around(registry.region_of(self.node_index), hierarchy.group().clone());
         }
     }
 
     /// The gateway becomes leader of its region, or stops being leader.
-    pub fn lead_region(&self, registry: &mut Registry, leads: bool) -> StepResult {
+    pub(crate) fn lead_region(&self, registry: &mut Registry, leads: bool) -> StepResult {
         self.act(registry, None, |machine, _, _| {
             if let Machine::Top { lead, .. } = machine {
                 lead.leads = leads;
@@ -183,7 +183,7 @@ impl ModelNode {
     }
 
     /// Fingerprints of everything that decides what the gateway will do.
-    pub fn fingerprints(&self, registry: &Registry) -> Fingerprints {
+    pub(super) fn fingerprints(&self, registry: &Registry) -> Fingerprints {
         let mut encoder = registry.encoder();
         self.group().encode_state(&self.writes, &mut encoder);
         encoder.hard(&self.durable);
@@ -194,7 +194,7 @@ impl ModelNode {
     /// True if this message can still change anything in the gateway, now or after a crash. The search drops all other
     /// messages, so that fewer states differ. Answers to outdated messages count as lost. A voter that is behind learns
     /// of newer terms from the messages of their leaders.
-    pub fn is_affected_by(&self, payload: &Payload) -> bool {
+    pub(crate) fn is_affected_by(&self, payload: &Payload) -> bool {
         let hard = self.group().hard();
         let durable = &self.durable;
         let message = match payload {
@@ -225,7 +225,7 @@ impl ModelNode {
     }
 
     /// The gateway receives something that was sent to it.
-    pub fn receive(&self, registry: &mut Registry, packet: u32) -> StepResult {
+    pub(super) fn receive(&self, registry: &mut Registry, packet: u32) -> StepResult {
         match &registry.packets[packet as usize].payload {
             Payload::Message(message) => {
                 let message = message.clone();
@@ -294,7 +294,7 @@ impl ModelNode {
 
     /// The election timeout of the gateway passes. If it leads, it stops leading; then it campaigns. All voters grant
     /// the pre-vote, since a campaign must do no harm at any time.
-    pub fn time_out(&self, registry: &mut Registry) -> StepResult {
+    pub(super) fn time_out(&self, registry: &mut Registry) -> StepResult {
         let id = registry.group.clone();
         self.act(registry, None, |machine, cx, known| {
             let group = machine.group_mut(cx);
@@ -317,7 +317,7 @@ impl ModelNode {
     }
 
     /// The gateway learns that the top has begun epoch 1 with this voter.
-    pub fn enter_epoch(&self, registry: &mut Registry, voter: u8) -> StepResult {
+    pub(super) fn enter_epoch(&self, registry: &mut Registry, voter: u8) -> StepResult {
         let region = registry.region_of(voter);
         let voter = registry.voters[voter as usize].clone();
         let taken_at = Stamp { time: Hlc::ZERO, node: voter.node.clone() };
@@ -326,7 +326,7 @@ impl ModelNode {
     }
 
     /// Proposes the next checkpoint.
-    pub fn propose(&self, registry: &mut Registry) -> StepResult {
+    pub(super) fn propose(&self, registry: &mut Registry) -> StepResult {
         let snapshot = self.snapshot();
         self.act(registry, None, |machine, cx, known| machine.group_mut(cx).propose(cx, known, snapshot))
     }
@@ -352,7 +352,7 @@ impl ModelNode {
 
     /// Proposes a checkpoint by which this voter does not vote any more. All voters count as having answered just
     /// before that, even if they are gone now.
-    pub fn remove(&self, registry: &mut Registry, voter: u8) -> StepResult {
+    pub(super) fn remove(&self, registry: &mut Registry, voter: u8) -> StepResult {
         let unwanted = BTreeSet::from([registry.voters[voter as usize].node.clone()]);
         let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.node_index as usize);
         let answers: Vec<HeartbeatAck> = others.map(|(_, voter)| self.answer(registry, voter, None)).collect();
@@ -375,7 +375,12 @@ impl ModelNode {
     /// Makes `newcomer` a voter. If it holds what is committed and a quorum answers, the leader proposes it; until then
     /// it only sends it messages. `answers` are the gateways that follow this leader, with what they hold. Returns true
     /// if the leader has proposed it.
-    pub fn add(&self, registry: &mut Registry, newcomer: u8, answers: &[(u8, Option<Position>)]) -> (StepResult, bool) {
+    pub(super) fn add(
+        &self,
+        registry: &mut Registry,
+        newcomer: u8,
+        answers: &[(u8, Option<Position>)],
+    ) -> (StepResult, bool) {
         let member = |voter: &Voter| Candidate { voter: voter.clone(), alive: true, since: Duration::from_secs(1) };
         let other = Voter { node: NodeId::new("n9").expect("a good name"), store: StoreId(9) };
         let newcomer = registry.voters[newcomer as usize].clone();
@@ -398,7 +403,7 @@ impl ModelNode {
     }
 
     /// The oldest write becomes durable.
-    pub fn sync(&self, registry: &mut Registry) -> StepResult {
+    pub(super) fn sync(&self, registry: &mut Registry) -> StepResult {
         let mut next = self.clone();
         let (seq, hard) = next.unsynced.remove(0);
         next.durable = hard;
@@ -409,7 +414,7 @@ impl ModelNode {
     }
 
     /// All writes become durable, and also those that follow from them.
-    pub fn sync_all(self, registry: &mut Registry, sent: &mut Vec<u32>, claims: &mut Vec<Claim>) -> Self {
+    pub(super) fn sync_all(self, registry: &mut Registry, sent: &mut Vec<u32>, claims: &mut Vec<Claim>) -> Self {
         let mut member = self;
         while !member.unsynced.is_empty() {
             let result = member.sync(registry);

@@ -11,10 +11,10 @@ use sensorctl_core::ledger::document::Document;
 use sensorctl_core::message::AgreementMessage;
 
 /// Fingerprints of one thing, one for each renaming of the gateways.
-pub type Fingerprints = Box<[u128]>;
+pub(super) type Fingerprints = Box<[u128]>;
 
 /// Something that was sent to a gateway.
-pub struct Packet {
+pub(super) struct Packet {
     /// Number of the receiver.
     pub to: u8,
     pub payload: Payload,
@@ -22,7 +22,7 @@ pub struct Packet {
 }
 
 /// What was sent.
-pub enum Payload {
+pub(super) enum Payload {
     /// A message.
     Message(AgreementMessage),
     /// A request from another region, forwarded by a relay in the receiver's region.
@@ -34,7 +34,7 @@ pub enum Payload {
 }
 
 /// All gateways, documents and messages of the model.
-pub struct Registry {
+pub(super) struct Registry {
     /// The gateways, region by region.
     pub voters: Vec<Voter>,
     /// The group that the model searches.
@@ -58,7 +58,7 @@ impl Registry {
     /// A registry with `voters` first voters in each region, and `others` gateways that do not vote at first. The
     /// regions can be renamed to each other, and so can the voters within a region. With several regions, the first
     /// voter of each keeps its place, since it leads the region at the start.
-    pub fn new(regions: usize, voters: usize, others: usize) -> Self {
+    pub(super) fn new(regions: usize, voters: usize, others: usize) -> Self {
         let id =
             |i: usize| Voter { node: NodeId::new(&format!("n{i}")).expect("a good name"), store: StoreId(i as u128) };
         let renamings = if regions == 1 { renamings(voters) } else { renamings_of_regions(regions, voters) };
@@ -77,22 +77,22 @@ impl Registry {
     }
 
     /// Number of renamings. The first one changes nothing.
-    pub fn renamings(&self) -> usize {
+    pub(crate) fn renamings(&self) -> usize {
         self.renamings.len()
     }
 
     /// Number of a gateway, if it takes part.
-    pub fn node_index(&self, node: &NodeId) -> Option<u8> {
+    pub(super) fn node_index(&self, node: &NodeId) -> Option<u8> {
         self.voters.iter().position(|voter| voter.node == *node).map(|index| index as u8)
     }
 
     /// True if the model searches the top of several regions.
-    pub fn is_top(&self) -> bool {
+    pub(super) fn is_top(&self) -> bool {
         self.group == GroupId::Top
     }
 
     /// The region of a gateway.
-    pub fn region_of(&self, index: u8) -> RegionId {
+    pub(super) fn region_of(&self, index: u8) -> RegionId {
         region(self.region_number(index))
     }
 
@@ -101,28 +101,28 @@ impl Registry {
     }
 
     /// Numbers of the gateways in the same region.
-    pub fn neighbours(&self, index: u8) -> std::ops::Range<u8> {
+    pub(super) fn neighbours(&self, index: u8) -> std::ops::Range<u8> {
         let first = (self.region_number(index) * self.voters_each) as u8;
         first..first + self.voters_each as u8
     }
 
     /// True if a gateway leads its region at the start.
-    pub fn leads_at_first(&self, index: u8) -> bool {
+    pub(crate) fn leads_at_first(&self, index: u8) -> bool {
         !self.is_top() || self.neighbours(index).start == index
     }
 
     /// The first document.
-    pub fn first(&self) -> Hash {
+    pub(super) fn first(&self) -> Hash {
         self.contents[0].0.hash()
     }
 
     /// A document by its hash.
-    pub fn document(&self, hash: &Hash) -> &Document {
+    pub(super) fn document(&self, hash: &Hash) -> &Document {
         &self.contents[self.documents[hash] as usize].0
     }
 
     /// Adds a document, and computes its fingerprints from its content.
-    pub fn adopt(&mut self, document: &Document) {
+    pub(super) fn adopt(&mut self, document: &Document) {
         if self.documents.contains_key(&document.hash()) {
             return;
         }
@@ -143,12 +143,12 @@ impl Registry {
     }
 
     /// An empty description of a state.
-    pub fn encoder(&self) -> Encoder<'_, Self> {
+    pub(super) fn encoder(&self) -> Encoder<'_, Self> {
         Encoder::new(self)
     }
 
     /// Fingerprints of a described state under every renaming.
-    pub fn fingerprints(&self, tokens: &[Token], unordered: &[Vec<Token>]) -> Fingerprints {
+    pub(super) fn fingerprints(&self, tokens: &[Token], unordered: &[Vec<Token>]) -> Fingerprints {
         let fingerprint = |renaming: usize| {
             let items = unordered.iter().map(|item| self.fingerprint(item, renaming).rotate_left(64));
             items.fold(self.fingerprint(tokens, renaming), u128::wrapping_add)
@@ -173,14 +173,14 @@ impl Registry {
     }
 
     /// Describes the past: what was committed, and which gateway led in which term.
-    pub fn past(&self, committed: &[(Index, Hash)], leaders: &[(Term, u8)]) -> Vec<Token> {
+    pub(super) fn past(&self, committed: &[(Index, Hash)], leaders: &[(Term, u8)]) -> Vec<Token> {
         let committed = committed.iter().map(|(_, hash)| Token::Document(self.documents[hash]));
         let leaders = leaders.iter().flat_map(|(term, index)| [Token::Number(term.get()), Token::Node(*index)]);
         committed.chain(leaders).collect()
     }
 
     /// Number of something that is sent.
-    pub fn packet(&mut self, to: u8, payload: Payload) -> u32 {
+    pub(super) fn packet(&mut self, to: u8, payload: Payload) -> u32 {
         let mut encoder = self.encoder();
         match &payload {
             // The message is the same, whichever gateway relays it.
@@ -207,7 +207,7 @@ impl Registry {
     }
 
     /// Creates the first document, by which all first voters vote.
-    pub fn genesis(&mut self) -> Document {
+    pub(super) fn genesis(&mut self) -> Document {
         let of = |n: usize| (region(n), self.voters[n * self.voters_each..][..self.voters_each].to_vec());
         let first: BTreeMap<_, _> = (0..self.regions).map(of).collect();
         let genesis = Document::genesis("model", first).expect("there are voters");

@@ -1,19 +1,19 @@
 //! The states reached so far: a hash table of fingerprints, with 16 bytes for each and at least a quarter of it free.
 
 /// A set of fingerprints. They are random enough that their low bits serve as the slot index.
-pub struct Seen {
+pub(super) struct Seen {
     /// Zero means free. The length is a power of two.
     slots: Vec<u128>,
     len: usize,
 }
 
 impl Seen {
-    pub fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { slots: vec![0; 1 << 12], len: 0 }
     }
 
     /// Adds a fingerprint. Returns false if it was there already.
-    pub fn insert(&mut self, fingerprint: u128) -> bool {
+    pub(super) fn insert(&mut self, fingerprint: u128) -> bool {
         if 4 * self.len >= 3 * self.slots.len() {
             self.grow();
         }

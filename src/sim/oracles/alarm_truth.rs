@@ -42,12 +42,12 @@ pub(crate) struct AlarmTruth {
 }
 
 impl AlarmTruth {
-    pub fn on_measured(&mut self, sensor: String, measurement: Measurement) {
+    pub(crate) fn on_measured(&mut self, sensor: String, measurement: Measurement) {
         self.measured.entry(sensor).or_default().push(measurement);
     }
 
     /// The newest measurement of a sensor that was beyond the limit.
-    pub fn last_beyond_limit(&self, sensor: &str) -> Option<Wall> {
+    pub(crate) fn last_beyond_limit(&self, sensor: &str) -> Option<Wall> {
         self.measured.get(sensor)?.iter().rfind(|it| it.is_beyond_limit).map(|it| it.time)
     }
 
@@ -55,7 +55,7 @@ impl AlarmTruth {
     ///
     /// # Errors
     /// If it names a value that was not measured, or is an all-clear without newer evidence.
-    pub fn on_received(&mut self, notification: &Notification, dead_since: Option<Wall>) -> OracleResult {
+    pub(crate) fn on_received(&mut self, notification: &Notification, dead_since: Option<Wall>) -> OracleResult {
         let alarm = &notification.alarm;
         let is_all_clear = alarm.state == State::Over && alarm.ended.is_none();
         if alarm.state == State::Over && dead_since.is_some_and(|died| died + SKEW_MAX < alarm.since) {
@@ -94,7 +94,7 @@ impl AlarmTruth {
 
     /// An excursion of a sensor, longer than `length`, of which a receiver was not notified. `running` is its gateway's
     /// process.
-    pub fn missed(&self, sensor: &str, receiver: &str, length: Duration, running: u32) -> Option<String> {
+    pub(crate) fn missed(&self, sensor: &str, receiver: &str, length: Duration, running: u32) -> Option<String> {
         let alarms = self.notified.get(&(sensor.to_owned(), receiver.to_owned()));
         for of_process in
             self.measured.get(sensor)?.chunk_by(|a, b| a.process == b.process).filter(|it| it[0].process.is_some())

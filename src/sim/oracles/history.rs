@@ -131,7 +131,7 @@ impl History {
     }
 
     /// An acknowledged reading of this gateway that is not among those that it holds.
-    pub fn lacking_at(&self, node: &NodeId, stored: &Times) -> Option<String> {
+    pub(crate) fn lacking_at(&self, node: &NodeId, stored: &Times) -> Option<String> {
         let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !stored.contains(*it))?;
         Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
     }

@@ -36,7 +36,7 @@ pub(crate) struct Measured {
 
 impl Measured {
     /// Returns what the sensor of a gateway measures now.
-    pub fn measure(&mut self, member: usize, process: u32, now: u64, is_warm: bool) -> f64 {
+    pub(crate) fn measure(&mut self, member: usize, process: u32, now: u64, is_warm: bool) -> f64 {
         let spells = self.spells.entry(member).or_default();
         match spells.last_mut() {
             Some(last) if last.is_warm == is_warm && last.process == process => last.to = now,
@@ -47,7 +47,7 @@ impl Measured {
 
     /// Invents an excursion of this length in the middle of the last good period that is three times as long. Returns the times
     /// and values of its first and last reading.
-    pub fn upload(&mut self, member: usize, now: u64, length: u64) -> Option<[(u64, f64); 2]> {
+    pub(crate) fn upload(&mut self, member: usize, now: u64, length: u64) -> Option<[(u64, f64); 2]> {
         let uploads = self.uploads.entry(member).or_default();
         let good = self.spells.get(&member)?.iter().rfind(|it| !it.is_warm && it.from + 3 * length <= it.to)?;
         if uploads.last().is_some_and(|(_, earlier)| good.from <= earlier.to) {
@@ -61,26 +61,26 @@ impl Measured {
     }
 
     /// A gateway was killed, and has lost the late readings that came after this time.
-    pub fn excuse_uploads(&mut self, member: usize, after: u64) {
+    pub(crate) fn excuse_uploads(&mut self, member: usize, after: u64) {
         let uploads = self.uploads.get_mut(&member).into_iter().flatten();
         uploads.filter(|(uploaded, _)| after < *uploaded).for_each(|(_, spell)| spell.is_due = false);
     }
 
     /// A silence applies to what a sensor has measured last.
-    pub fn excuse_last(&mut self, member: usize) {
+    pub(crate) fn excuse_last(&mut self, member: usize) {
         // A restart splits an excursion into several spells, which have one alarm.
         let spells = self.spells.get_mut(&member).into_iter().flatten();
         spells.rev().take_while(|spell| spell.is_warm).for_each(|spell| spell.is_due = false);
     }
 
     /// A gateway has lost its disk, and with it what it had not sent.
-    pub fn excuse(&mut self, member: usize) {
+    pub(crate) fn excuse(&mut self, member: usize) {
         self.spells.remove(&member);
         self.uploads.remove(&member);
     }
 
     /// The receiver has got a notification about the sensor of a gateway.
-    pub fn on_notified(&mut self, member: usize, alarm: &Alarm) {
+    pub(crate) fn on_notified(&mut self, member: usize, alarm: &Alarm) {
         let late = self.uploads.get_mut(&member).into_iter().flatten().map(|(_, spell)| spell);
         for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
             let values = value_at(spell.from, true)..=value_at(spell.to, true);
@@ -92,18 +92,18 @@ impl Measured {
     }
 
     /// Whether a sensor is too warm, if this process has measured the same for that long.
-    pub fn steady_state(&self, member: usize, process: u32, length: u64) -> Option<bool> {
+    pub(crate) fn steady_state(&self, member: usize, process: u32, length: u64) -> Option<bool> {
         let last = self.spells.get(&member)?.last()?;
         (last.process == process && last.from + length <= last.to).then_some(last.is_warm)
     }
 
     /// The start of an excursion of at least this length, of which the receiver was not notified.
-    pub fn missed(&self, member: usize, length: u64) -> Option<u64> {
+    pub(crate) fn missed(&self, member: usize, length: u64) -> Option<u64> {
         self.spells.get(&member)?.iter().find(|it| it.is_due && it.from + length <= it.to).map(|it| it.from)
     }
 
     /// The same of the excursions that were uploaded before this time.
-    pub fn missed_upload(&self, member: usize, before: u64) -> Option<u64> {
+    pub(crate) fn missed_upload(&self, member: usize, before: u64) -> Option<u64> {
         let mut uploads = self.uploads.get(&member)?.iter();
         uploads.find(|(uploaded, spell)| spell.is_due && *uploaded < before).map(|(_, spell)| spell.from)
     }
@@ -122,7 +122,13 @@ impl Inbox {
     ///
     /// # Errors
     /// If it is an all-clear without a good reading that is newer than the alarm's.
-    pub fn on_received(&mut self, now: u64, region: &RegionId, alarm: &Alarm, is_measured: bool) -> OracleResult {
+    pub(crate) fn on_received(
+        &mut self,
+        now: u64,
+        region: &RegionId,
+        alarm: &Alarm,
+        is_measured: bool,
+    ) -> OracleResult {
         let key = (alarm.about.clone(), region.clone());
         if alarm.state == State::Ringing {
             self.0.insert(key, (alarm.clone(), now));
@@ -143,7 +149,7 @@ impl Inbox {
     }
 
     /// The open alarms about a subject: the region that reports each, and when its last message came.
-    pub fn open<'a>(&'a self, about: &'a About) -> impl Iterator<Item = (&'a RegionId, &'a Alarm, u64)> {
+    pub(crate) fn open<'a>(&'a self, about: &'a About) -> impl Iterator<Item = (&'a RegionId, &'a Alarm, u64)> {
         let open = self.0.iter().filter(move |((subject, _), _)| subject == about);
         open.map(|((_, region), (alarm, received))| (region, alarm, *received))
     }

@@ -282,21 +282,21 @@ pub(crate) mod samples {
     use sensorctl_core::ledger::document::{Counts, Document, Header};
     use sensorctl_core::voters::Voters;
 
-    pub fn main_group() -> GroupId {
+    pub(crate) fn main_group() -> GroupId {
         GroupId::Region(RegionId::new("main").unwrap())
     }
 
-    pub fn voter(name: &str, store: u128) -> Voter {
+    pub(crate) fn voter(name: &str, store: u128) -> Voter {
         Voter { node: NodeId::new(name).unwrap(), store: StoreId(store) }
     }
 
-    pub fn voters(names: &str) -> Voters {
+    pub(crate) fn voters(names: &str) -> Voters {
         let all: BTreeSet<Voter> = names.chars().map(|c| voter(&c.to_string(), c as u128)).collect();
         Voters::of_region(RegionId::new("main").unwrap(), all).unwrap()
     }
 
     /// A document of the group `main`. Each letter of `names` is a voter.
-    pub fn document(index: u64, parent: Option<&Document>, names: &str) -> Document {
+    pub(crate) fn document(index: u64, parent: Option<&Document>, names: &str) -> Document {
         let node = NodeId::new("a").unwrap();
         Document::seal(Header {
             group: main_group(),

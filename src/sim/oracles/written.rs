@@ -15,7 +15,7 @@ pub(crate) struct Written(BTreeMap<Key, VecDeque<(Hlc, u64)>>);
 
 impl Written {
     /// An origin writes an entry.
-    pub fn note(&mut self, now: u64, key: &Key, stamp: Hlc) {
+    pub(crate) fn note(&mut self, now: u64, key: &Key, stamp: Hlc) {
         let writes = self.0.entry(key.clone()).or_default();
         writes.push_back((stamp, now));
         // Of the writes that must have arrived by now, only the newest matters.
@@ -26,7 +26,7 @@ impl Written {
 
     /// True if a gateway may still hold this stamp of a key (or `None`, no entry) while others hold a newer one: the
     /// newer entry has not had the time to arrive everywhere.
-    pub fn may_lag(&self, now: u64, key: &Key, stored: Option<Hlc>) -> bool {
+    pub(crate) fn may_lag(&self, now: u64, key: &Key, stored: Option<Hlc>) -> bool {
         let Some(writes) = self.0.get(key) else { return false };
         let settled = writes.iter().rev().find(|(_, at)| at + PROPAGATION_US <= now);
         settled.is_none_or(|(stamp, _)| stored >= Some(*stamp))

@@ -21,13 +21,13 @@ use sensorctl_shell::config::did_you_mean;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args)]
-pub struct SeenArgs {
+pub(super) struct SeenArgs {
     /// The alarm's number, as in `sensorctl alarms`, or a name for all firing under it
     #[arg(value_name = "ALARM")]
     id: String,
 }
 
-pub async fn run(cx: &Context) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context) -> Result<(), CliError> {
     let list: AlarmList = cx.client()?.get("/v1/alarms", TIMEOUT).await?;
     let people = cx.format.is_for_people();
     if !people || !list.alarms.is_empty() {
@@ -66,7 +66,7 @@ pub async fn run(cx: &Context) -> Result<(), CliError> {
     }
 }
 
-pub async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
+pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     if is_number(&args.id) {
         return acknowledge(&client, &args.id).await;

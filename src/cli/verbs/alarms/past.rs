@@ -36,7 +36,7 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const FINE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
-pub struct TryArgs {
+pub(super) struct TryArgs {
     /// A gateway's configuration, or a file with only alarms
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -75,7 +75,7 @@ struct Row {
     unit: Option<String>,
 }
 
-pub async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     if config::rules::load(&args.file).is_ok_and(|file| file.tables.iter().any(|table| !table.regions.is_empty())) {
         let hint = "try a copy without `regions`; `-o wide` shows in which region each alarm would have rung";
         return Err(CliError::new(Kind::Config, "rules with `regions` cannot be tried").hint(hint));

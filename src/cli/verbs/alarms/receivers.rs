@@ -14,13 +14,13 @@ use sensorctl_shell::api::rules::{ReceiverTest, ReceiverTests};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub struct TestArgs {
+pub(super) struct TestArgs {
     /// The name of the receiver, as in the file of a gateway
     #[arg(value_name = "NAME")]
     name: String,
 }
 
-pub async fn test(cx: &Context, args: TestArgs) -> Result<(), CliError> {
+pub(super) async fn test(cx: &Context, args: TestArgs) -> Result<(), CliError> {
     let path = format!("/v1/receivers/{}/test", encode(&args.name).replace('/', "%2F"));
     let all: ReceiverTests = cx.client()?.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
     output::print(cx.format, &all, &all.tests, COLUMNS)?;

@@ -17,7 +17,7 @@ use sensorctl_shell::history::Record;
 use sensorctl_shell::history::replay::Replay;
 
 /// The replay of one region.
-pub struct Trial<'a> {
+pub(super) struct Trial<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
     region: RegionId,
@@ -33,7 +33,7 @@ pub struct Trial<'a> {
 
 /// One firing of an alarm.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Firing {
+pub(super) struct Firing {
     /// Its rule.
     pub rule: String,
     /// The subject of the alarm.
@@ -48,7 +48,7 @@ pub struct Firing {
 
 impl<'a> Trial<'a> {
     /// An empty replay.
-    pub fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
+    pub(super) fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId, step: Duration) -> Self {
         Self {
             rules,
             fused,
@@ -63,13 +63,13 @@ impl<'a> Trial<'a> {
     }
 
     /// Adds a reading. Readings arrive in time order.
-    pub fn put(&mut self, record: Record) {
+    pub(super) fn put(&mut self, record: Record) {
         self.advance_to(record.reading.time);
         self.replay.push(record);
     }
 
     /// Advances to `time`, then switches to this step length.
-    pub fn change_step(&mut self, time: Wall, step: Duration) {
+    pub(crate) fn change_step(&mut self, time: Wall, step: Duration) {
         if self.at.is_some() {
             self.advance_to(time);
             self.at = Some(time);
@@ -115,7 +115,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Advances to the end and returns all firings.
-    pub fn finish(mut self, end: Wall) -> Vec<Firing> {
+    pub(super) fn finish(mut self, end: Wall) -> Vec<Firing> {
         self.advance_to(end);
         self.evaluate(end);
         self.rang.into_values().collect()

@@ -21,7 +21,7 @@ use sensorctl_shell::config::Span;
 const TIMEOUT: Duration = Duration::from_secs(45);
 
 #[derive(Args)]
-pub struct SilenceArgs {
+pub(super) struct SilenceArgs {
     /// The name of the alarm's rule, '*' for all, or the number of one alarm
     #[arg(value_name = "ALARM")]
     alarm: String,
@@ -43,7 +43,7 @@ pub struct SilenceArgs {
 }
 
 #[derive(Args)]
-pub struct UnsilenceArgs {
+pub(super) struct UnsilenceArgs {
     /// The silence's number, as `sensorctl alarms` shows it, or the name of the silenced alarm
     #[arg(value_name = "SILENCE")]
     id: String,
@@ -57,7 +57,7 @@ fn start(text: &str) -> Result<Timestamp, String> {
     time.ok_or_else(|| format!("{text:?} is not a time; write 14:30, 2026-01-31 or 2026-01-31T14:30"))
 }
 
-pub async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
+pub(super) async fn begin(cx: &Context, args: SilenceArgs) -> Result<(), CliError> {
     let SilenceArgs { alarm, duration, from, about, region, comment } = args;
     let from = from.map(|from| from.to_string());
     let for_ms = u64::try_from(duration.0.as_millis()).unwrap_or(u64::MAX);
@@ -95,7 +95,7 @@ async fn for_number(client: &Client, wanted: NewSilence) -> Result<NewSilence, C
     Ok(NewSilence { alarm: alarm.name, about, region: wanted.region.or(Some(alarm.region)), ..wanted })
 }
 
-pub async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {
+pub(super) async fn end(cx: &Context, args: UnsilenceArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let ids: Vec<u64> = match args.id.parse() {
         Ok(id) => vec![id],

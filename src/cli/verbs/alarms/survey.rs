@@ -15,14 +15,14 @@ use sensorctl_core::reading::Reading;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::time::Wall;
 
-pub const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 /// Periods that are no further apart than this are fetched as one.
 const GAP_MAX: Duration = Duration::from_secs(10 * 60);
 
 type Readings = BTreeMap<Key, Reading>;
 
 /// The minutes of one region.
-pub struct Survey<'a> {
+pub(super) struct Survey<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
     region: RegionId,
@@ -35,7 +35,7 @@ pub struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    pub fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId) -> Self {
+    pub(super) fn new(rules: &'a [Checked], fused: &'a Rules, region: RegionId) -> Self {
         Self {
             rules,
             fused,
@@ -48,7 +48,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Takes the last reading of a minute, whose time is the minute's end, and its extremes. They come in the order of time.
-    pub fn put(&mut self, key: Key, last: Reading, extremes: [Option<f64>; 2]) {
+    pub(super) fn put(&mut self, key: Key, last: Reading, extremes: [Option<f64>; 2]) {
         if last.time != self.end {
             self.close_minute();
             self.end = last.time;
@@ -57,7 +57,7 @@ impl<'a> Survey<'a> {
     }
 
     /// The minutes that matter.
-    pub fn finish(mut self) -> Vec<Range<Wall>> {
+    pub(super) fn finish(mut self) -> Vec<Range<Wall>> {
         self.close_minute();
         self.found
     }
@@ -90,7 +90,7 @@ impl<'a> Survey<'a> {
 }
 
 /// Joins periods that overlap or are close, and puts them in order.
-pub fn joined(mut periods: Vec<Range<Wall>>) -> Vec<Range<Wall>> {
+pub(super) fn joined(mut periods: Vec<Range<Wall>>) -> Vec<Range<Wall>> {
     periods.sort_by_key(|period| period.start);
     periods.dedup_by(|next, last| {
         let is_close = next.start <= last.end + GAP_MAX;

@@ -91,7 +91,7 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
 ///
 /// # Errors
 /// If it has records, and the rules cannot be changed.
-pub async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
+pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
     let Some((before, after)) = records(client, old).await?.zip(records(client, new).await?) else {
         print_note(&format!("this gateway runs an older version: a calibration record of {old} does not follow it"));
         return Ok(());
@@ -115,7 +115,7 @@ pub async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), 
 }
 
 /// Says so if a forgotten sensor has a record, which would also apply to another one of the same name.
-pub async fn note_record(client: &Client, sensor: &str) {
+pub(crate) async fn note_record(client: &Client, sensor: &str) {
     if records(client, sensor).await.ok().flatten().is_some_and(|known| is_calibrated(&known)) {
         print_note(&format!(
             "its calibration record still applies. If another sensor takes its place: `sensorctl calibrate {sensor} --replaced`"

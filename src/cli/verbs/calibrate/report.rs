@@ -57,7 +57,7 @@ const COLUMNS: &[Column<SensorRow>] = &[
 ];
 
 impl Report {
-    pub fn print(&self, format: Format) -> Result<(), CliError> {
+    pub(super) fn print(&self, format: Format) -> Result<(), CliError> {
         output::print(format, self, &self.sensors, COLUMNS)?;
         match (&self.mean, &self.against) {
             _ if !format.is_for_people() || self.sensors.iter().all(|row| row.record.is_none()) => {}

@@ -32,7 +32,7 @@ pub(super) struct Series {
 impl Period {
     /// The series of the sensors that match a pattern, by `NODE:CHANNEL`. Means of angles are wrong across north, so
     /// `is_angle` takes one reading of each span.
-    pub async fn read(
+    pub(super) async fn read(
         &self,
         client: &Client,
         pattern: &str,
@@ -117,7 +117,7 @@ impl Spans {
 
 impl Series {
     /// Its values in these spans, converted.
-    pub fn column(&self, spans: &BTreeSet<i64>, conversion: Conversion) -> Vec<Option<f64>> {
+    pub(super) fn column(&self, spans: &BTreeSet<i64>, conversion: Conversion) -> Vec<Option<f64>> {
         spans.iter().map(|span| self.values.get(span).map(|value| conversion.value(*value))).collect()
     }
 }

@@ -14,7 +14,7 @@ use crate::verbs::checkpoint::TIMEOUT;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 #[derive(Args)]
-pub struct DiffArgs {
+pub(super) struct DiffArgs {
     /// The older checkpoint: its index or hash
     from: String,
     /// The newer checkpoint: its index or hash
@@ -41,7 +41,7 @@ struct Difference {
 
 type Named = BTreeMap<(String, String), ReadingRow>;
 
-pub async fn run(cx: &Context, args: DiffArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: DiffArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let (from, before) = readings(&client, &args.from).await?;
     let (to, after) = readings(&client, &args.to).await?;

@@ -11,7 +11,7 @@ use crate::values;
 use crate::verbs::checkpoint::{Group, TIMEOUT, document};
 
 #[derive(Args)]
-pub struct ExportArgs {
+pub(super) struct ExportArgs {
     /// Index or hash
     checkpoint: String,
     /// Write to this file instead of stdout
@@ -24,7 +24,7 @@ pub struct ExportArgs {
     group: Group,
 }
 
-pub async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: ExportArgs) -> Result<(), CliError> {
     let client = args.group.client(cx).await?;
     let bytes = if args.body {
         client.get_bytes(&format!("/v1/checkpoints/{}/body", args.checkpoint), TIMEOUT).await?

@@ -10,7 +10,7 @@ use crate::verbs::checkpoint::{Group, TIMEOUT, ls};
 use sensorctl_shell::api::model::Latest;
 
 #[derive(Args)]
-pub struct LatestArgs {
+pub(super) struct LatestArgs {
     /// Let a majority confirm that there is no newer checkpoint
     #[arg(long)]
     linearizable: bool,
@@ -18,7 +18,7 @@ pub struct LatestArgs {
     group: Group,
 }
 
-pub async fn run(cx: &Context, args: LatestArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: LatestArgs) -> Result<(), CliError> {
     let path = format!("/v1/checkpoints/latest?linearizable={}{}", args.linearizable, args.group.query('&'));
     let latest: Latest = args.group.client(cx).await?.command(Method::GET, &path, None::<&()>, TIMEOUT).await?;
     let rows = latest.checkpoint.as_slice();

@@ -10,7 +10,7 @@ use crate::verbs::checkpoint::{Group, TIMEOUT, taken_at};
 use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
 
 #[derive(Args)]
-pub struct LsArgs {
+pub(super) struct LsArgs {
     /// Number of checkpoints
     #[arg(long, default_value_t = 20)]
     limit: u64,
@@ -21,7 +21,7 @@ pub struct LsArgs {
     group: Group,
 }
 
-pub async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
     let to = args.to.map(|to| format!("&to={to}")).unwrap_or_default();
     let path = format!("/v1/checkpoints?limit={}{to}{}", args.limit, args.group.query('&'));
     let found: Checkpoints = args.group.client(cx).await?.get(&path, TIMEOUT).await?;
@@ -30,7 +30,7 @@ pub async fn run(cx: &Context, args: LsArgs) -> Result<(), CliError> {
 }
 
 /// Columns of checkpoints.
-pub const COLUMNS: &[Column<CheckpointRow>] = &[
+pub(super) const COLUMNS: &[Column<CheckpointRow>] = &[
     number("index", |row| row.index.to_string()),
     text("hash", |row| row.hash[..12].to_owned()),
     text("taken at", |row| taken_at(row.index, &row.taken_at)),

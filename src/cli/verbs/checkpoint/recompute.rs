@@ -34,12 +34,12 @@ enum RecomputeError {
 }
 
 impl Regions {
-    pub fn new(client: &Client) -> Self {
+    pub(super) fn new(client: &Client) -> Self {
         Self { client: client.clone(), status: None, without: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
     /// Regions whose readings are unavailable, with the reason.
-    pub fn without(&self) -> &BTreeMap<RegionId, String> {
+    pub(super) fn without(&self) -> &BTreeMap<RegionId, String> {
         &self.without
     }
 
@@ -48,7 +48,7 @@ impl Regions {
     ///
     /// # Errors
     /// The inner error describes broken data; the outer one means that no gateway responds.
-    pub async fn summaries(
+    pub(super) async fn summaries(
         &mut self,
         regions: &BTreeSet<RegionId>,
         header: &Header,

@@ -12,7 +12,7 @@ use sensorctl_core::ledger::document::Header;
 use sensorctl_shell::api::rfc3339;
 
 #[derive(Args)]
-pub struct ShowArgs {
+pub(super) struct ShowArgs {
     /// Its index or hash, or `latest`
     checkpoint: String,
     #[command(flatten)]
@@ -36,7 +36,7 @@ struct CheckpointDetails<'a> {
 const COLUMNS: &[Column<(String, String)>] =
     &[text("field", |(field, _)| field.clone()), text("value", |(_, value)| value.clone())];
 
-pub async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: ShowArgs) -> Result<(), CliError> {
     let document = document(&args.group.client(cx).await?, &args.checkpoint, &args.group).await?;
     let header = document.header();
     let details = CheckpointDetails {

@@ -22,7 +22,7 @@ use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
 use sensorctl_shell::api::rfc3339;
 
 #[derive(Args)]
-pub struct VerifyArgs {
+pub(super) struct VerifyArgs {
     /// Check these exported files, oldest first [default: the ledger of the gateway that is asked]
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -154,7 +154,7 @@ const COLUMNS: &[Column<Verified>] = &[
     text("first error", |row| row.first_error.clone().unwrap_or_default()),
 ];
 
-pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let mut chain = Chain::default();
     let outcome = if args.files.is_empty() {
         walk(cx, &mut chain, !args.documents_only, &args.group).await?

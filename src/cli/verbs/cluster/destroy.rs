@@ -10,7 +10,7 @@ use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 
 #[derive(Args)]
-pub struct DestroyArgs {
+pub(super) struct DestroyArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -18,7 +18,7 @@ pub struct DestroyArgs {
     named: ClusterName,
 }
 
-pub async fn run(cx: &Context, args: DestroyArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: DestroyArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
     if !args.yes && !confirmed(&name)? {

@@ -10,7 +10,7 @@ use crate::print::output;
 use crate::print::output::{Column, number, text, wide};
 
 #[derive(Args)]
-pub struct ListArgs {}
+pub(super) struct ListArgs {}
 
 #[derive(Serialize)]
 struct Listed {
@@ -40,7 +40,7 @@ const COLUMNS: &[Column<Row>] = &[
     wide(text("data", |row| row.data.clone())),
 ];
 
-pub fn run(cx: &Context, _: ListArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, _: ListArgs) -> Result<(), CliError> {
     let current = cx.home.contexts()?.current;
     let mut clusters = Vec::new();
     for name in cx.home.clusters() {

@@ -21,7 +21,7 @@ use crate::verbs::cluster::ClusterName;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
-pub struct LogsArgs {
+pub(super) struct LogsArgs {
     /// Gateway whose log to show [default: all]
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     node_id: Option<String>,
@@ -51,7 +51,7 @@ struct Logs<'a> {
 /// Columns of `-o csv`.
 const FIELDS: &[&str] = &["node", "line"];
 
-pub async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let nodes: Vec<&LocalNode> = match &args.node_id {
         Some(id) => vec![cluster.node(id)?],

@@ -50,7 +50,7 @@ pub async fn kill(cx: &Context, args: KillArgs) -> Result<(), CliError> {
 }
 
 /// Fails unless gateways can be started and stopped individually.
-pub fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
+pub(crate) fn must_run_as_processes(cluster: &LocalCluster) -> Result<(), CliError> {
     let name = &cluster.name;
     if cluster.in_process {
         return Err(CliError::usage(format!(
@@ -77,7 +77,11 @@ pub async fn add(cx: &Context, args: AddArgs) -> Result<(), CliError> {
 }
 
 /// Adds a node, starts it and saves the cluster.
-pub async fn add_one(cx: &Context, cluster: &mut LocalCluster, region: Option<&str>) -> Result<LocalNode, CliError> {
+pub(crate) async fn add_one(
+    cx: &Context,
+    cluster: &mut LocalCluster,
+    region: Option<&str>,
+) -> Result<LocalNode, CliError> {
     if cluster.is_part_of_fleet() {
         let why =
             format!("this machine is a gateway of cluster {}, and starts no further gateways for it", cluster.name);

@@ -44,7 +44,12 @@ pub struct RecoverArgs {
 }
 
 /// Begins with a file that has a checkpoint and its readings.
-pub fn from_file(cx: &Context, file: &Path, config: Option<PathBuf>, requested: ClusterName) -> Result<(), CliError> {
+pub(crate) fn from_file(
+    cx: &Context,
+    file: &Path,
+    config: Option<PathBuf>,
+    requested: ClusterName,
+) -> Result<(), CliError> {
     run(cx, RecoverArgs { from: file.to_string_lossy().into_owned(), on: None, config, named: requested })
 }
 

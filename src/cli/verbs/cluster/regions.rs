@@ -28,13 +28,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 const ATTEMPTS_MAX: u32 = 50;
 
 #[derive(Args)]
-pub struct GrowArgs {
+pub(super) struct GrowArgs {
     #[command(flatten)]
     named: ClusterName,
 }
 
 #[derive(Args)]
-pub struct AddRegionArgs {
+pub(super) struct AddRegionArgs {
     /// Name of the region, never used before
     region: String,
     /// Number of gateways to start on this machine; the first three of them vote from the beginning
@@ -45,7 +45,7 @@ pub struct AddRegionArgs {
 }
 
 #[derive(Args)]
-pub struct RemoveRegionArgs {
+pub(super) struct RemoveRegionArgs {
     /// Name of the region
     region: String,
     #[command(flatten)]
@@ -69,14 +69,14 @@ fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
     Ok(Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }))
 }
 
-pub async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
+pub(super) async fn grow(cx: &Context, args: GrowArgs) -> Result<(), CliError> {
     let client = any_client(cx, &args.named)?;
     let _: serde_json::Value = client.command(Method::POST, "/v1/grow", None::<&()>, COMMIT_TIMEOUT).await?;
     eprintln!("the cluster has a top level; `sensorctl cluster add-region NAME` adds a region");
     Ok(())
 }
 
-pub async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
+pub(super) async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let name = args.named.name.as_deref();
     let elsewhere = cx.is_remote(name)? || cx.local_cluster(name)?.is_part_of_fleet();
@@ -197,7 +197,7 @@ async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliEr
     Ok(gateways.into_iter().map(|gateway| gateway.id).collect())
 }
 
-pub async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {
+pub(super) async fn remove(cx: &Context, args: RemoveRegionArgs) -> Result<(), CliError> {
     let region = &args.region;
     let client = any_client(cx, &args.named)?;
     let gateways = gateways_of(&client, region).await?;

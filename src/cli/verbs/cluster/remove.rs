@@ -229,7 +229,7 @@ async fn wait_for_leader(client: &Client, gone: &str) -> Result<(), CliError> {
 
 /// Takes stopped gateways out of the cluster's file, so that they are not started again. Their folders are renamed: a new
 /// gateway may get the name of an old one, and must not begin with its data. Returns where the data is.
-pub fn drop_nodes(
+pub(crate) fn drop_nodes(
     cx: &Context,
     cluster: &mut LocalCluster,
     gone: impl Fn(&LocalNode) -> bool,
@@ -259,6 +259,6 @@ fn set_aside(node: &LocalNode) -> Result<PathBuf, CliError> {
 }
 
 /// Folders, for people.
-pub fn format_folders(folders: &[PathBuf]) -> String {
+pub(crate) fn format_folders(folders: &[PathBuf]) -> String {
     folders.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -26,7 +26,7 @@ const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
-pub struct RestartArgs {
+pub(super) struct RestartArgs {
     /// Name of the gateway
     #[arg(add = ArgValueCompleter::new(complete::gateways))]
     #[arg(required_unless_present = "all")]
@@ -41,7 +41,7 @@ pub struct RestartArgs {
     named: ClusterName,
 }
 
-pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     if cluster.in_process {
         return Err(CliError::usage("all gateways of this cluster run in one process; one alone cannot be restarted"));

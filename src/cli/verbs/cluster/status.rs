@@ -11,12 +11,12 @@ use crate::verbs::status;
 use sensorctl_shell::api::model::{NodeStatus, OwnStatus};
 
 #[derive(Args)]
-pub struct StatusArgs {
+pub(super) struct StatusArgs {
     #[command(flatten)]
     named: ClusterName,
 }
 
-pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
     let running = process::running(&cluster);

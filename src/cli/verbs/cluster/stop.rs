@@ -8,12 +8,12 @@ use crate::local::process;
 use crate::verbs::cluster::ClusterName;
 
 #[derive(Args)]
-pub struct StopArgs {
+pub(super) struct StopArgs {
     #[command(flatten)]
     named: ClusterName,
 }
 
-pub async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: StopArgs) -> Result<(), CliError> {
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let name = cluster.name.clone();
     let running = process::running(&cluster);

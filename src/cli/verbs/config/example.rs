@@ -10,7 +10,7 @@ use crate::error::CliError;
 use crate::values;
 
 #[derive(Args)]
-pub struct ExampleArgs {
+pub(super) struct ExampleArgs {
     /// Name of the example [default: list all]
     #[arg(value_name = "NAME")]
     name: Option<String>,
@@ -71,7 +71,7 @@ const EXAMPLES: &[Example] = &[
     },
 ];
 
-pub fn run(args: ExampleArgs) -> Result<(), CliError> {
+pub(super) fn run(args: ExampleArgs) -> Result<(), CliError> {
     let Some(name) = args.name else { return list() };
     let example = EXAMPLES.iter().find(|example| example.name == name).ok_or_else(|| {
         let names: Vec<&str> = EXAMPLES.iter().map(|example| example.name).collect();

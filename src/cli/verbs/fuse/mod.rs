@@ -248,7 +248,7 @@ pub fn interval(row: &EstimateRow) -> Option<String> {
 }
 
 /// Formats the estimate; for states, how many are on.
-pub fn estimate_text(row: &EstimateRow) -> Option<String> {
+pub(crate) fn estimate_text(row: &EstimateRow) -> Option<String> {
     let value = row.value?;
     if row.kind != "state" {
         return Some(value_text(value, row.sigma));

@@ -20,14 +20,14 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    pub fn query(&self) -> String {
+    pub(crate) fn query(&self) -> String {
         let parts = [("quantity", &self.quantity), ("group", &self.group)];
         let parts = parts.iter().filter_map(|(name, value)| Some(format!("{name}={}", encode(value.as_ref()?))));
         parts.collect::<Vec<_>>().join("&")
     }
 
     /// Resolves the subject. It is unchanged if it matches literally or is ambiguous.
-    pub async fn resolve(&self, client: &Client) -> Result<Self, CliError> {
+    pub(crate) async fn resolve(&self, client: &Client) -> Result<Self, CliError> {
         let Some(word) = self.group.as_ref().or(self.quantity.as_ref()) else { return Ok(self.clone()) };
         let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await?;
         let has_quantity = |wanted: &str| estimates.iter().any(|row| is_meant(wanted, &row.quantity));
@@ -54,7 +54,7 @@ impl Subject {
     }
 
     /// The end of a message about a subject without estimates.
-    pub async fn suggestions(&self, client: &Client) -> Option<String> {
+    pub(crate) async fn suggestions(&self, client: &Client) -> Option<String> {
         let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await.ok()?;
         let names = estimates.iter().flat_map(|row| row.quantity.split('/').chain([&*row.quantity, &*row.group]));
         let names: BTreeSet<String> = names.map(str::to_owned).collect();

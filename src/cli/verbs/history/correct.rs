@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 const PART_BYTES: usize = 48 << 10;
 
 #[derive(Args)]
-pub struct StrikeArgs {
+pub(crate) struct StrikeArgs {
     /// Readings to strike out: [[REGION/]NODE:]CHANNEL, with * and ** for any text
     pattern: String,
     /// From this time on: 1h, yesterday, 14:30, or a date
@@ -41,7 +41,7 @@ pub struct StrikeArgs {
 }
 
 #[derive(Args)]
-pub struct RenameArgs {
+pub(crate) struct RenameArgs {
     /// The current channel: NODE:CHANNEL, or CHANNEL if one gateway alone has it
     old: String,
     /// The new name: CHANNEL, or NODE:CHANNEL to move it to another gateway
@@ -54,7 +54,7 @@ pub struct RenameArgs {
 }
 
 #[derive(Args, Default)]
-pub struct CorrectionArgs {
+pub(crate) struct CorrectionArgs {
     /// The reason, for the record that `history verify` lists
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
@@ -90,7 +90,7 @@ const COLUMNS: &[Column<Affected>] = &[
 ];
 
 /// Readings of the past that are to be corrected.
-pub struct Selection<'a> {
+pub(crate) struct Selection<'a> {
     pub pattern: &'a str,
     pub since: Timestamp,
     pub until: Option<Timestamp>,
@@ -231,18 +231,18 @@ impl Corrector<'_> {
 }
 
 /// The time of a row, in milliseconds since 1970.
-pub fn millis(row: &HistoryRow) -> Option<i64> {
+pub(crate) fn millis(row: &HistoryRow) -> Option<i64> {
     row.time.parse().ok().map(Timestamp::as_millisecond)
 }
 
-pub async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliError> {
+pub(crate) async fn strike(cx: &Context, args: StrikeArgs) -> Result<(), CliError> {
     let StrikeArgs { pattern, since, until, common } = args;
     let selection = Selection { pattern: &pattern, since, until: Some(until), is_selected: &|_| true };
     strike_out(cx, &selection, &format!("struck out {pattern} from {since} until {until}"), &common).await
 }
 
 impl CorrectionArgs {
-    pub fn new(dry_run: bool) -> Self {
+    pub(crate) fn new(dry_run: bool) -> Self {
         Self { reason: None, dry_run }
     }
 
@@ -255,7 +255,7 @@ impl CorrectionArgs {
 ///
 /// # Errors
 /// If there are none, or a gateway does not answer.
-pub async fn strike_out(
+pub(crate) async fn strike_out(
     cx: &Context,
     selection: &Selection<'_>,
     what: &str,
@@ -271,7 +271,7 @@ pub async fn strike_out(
     report(cx, &what, &affected, args.dry_run)
 }
 
-pub async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
+pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let since = args.since.unwrap_or_default();
     // What is measured from now on is not renamed.

@@ -12,7 +12,7 @@ use sensorctl_shell::api::rfc3339;
 
 /// A block that was altered or lost after sealing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct BrokenBlock {
+pub(super) struct BrokenBlock {
     /// The gateway that sealed it.
     pub node: String,
     /// The store it was sealed in.
@@ -29,14 +29,14 @@ pub struct BrokenBlock {
 
 impl BrokenBlock {
     /// An altered block, of which at least the header exists.
-    pub fn altered(chain: &Voter, header: &Header, why: String) -> Self {
+    pub(super) fn altered(chain: &Voter, header: &Header, why: String) -> Self {
         let from = Some(rfc3339(header.from));
         let to = Some(rfc3339(header.to));
         Self { from, to, ..Self::missing(chain, header.number, why) }
     }
 
     /// A block that is missing entirely.
-    pub fn missing(chain: &Voter, block: u64, why: String) -> Self {
+    pub(super) fn missing(chain: &Voter, block: u64, why: String) -> Self {
         let node = chain.node.to_string();
         let store = chain.store.to_string();
         Self { node, store, block, from: None, to: None, why }
@@ -45,7 +45,7 @@ impl BrokenBlock {
 
 /// The result of verifying a chain.
 #[derive(Debug, Default)]
-pub struct Proof {
+pub(super) struct Proof {
     /// Its blocks, newest first, and the first checkpoint that proves each.
     pub blocks: Vec<(Header, Option<CheckpointId>)>,
     /// Those that are missing or altered.
@@ -54,7 +54,11 @@ pub struct Proof {
 
 /// Walks a chain from its newest block down. `referenced` are the ids that checkpoints have for its blocks, oldest checkpoint
 /// first.
-pub fn prove(chain: &Voter, headers: Vec<Header>, referenced: &BTreeMap<u64, Vec<(Hash, CheckpointId)>>) -> Proof {
+pub(super) fn prove(
+    chain: &Voter,
+    headers: Vec<Header>,
+    referenced: &BTreeMap<u64, Vec<(Hash, CheckpointId)>>,
+) -> Proof {
     let own = headers.into_iter().filter(|header| (&header.node, header.store) == (&chain.node, chain.store));
     let mut headers: BTreeMap<u64, Header> = own.map(|header| (header.number, header)).collect();
     let numbers: BTreeSet<u64> = headers.keys().chain(referenced.keys()).copied().collect();

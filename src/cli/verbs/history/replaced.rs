@@ -18,7 +18,7 @@ const PART_SAMPLES: u64 = 500_000;
 
 /// The replaced readings of one channel.
 #[derive(Serialize)]
-pub struct Replaced {
+pub(super) struct Replaced {
     pub node: String,
     pub channel: String,
     pub readings: u64,
@@ -27,7 +27,7 @@ pub struct Replaced {
 }
 
 /// A block or a tail segment.
-pub struct Payload {
+pub(super) struct Payload {
     /// In milliseconds.
     times: Range<u64>,
     count: u64,
@@ -40,13 +40,13 @@ enum Content {
 }
 
 impl Payload {
-    pub fn block(header: &Header) -> Self {
+    pub(super) fn block(header: &Header) -> Self {
         let times = header.from.as_millis()..header.to.as_millis().saturating_add(1);
         Self { times, count: header.count, content: Content::Block(Box::new(header.clone())) }
     }
 
     /// `None` if it has no wanted samples.
-    pub fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
+    pub(super) fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
         let samples = series::unpack(bytes, wanted).ok()?;
         let times = || samples.values().flatten().map(|sample| sample.time.as_millis());
         Some(Self {
@@ -58,7 +58,7 @@ impl Payload {
 }
 
 /// Looks through the payloads of one gateway, which are in the order of writing. `fetch` gets that of a block.
-pub async fn find(
+pub(super) async fn find(
     payloads: &[Payload],
     period: Range<Wall>,
     wanted: impl Fn(&NodeId, &Channel) -> bool,

@@ -13,7 +13,7 @@ use sensorctl_shell::api::model::{HistoryPage, Status, Tails};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The segments of each chain, and the unresponsive gateways whose segments may be missing.
-pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
+pub(crate) async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>), CliError> {
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
     let mut all = BTreeMap::<Voter, BTreeMap<_, _>>::new();
@@ -42,7 +42,7 @@ pub async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<String>),
 }
 
 /// The region's gateways whose newest readings may be on no reachable replica. Empty if no history can be queried.
-pub async fn incomplete(client: &Client, region: &str) -> Vec<String> {
+pub(crate) async fn incomplete(client: &Client, region: &str) -> Vec<String> {
     let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
     client.get::<HistoryPage>(&path, TIMEOUT).await.map(|page| page.silent).unwrap_or_default()
 }

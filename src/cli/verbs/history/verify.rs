@@ -37,7 +37,7 @@ type BlockIds = BTreeMap<u64, Vec<(Hash, CheckpointId)>>;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub struct VerifyArgs {
+pub(crate) struct VerifyArgs {
     /// Readings to check: [[REGION/]NODE:]CHANNEL, with * and ** for any text
     #[arg(add = ArgValueCompleter::new(complete::channels))]
     #[arg(default_value = "**")]
@@ -152,7 +152,7 @@ impl Selection {
     }
 }
 
-pub async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
+pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> {
     let client = cx.client()?;
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let mut wanted = Selection::new(&args, &status)?;

@@ -21,7 +21,7 @@ const LISTED_MAX: usize = 3;
 
 /// What the rows of a table have shown so far.
 #[derive(Default)]
-pub struct Conflicts {
+pub(super) struct Conflicts {
     channels: Lookup<Channel, Sequence>,
     /// The first conflicts between neighbouring rows of a channel.
     found: BTreeSet<(i64, Channel)>,
@@ -38,7 +38,7 @@ struct Sequence {
 
 impl Conflicts {
     /// Looks at the next row. Returns the number of its channel, in the order in which channels first appear.
-    pub fn add(&mut self, row: &Row) -> usize {
+    pub(super) fn add(&mut self, row: &Row) -> usize {
         let index = self.channels.position(&row.channel).unwrap_or_else(|| {
             self.channels.insert(row.channel.clone(), Sequence::default());
             self.channels.items().len() - 1
@@ -64,7 +64,7 @@ impl Conflicts {
     ///
     /// # Errors
     /// Which lines are in conflict, and the way out; or why the file cannot be read.
-    pub fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, String> {
+    pub(super) fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, String> {
         if self.found.is_empty() || source.skips_conflicts {
             self.found.extend(self.among_unsorted(source, SORTED_MAX)?);
         }

@@ -15,21 +15,21 @@ use crate::verbs::import::plan::Plan;
 
 /// For each channel, ascending ranges of its rows, which are numbered in the order of time.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Overlap(BTreeMap<String, Vec<RangeInclusive<usize>>>);
+pub(super) struct Overlap(BTreeMap<String, Vec<RangeInclusive<usize>>>);
 
 impl Overlap {
     /// The file for this table and gateway.
-    pub fn path(cx: &Context, node: &str, plan: &Plan) -> PathBuf {
+    pub(super) fn path(cx: &Context, node: &str, plan: &Plan) -> PathBuf {
         cx.home.imports_dir().join(format!("{}.json", plan.digest(node)))
     }
 
     /// `None` if the table was not imported from here.
-    pub fn load(path: &Path) -> Option<Self> {
+    pub(super) fn load(path: &Path) -> Option<Self> {
         read_json(path).ok().flatten()
     }
 
     /// An import needs no writable home folder, so a failure is only reported if it matters.
-    pub fn save(&self, path: &Path) {
+    pub(super) fn save(&self, path: &Path) {
         if let Err(error) = write_json(path, self)
             && !self.0.is_empty()
         {
@@ -41,18 +41,18 @@ impl Overlap {
     }
 
     /// Adds a row that is after the others of its channel.
-    pub fn add(&mut self, channel: String, row: usize) {
+    pub(super) fn add(&mut self, channel: String, row: usize) {
         let ranges = self.0.entry(channel).or_default();
         let first = ranges.pop_if(|last| last.end() + 1 == row).map_or(row, |last| *last.start());
         ranges.push(first..=row);
     }
 
-    pub fn contains(&self, channel: &str, row: usize) -> bool {
+    pub(super) fn contains(&self, channel: &str, row: usize) -> bool {
         let Some(ranges) = self.0.get(channel) else { return false };
         ranges.get(ranges.partition_point(|range| *range.end() < row)).is_some_and(|range| range.contains(&row))
     }
 
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.0.values().flatten().map(|range| range.size_hint().0).fold(0, usize::saturating_add)
     }
 }

@@ -17,7 +17,7 @@ use sensorctl_shell::api::rfc3339;
 
 /// What an import would write.
 #[derive(Serialize)]
-pub struct Plan {
+pub(super) struct Plan {
     schema: &'static str,
     /// Number of readings.
     readings: u64,
@@ -73,7 +73,7 @@ impl Plan {
     ///
     /// # Errors
     /// If the file cannot be read, or has two values for one channel and time.
-    pub fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
+    pub(super) fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
         let mut channels: Vec<(Channel, Planned)> = Vec::new();
         let mut checksum = 0u64;
         let mut span: Option<(i64, i64)> = None;
@@ -127,23 +127,23 @@ impl Plan {
     }
 
     /// The time of its readings.
-    pub fn period(&self) -> Option<Range<Timestamp>> {
+    pub(super) fn period(&self) -> Option<Range<Timestamp>> {
         let last: Timestamp = self.last.as_ref()?.parse().ok()?;
         Some(self.first.as_ref()?.parse().ok()?..last + SignedDuration::from_millis(1))
     }
 
-    pub fn channels(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn channels(&self) -> impl Iterator<Item = &String> {
         self.channels.iter().map(|planned| &planned.channel)
     }
 
     /// Identifies an import of these readings into a gateway.
-    pub fn digest(&self, node: &str) -> Hash {
+    pub(super) fn digest(&self, node: &str) -> Hash {
         let channels: Vec<&str> = self.channels().map(String::as_str).collect();
         Hash::of(format!("{node} {} {} {}", self.readings, self.checksum, channels.join(" ")).as_bytes())
     }
 
     /// Whether the table has no readings.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.readings == 0
     }
 
@@ -151,7 +151,7 @@ impl Plan {
     ///
     /// # Errors
     /// If stdout cannot be written.
-    pub fn print(&self, cx: &Context) -> Result<(), CliError> {
+    pub(super) fn print(&self, cx: &Context) -> Result<(), CliError> {
         output::print(cx.format, self, &self.channels, COLUMNS)?;
         if cx.format.is_for_people() {
             self.remarks.iter().for_each(|remark| print_note(remark));

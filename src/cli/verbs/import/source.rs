@@ -7,13 +7,13 @@ use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
 use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
 
-pub use sensorctl_shell::formats::logger::Row;
+pub(super) use sensorctl_shell::formats::logger::Row;
 
 /// Columns that a remark names.
 const LISTED_MAX: usize = 20;
 
 /// A table of readings.
-pub struct Source {
+pub(super) struct Source {
     logger: Logger,
     /// Whether different readings of one channel and time count as unreadable, and do not refuse the table.
     pub skips_conflicts: bool,
@@ -26,7 +26,7 @@ impl Source {
     ///
     /// # Errors
     /// Why it cannot be read, with a hint.
-    pub fn open(path: &Path, options: Options) -> Result<Self, String> {
+    pub(super) fn open(path: &Path, options: Options) -> Result<Self, String> {
         Logger::open_with(path, options).map(|logger| Self {
             logger,
             skips_conflicts: false,
@@ -38,7 +38,7 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+    pub(super) fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
         let latest_ms = latest_ms();
         let check = |row: &Row| {
             if row.time_ms > latest_ms {
@@ -60,22 +60,22 @@ impl Source {
     }
 
     /// The column or sensor whose values a channel has.
-    pub fn origin(&self, channel: &Channel) -> String {
+    pub(super) fn origin(&self, channel: &Channel) -> String {
         self.logger.origin(channel).map_or_else(|| channel.to_string(), ToOwned::to_owned)
     }
 
     /// The logger's time zone, if it had to be assumed.
-    pub fn assumed_zone(&self) -> Option<String> {
+    pub(super) fn assumed_zone(&self) -> Option<String> {
         self.logger.assumed_zone()
     }
 
     /// What is in no channel.
-    pub fn left_out(&self) -> Vec<LeftOut> {
+    pub(super) fn left_out(&self) -> Vec<LeftOut> {
         self.logger.left_out()
     }
 
     /// A sentence for each channel whose integers are rounded.
-    pub fn roundings(&self) -> Vec<String> {
+    pub(super) fn roundings(&self) -> Vec<String> {
         self.logger.roundings()
     }
 
@@ -83,12 +83,12 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
+    pub(super) fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
         self.logger.distinguishing_columns(lines)
     }
 
     /// What the user should know before anything is written.
-    pub fn remarks(&self) -> Vec<String> {
+    pub(crate) fn remarks(&self) -> Vec<String> {
         let zone =
             self.assumed_zone().map(|zone| format!("times without a zone are taken for those of {zone} (--timezone)"));
         let left_out = self.left_out();

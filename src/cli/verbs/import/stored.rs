@@ -17,7 +17,11 @@ use crate::verbs::import::undo::Imported;
 const CHANNELS_MAX: usize = 20;
 
 /// The channels of which a gateway has readings around this time.
-pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) -> Result<BTreeSet<String>, CliError> {
+pub(super) async fn channels(
+    client: &Client,
+    node: &str,
+    period: &Range<Timestamp>,
+) -> Result<BTreeSet<String>, CliError> {
     let every = if period.end.duration_since(period.start).as_hours() < 48 { "1h" } else { "30d" };
     let past = PastArgs { begin: None, until: Some(period.end), every: Some(every.to_owned()) };
     let mut pages = Pages::new(client, &format!("{node}:**"), &past, period.start);
@@ -36,7 +40,7 @@ pub async fn channels(client: &Client, node: &str, period: &Range<Timestamp>) ->
 ///
 /// # Errors
 /// If the gateway does not answer, or the user says no.
-pub async fn confirm(
+pub(super) async fn confirm(
     client: &Client,
     node: &str,
     imported: &Imported,

@@ -17,14 +17,14 @@ use crate::verbs::import::source::Source;
 use sensorctl_shell::api::model::{HistoryRow, StreamReply};
 
 /// The times and values of a table, sorted, for each channel.
-pub struct Imported(BTreeMap<String, Vec<(i64, Option<u64>)>>);
+pub(super) struct Imported(BTreeMap<String, Vec<(i64, Option<u64>)>>);
 
 impl Imported {
     /// Reads the `wanted` channels.
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, String> {
+    pub(super) fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, String> {
         let mut channels = BTreeMap::<String, Vec<_>>::new();
         source.read(|row| {
             if let Ok(row) = row
@@ -41,12 +41,12 @@ impl Imported {
         Ok(Self(channels))
     }
 
-    pub fn channels(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn channels(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
     /// True if the table has another value for the time of this reading.
-    pub fn replaces(&self, row: &HistoryRow) -> bool {
+    pub(super) fn replaces(&self, row: &HistoryRow) -> bool {
         let (Some(rows), Some(time_ms)) = (self.0.get(&row.channel), correct::millis(row)) else { return false };
         rows.binary_search_by_key(&time_ms, |(time_ms, _)| *time_ms).is_ok() && !self.has(row)
     }
@@ -57,12 +57,12 @@ impl Imported {
     }
 
     /// The position of this reading among the table's rows of its channel.
-    pub fn index_of(&self, row: &HistoryRow) -> Option<usize> {
+    pub(super) fn index_of(&self, row: &HistoryRow) -> Option<usize> {
         self.0.get(&row.channel)?.binary_search(&(correct::millis(row)?, bits(row.value))).ok()
     }
 
     /// The first time, and the one after the last.
-    pub fn span(&self) -> Option<(Timestamp, Timestamp)> {
+    pub(super) fn span(&self) -> Option<(Timestamp, Timestamp)> {
         let first = self.0.values().filter_map(|rows| rows.first()).min()?.0;
         let last = self.0.values().filter_map(|rows| rows.last()).max()?.0;
         Timestamp::from_millisecond(first).ok().zip(Timestamp::from_millisecond(last + 1).ok())
@@ -75,7 +75,13 @@ fn bits(value: Option<f64>) -> Option<u64> {
 }
 
 /// Strikes the readings out on the gateway that an import would write to.
-pub async fn run(cx: &Context, imported: &Imported, plan: &Plan, file: &Path, dry_run: bool) -> Result<(), CliError> {
+pub(super) async fn run(
+    cx: &Context,
+    imported: &Imported,
+    plan: &Plan,
+    file: &Path,
+    dry_run: bool,
+) -> Result<(), CliError> {
     let Some((since, until)) = imported.span() else {
         return Err(CliError::usage(format!("{}: no column has readings; nothing was changed", file.display())));
     };

@@ -19,12 +19,12 @@ const NEXT_AFTER: Duration = Duration::from_millis(100);
 const IN_FLIGHT_MAX: usize = 8;
 
 /// False for a released version, which takes only lines.
-pub async fn is_supported(client: &Client) -> bool {
+pub(crate) async fn is_supported(client: &Client) -> bool {
     attempt(client, &ImportBatch::default().take_json()).await.is_ok()
 }
 
 /// Returns the last answer, with the number of all readings.
-pub async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
+pub(super) async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
     let reconnect = Reconnect::default();
     let deliver = async |body: Vec<u8>| match attempt(client, &body).await {
         Err(error) if is_transient(&error) => reconnect.retry(&error, async || attempt(client, &body).await).await,

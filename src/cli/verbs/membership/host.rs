@@ -12,7 +12,7 @@ pub(super) enum Host {
 
 impl Host {
     /// The address itself if it is loopback, else all addresses of this machine: a name may lead to a router in front of it.
-    pub fn listens_on(&self) -> IpAddr {
+    pub(crate) fn listens_on(&self) -> IpAddr {
         match self {
             Self::Ip(ip) if ip.is_loopback() => *ip,
             Self::Name(name) if name == "localhost" => Ipv4Addr::LOCALHOST.into(),
@@ -20,7 +20,7 @@ impl Host {
         }
     }
 
-    pub fn with_port(&self, port: u16) -> String {
+    pub(crate) fn with_port(&self, port: u16) -> String {
         match self {
             Self::Ip(ip) => SocketAddr::new(*ip, port).to_string(),
             Self::Name(name) => format!("{name}:{port}"),

@@ -153,7 +153,7 @@ fn is_new(cx: &Context, name: &str) -> Result<(), CliError> {
 }
 
 /// The first free pair of ports: for gateways, and for clients.
-pub fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), CliError> {
+pub(crate) fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), CliError> {
     let first = wanted.unwrap_or(BASE_PORT + 1);
     let listen = |ip: IpAddr, port: u16| TcpListener::bind((ip, port)).is_ok();
     let is_free = |port: &u16| {

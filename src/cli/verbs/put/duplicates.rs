@@ -24,7 +24,7 @@ pub(super) struct Duplicates {
 }
 
 impl Duplicates {
-    pub async fn load(client: &Client, pattern: &str) -> Self {
+    pub(super) async fn load(client: &Client, pattern: &str) -> Self {
         let may_fail_over = client.target.addrs.len() > 1;
         let path = format!("/v1/readings?pattern={}&here=true", encode(pattern));
         let Ok(latest) = client.get::<Readings>(&path, TIMEOUT).await else {
@@ -38,12 +38,12 @@ impl Duplicates {
     }
 
     /// The unit that the sensor had before the write.
-    pub fn unit(&self, gateway: &str, channel: &str) -> Option<&str> {
+    pub(super) fn unit(&self, gateway: &str, channel: &str) -> Option<&str> {
         self.owners.as_ref()?.get(&*written(channel))?.iter().find(|row| row.node == gateway)?.unit.as_deref()
     }
 
     /// Warns once if the channel is new on this gateway and known on another.
-    pub fn check(&mut self, gateway: &str, channel: &str) {
+    pub(super) fn check(&mut self, gateway: &str, channel: &str) {
         if self.owners.is_none() && self.may_fail_over {
             print_note(
                 "warning: could not check whether another gateway has the same channel; --node chooses the gateway",
@@ -60,7 +60,7 @@ impl Duplicates {
     }
 
     /// The same for a line of `put --lines`.
-    pub fn check_line(&mut self, line: &Line) {
+    pub(crate) fn check_line(&mut self, line: &Line) {
         #[derive(Deserialize)]
         struct Named {
             channel: String,

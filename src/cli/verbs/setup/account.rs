@@ -8,18 +8,18 @@ use std::{fs, io};
 use crate::error::CliError;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 
-pub const USER: &str = "sensorctl";
+pub(super) const USER: &str = "sensorctl";
 
 /// The owner of written files: the caller if the machine has no user database, as in containers and tests.
 #[derive(Clone, Copy)]
-pub struct Account(Option<(u32, u32)>);
+pub(super) struct Account(Option<(u32, u32)>);
 
 impl Account {
     /// The user running this program.
-    pub const CALLER: Self = Self(None);
+    pub(crate) const CALLER: Self = Self(None);
 
     /// The user, who is made if there is none.
-    pub fn find_or_make(machine: &Machine) -> Result<Self, CliError> {
+    pub(crate) fn find_or_make(machine: &Machine) -> Result<Self, CliError> {
         let users = machine.path("etc/passwd");
         if !users.exists() {
             return Ok(Self::CALLER);
@@ -35,7 +35,7 @@ impl Account {
     }
 
     /// Gives a file or folder to the user; `by_root` keeps it root's, and lets the user's group read it.
-    pub fn own(self, path: &Path, by_root: bool) -> io::Result<()> {
+    pub(super) fn own(self, path: &Path, by_root: bool) -> io::Result<()> {
         match self.0 {
             Some((user, group)) => chown(path, Some(if by_root { 0 } else { user }), Some(group)),
             None => Ok(()),
@@ -44,7 +44,7 @@ impl Account {
 
     /// Runs `act` with only the user's privileges: an attacker who controls the gateway also controls its folder, and
     /// could trick root there.
-    pub fn act<T>(self, act: impl FnOnce() -> T) -> io::Result<T> {
+    pub(super) fn act<T>(self, act: impl FnOnce() -> T) -> io::Result<T> {
         let Some((user, group)) = self.0 else { return Ok(act()) };
         let _back = EffectiveUser::begin(user, group)?;
         Ok(act())

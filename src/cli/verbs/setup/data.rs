@@ -41,7 +41,7 @@ const LOCK: &str = "lock";
 const JOINED: &str = "joined.toml";
 const KEY: &str = "identity.pem";
 
-pub struct DataDir {
+pub(super) struct DataDir {
     path: PathBuf,
     account: Account,
     is_image: bool,
@@ -49,7 +49,7 @@ pub struct DataDir {
 
 impl DataDir {
     /// The directory, which is made if there is none.
-    pub fn find_or_make(machine: &Machine, account: Account) -> Result<Self, CliError> {
+    pub(crate) fn find_or_make(machine: &Machine, account: Account) -> Result<Self, CliError> {
         let path = machine.path(DATA_DIR);
         if !path.is_dir() {
             let created = fs::create_dir_all(&path)
@@ -60,17 +60,17 @@ impl DataDir {
         Ok(Self { path, account, is_image: machine.is_image })
     }
 
-    pub fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Whether the gateway belongs to a cluster.
-    pub fn is_founded(&self) -> bool {
+    pub(super) fn is_founded(&self) -> bool {
         self.path.join(JOINED).exists()
     }
 
     /// Begins a closed cluster of this gateway alone, if it belongs to none.
-    pub fn found(&self, machine: &Machine) -> Result<(), CliError> {
+    pub(super) fn found(&self, machine: &Machine) -> Result<(), CliError> {
         if self.is_founded() {
             return Ok(());
         }
@@ -99,7 +99,7 @@ impl DataDir {
 
     /// Requests admission to the token's cluster, under this name if the token allows it. Returns this machine's
     /// address as seen from there.
-    pub async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
+    pub(super) async fn ask(&self, token: &Token, name: NodeId) -> Result<IpAddr, CliError> {
         let staging_dir = self.path.join(JOINING);
         let identity = self.write(|| Identity::open(&staging_dir).map_err(|error| CliError::failed(chain(&error))))?;
         let joined = match transport::join(token, Some(name), None, &identity).await {
@@ -118,7 +118,7 @@ impl DataDir {
     }
 
     /// Like [`DataDir::ask`], for a gateway that belongs or belonged to that cluster.
-    pub async fn request_readmission(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
+    pub(crate) async fn request_readmission(&self, token: &Token, params: &Params) -> Result<IpAddr, CliError> {
         let staging_dir = self.path.join(JOINING);
         let open = |dir| self.write(|| Identity::open(dir).map_err(|error| CliError::failed(chain(&error))));
         let answer = rejoin::ask(token, params, &open(&staging_dir)?, &open(&self.path)?)
@@ -136,19 +136,19 @@ impl DataDir {
     }
 
     /// Whether the gateway belongs to the cluster of this token.
-    pub fn is_member(&self, token: &Token) -> Result<bool, CliError> {
+    pub(crate) fn is_member(&self, token: &Token) -> Result<bool, CliError> {
         let roster = seed::read(&self.path).map_err(|error| failed(&self.path, &error))?;
         Ok(roster.lines().any(|(key, line)| line.place().is_some() && token.is_of(key)))
     }
 
     /// Whether another cluster has admitted the gateway and the move is still pending.
-    pub fn is_admitted(&self) -> bool {
+    pub(crate) fn is_admitted(&self) -> bool {
         self.path.join(JOINING).join(JOINED).exists()
     }
 
     /// Moves to the cluster that admitted the gateway. The old state is archived in a folder, and the history is
     /// carried over.
-    pub fn switch_cluster(&self) -> Result<(), CliError> {
+    pub(crate) fn switch_cluster(&self) -> Result<(), CliError> {
         // Opening the store takes the same lock.
         drop(self.lock()?);
         self.write(|| readmit(&self.path))?;

@@ -24,7 +24,7 @@ const FILE: &str = "gateway.toml";
 /// Root writes it, and the gateway reads it: there may be passwords in it.
 const MODE: u32 = 0o640;
 
-pub struct ConfigFile {
+pub(super) struct ConfigFile {
     path: PathBuf,
     /// Redirects the configured data directory into an image's folder.
     overrides: Overrides,
@@ -32,7 +32,7 @@ pub struct ConfigFile {
 
 impl ConfigFile {
     /// The file, and whether it was written just now.
-    pub fn find_or_write(machine: &Machine, account: Account) -> Result<(Self, bool), CliError> {
+    pub(crate) fn find_or_write(machine: &Machine, account: Account) -> Result<(Self, bool), CliError> {
         let folder = machine.path(FOLDER);
         let path = folder.join(FILE);
         let mut overrides = Overrides::default();
@@ -58,20 +58,20 @@ impl ConfigFile {
     }
 
     /// Reads and checks it as the gateway will.
-    pub fn load(&self) -> Result<NodeConfig, CliError> {
+    pub(super) fn load(&self) -> Result<NodeConfig, CliError> {
         let loaded = NodeConfig::load(&self.path, &self.overrides);
         loaded.map_err(|error| CliError::new(Kind::Config, error.to_string()))
     }
 
     /// Replaces this process with the configured gateway. Returns only on failure.
-    pub fn run(&self) -> CliError {
+    pub(super) fn run(&self) -> CliError {
         let program = std::env::current_exe().unwrap_or_else(|_| "sensorctl".into());
         let error = Command::new(&program).args(["node", "--config"]).arg(&self.path).exec();
         CliError::because(format!("cannot run {}", program.display()), &error)
     }
 
     /// Whether the user has configured the gateway's cluster in the file. If so, `setup` leaves membership alone.
-    pub fn names_a_cluster(&self) -> Result<bool, CliError> {
+    pub(crate) fn names_a_cluster(&self) -> Result<bool, CliError> {
         let text = fs::read_to_string(&self.path).map_err(|error| self.failed("read", &error))?;
         // Parse errors are reported when the whole file is checked.
         let Ok(table) = text.parse::<Table>() else { return Ok(true) };
@@ -80,14 +80,14 @@ impl ConfigFile {
     }
 
     /// Why a gateway that was set up otherwise does not join by `setup`.
-    pub fn is_of_another_kind(&self) -> CliError {
+    pub(crate) fn is_of_another_kind(&self) -> CliError {
         let path = self.path.display();
         CliError::failed(format!("{path} already sets the cluster of this gateway"))
             .hint("take [cluster] and access.token out of it, and run this again")
     }
 
     /// Listens for other gateways and advertises `host`. Returns whether the file changed.
-    pub fn listen_for_others(&self, host: &str) -> Result<bool, CliError> {
+    pub(crate) fn listen_for_others(&self, host: &str) -> Result<bool, CliError> {
         let config = self.load()?;
         let port = config.listen.rsplit_once(':').map_or("7401", |(_, port)| port);
         let ip = host.parse::<IpAddr>().ok();
@@ -138,7 +138,7 @@ impl ConfigFile {
 }
 
 /// Whether only programs on the same machine reach this address.
-pub fn is_loopback(listen: &str) -> bool {
+pub(super) fn is_loopback(listen: &str) -> bool {
     listen.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback()) || listen.starts_with("localhost:")
 }
 
@@ -146,7 +146,7 @@ pub fn is_loopback(listen: &str) -> bool {
 ///
 /// # Errors
 /// What to write.
-pub fn host(text: &str) -> Result<String, String> {
+pub(super) fn host(text: &str) -> Result<String, String> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     match text.parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => Err("others cannot reach it there: give the address that they use".into()),

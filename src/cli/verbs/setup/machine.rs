@@ -12,7 +12,7 @@ const HOST_LENGTH_MAX: usize = 50;
 /// Digits that tell apart machines of one name.
 const DIGITS: usize = 4;
 
-pub struct Machine {
+pub(super) struct Machine {
     root: PathBuf,
     /// Whether it is another than the one that this program runs on.
     pub is_image: bool,
@@ -22,7 +22,7 @@ pub struct Machine {
 
 impl Machine {
     /// This machine; or the one whose files are in `root`, where nothing is started.
-    pub fn at(root: Option<PathBuf>) -> Result<Self, CliError> {
+    pub(super) fn at(root: Option<PathBuf>) -> Result<Self, CliError> {
         let Some(root) = root else { return Ok(Self { root: "/".into(), is_image: false, is_started: true }) };
         let failed = |error| CliError::because(format!("cannot use {}", root.display()), &error);
         fs::create_dir_all(&root).map_err(failed)?;
@@ -31,17 +31,17 @@ impl Machine {
     }
 
     /// Where a file of it is.
-    pub fn path(&self, path: &str) -> PathBuf {
+    pub(super) fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
     /// The folder with all its files.
-    pub fn root(&self) -> &Path {
+    pub(super) fn root(&self) -> &Path {
         &self.root
     }
 
     /// A name that no other machine is likely to have: many are called `raspberrypi`.
-    pub fn gateway_name(&self) -> NodeId {
+    pub(crate) fn gateway_name(&self) -> NodeId {
         // This setting would override any other name when the gateway starts.
         if let Some(name) = std::env::var("SENSORCTL_NODE_ID").ok().and_then(|name| name.parse().ok()) {
             return name;
@@ -69,7 +69,7 @@ fn name_from_host(host: &str, digits: &str) -> NodeId {
 }
 
 /// Where it is on every machine.
-pub const DATA_DIR: &str = "/var/lib/sensorctl";
+pub(crate) const DATA_DIR: &str = "/var/lib/sensorctl";
 
 #[cfg(test)]
 mod tests {

@@ -28,17 +28,17 @@ const SYSTEMD_RUNS: &str = "/run/systemd/system";
 const READY_WITHIN: Duration = Duration::from_secs(10);
 
 /// The gateway as systemd knows it, if that runs here.
-pub struct Service {
+pub(super) struct Service {
     has_systemd: bool,
 }
 
 impl Service {
-    pub fn of(machine: &Machine) -> Self {
+    pub(super) fn of(machine: &Machine) -> Self {
         Self { has_systemd: machine.is_started && Path::new(SYSTEMD_RUNS).is_dir() }
     }
 
     /// Ends the gateway, and waits for that.
-    pub async fn stop(&self) -> Result<(), CliError> {
+    pub(super) async fn stop(&self) -> Result<(), CliError> {
         if !self.has_systemd || self.property("LoadState").await? == "not-found" {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl Service {
 
     /// Starts the gateway, or restarts it if its configuration or program is outdated. A new one is also enabled at
     /// boot. Returns whether it is ready; false without systemd.
-    pub async fn run(&self, is_new: bool, changed: bool, api: Option<&str>) -> Result<bool, CliError> {
+    pub(super) async fn run(&self, is_new: bool, changed: bool, api: Option<&str>) -> Result<bool, CliError> {
         if !self.has_systemd {
             return Ok(false);
         }

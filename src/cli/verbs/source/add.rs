@@ -32,7 +32,7 @@ use sensorctl_shell::config::{RawNode, SourceConfig, sources};
 const ROOM_QUANTITIES: [&str; 3] = ["temperature", "humidity", "co2"];
 
 #[derive(Args)]
-pub struct AddArgs {
+pub(super) struct AddArgs {
     #[command(flatten)]
     settings: SettingsArgs,
     /// Add the device's temperature, humidity and CO2 to this group
@@ -51,7 +51,7 @@ pub struct AddArgs {
     wait: WaitArgs,
 }
 
-pub async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     let timeout = args.wait.timeout()?;
     let table = args.settings.table()?;
     let (path, client) = find_gateway(cx, args.config.as_deref()).await?;

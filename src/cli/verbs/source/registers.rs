@@ -12,7 +12,7 @@ use sensorctl_shell::sensors::modbus::RegisterDump;
 
 /// The contents of a register address.
 #[derive(Serialize)]
-pub struct Register {
+pub(super) struct Register {
     channel: String,
     table: &'static str,
     address: u32,
@@ -36,7 +36,7 @@ struct Value {
 }
 
 /// Reads all numbers of a device.
-pub async fn read_all(config: &ModbusSource) -> Vec<Register> {
+pub(super) async fn read_all(config: &ModbusSource) -> Vec<Register> {
     modbus::look(config).await.into_iter().map(register).collect()
 }
 
@@ -55,7 +55,7 @@ fn register(seen: RegisterDump) -> Register {
 
 impl Register {
     /// A row for each type, a column for each order.
-    pub fn table(&self, source: &str) -> String {
+    pub(super) fn table(&self, source: &str) -> String {
         let (kind, order) = self.chosen;
         let unit = if self.unit.is_empty() { String::new() } else { format!(" in {}", self.unit) };
         let title = format!(
@@ -81,7 +81,7 @@ fn columns<'a>() -> [Column<&'a [Value]>; 5] {
 }
 
 /// A number as short as it can be recognised.
-pub fn short(value: f64) -> String {
+pub(super) fn short(value: f64) -> String {
     match value.abs() {
         0.0 => "0".to_owned(),
         0.001..1e7 => format!("{}", (value * 1000.0).round() / 1000.0),

@@ -31,7 +31,7 @@ pub(super) struct SettingsArgs {
 
 impl SettingsArgs {
     /// The settings. They have a name only if the user has given one.
-    pub fn table(&self) -> Result<Table, CliError> {
+    pub(super) fn table(&self) -> Result<Table, CliError> {
         let mut table = Table::from_iter([("kind".to_owned(), self.kind.as_str().into())]);
         table.extend(self.address()?.map(|(key, value)| (key.to_owned(), value)));
         table.extend(self.name.as_deref().map(|name| ("name".to_owned(), name.into())));

@@ -43,7 +43,7 @@ pub(super) struct WaitArgs {
 }
 
 impl WaitArgs {
-    pub fn timeout(&self) -> Result<Option<Duration>, CliError> {
+    pub(super) fn timeout(&self) -> Result<Option<Duration>, CliError> {
         match self.timeout {
             Some(seconds) if !(0.0..=3600.0).contains(&seconds) => {
                 Err(CliError::usage(format!("--timeout {seconds} is not between 0 and 3600")))
@@ -78,7 +78,7 @@ pub(super) struct Trial<'a> {
 
 impl Trial<'_> {
     /// Runs the source in this process.
-    pub async fn run(&self, units: &UnitRules) -> Source {
+    pub(super) async fn run(&self, units: &UnitRules) -> Source {
         let node = NodeId::new("try").expect("the name is valid");
         let (out, mut sensed) = mpsc::channel(INBOX);
         let running = sensors::start(std::slice::from_ref(self.config), &node, Clock::default(), &out);
@@ -121,7 +121,7 @@ impl Trial<'_> {
     }
 
     /// The gateway that runs this source, if its port is taken: that of the file, or the one that commands ask.
-    pub async fn gateway_on_its_port(&self, cx: &Context, file: &Path) -> Option<Client> {
+    pub(crate) async fn gateway_on_its_port(&self, cx: &Context, file: &Path) -> Option<Client> {
         let error = std::net::TcpListener::bind(port_of(self.config)?).err()?;
         if error.kind() != std::io::ErrorKind::AddrInUse {
             return None;
@@ -140,7 +140,7 @@ impl Trial<'_> {
     }
 
     /// Waits for the readings of the source in a gateway.
-    pub async fn watch(&self, client: &Client) -> Result<Source, CliError> {
+    pub(super) async fn watch(&self, client: &Client) -> Result<Source, CliError> {
         let mut wait = Wait { least: BURST, ..Wait::new(self) };
         let (node, status) = loop {
             let (node, status) = self.status_at(client).await?;
@@ -174,7 +174,7 @@ impl Trial<'_> {
         }
     }
 
-    pub fn wants(&self, channel: &str) -> bool {
+    pub(super) fn wants(&self, channel: &str) -> bool {
         self.wanted.is_empty() || self.wanted.iter().any(|pattern| pattern.matches("", "", channel))
     }
 

@@ -24,7 +24,7 @@ const CHOSEN: Style = Style::new().add_modifier(Modifier::REVERSED);
 
 impl Top {
     /// Draws all of it.
-    pub fn draw(&mut self, frame: &mut Frame<'_>) {
+    pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
         let reasons = self.reasons(frame.area().width.saturating_sub(2).into());
         let gateways = (self.status.nodes.len() as u16 + 2).min(frame.area().height / 3);
         let estimates = match self.estimates.len() {

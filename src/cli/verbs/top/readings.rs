@@ -8,10 +8,10 @@ use sensorctl_runtime::clock::machine_micros;
 use sensorctl_shell::api::model::ReadingRow;
 
 /// Values remembered of each reading, one a column of its sparkline.
-pub const MEMORY: usize = 24;
+pub(super) const MEMORY: usize = 24;
 
 /// A reading and the values before it.
-pub struct Trend {
+pub(super) struct Trend {
     /// The newest.
     pub row: ReadingRow,
     /// When it came, by the machine's clock.
@@ -22,7 +22,7 @@ pub struct Trend {
 
 impl Trend {
     /// How old the reading is now.
-    pub fn age_ms(&self, now_us: u64) -> u64 {
+    pub(super) fn age_ms(&self, now_us: u64) -> u64 {
         self.row.age_ms + now_us.saturating_sub(self.received_us) / 1000
     }
 
@@ -33,7 +33,7 @@ impl Trend {
 
 /// What readings are sorted by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sort {
+pub(super) enum Sort {
     /// Gateway and channel.
     #[default]
     Name,
@@ -47,7 +47,7 @@ pub enum Sort {
 
 impl Sort {
     /// The next one, in a circle.
-    pub fn next(self) -> Self {
+    pub(super) fn next(self) -> Self {
         match self {
             Self::Name => Self::Value,
             Self::Value => Self::Age,
@@ -57,7 +57,7 @@ impl Sort {
     }
 
     /// Its name.
-    pub fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Name => "name",
             Self::Value => "value",
@@ -69,7 +69,7 @@ impl Sort {
 
 /// All readings by gateway and channel.
 #[derive(Default)]
-pub struct Readings {
+pub(super) struct Readings {
     all: BTreeMap<(String, String), Trend>,
     /// Shown are those whose name contains this.
     pub filter: String,
@@ -79,7 +79,7 @@ pub struct Readings {
 
 impl Readings {
     /// Takes a reading that has come.
-    pub fn add(&mut self, row: ReadingRow) {
+    pub(super) fn add(&mut self, row: ReadingRow) {
         let key = (row.node.clone(), row.channel.clone());
         let fresh = || Trend { row: row.clone(), received_us: 0, values: VecDeque::new() };
         let trend = self.all.entry(key).or_insert_with(fresh);
@@ -92,12 +92,12 @@ impl Readings {
     }
 
     /// The number of readings.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 
     /// Those to show, in their order.
-    pub fn visible(&self) -> Vec<&Trend> {
+    pub(super) fn visible(&self) -> Vec<&Trend> {
         let filter = self.filter.to_lowercase();
         let matches =
             |trend: &&Trend| format!("{}:{}", trend.row.node, trend.row.channel).to_lowercase().contains(&filter);

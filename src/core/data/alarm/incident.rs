@@ -24,7 +24,7 @@ pub(crate) struct Incident {
 }
 
 impl Incident {
-    pub fn is_about(&self, alarm: &Alarm) -> bool {
+    pub(crate) fn is_about(&self, alarm: &Alarm) -> bool {
         self.alarm.rule == alarm.rule && self.alarm.about == alarm.about
     }
 }

@@ -185,7 +185,7 @@ impl Names {
         Ok(Self { glob, one: (!text.contains(['*', '?', '['])).then(|| text.to_owned()) })
     }
 
-    pub fn matches(&self, name: &str) -> bool {
+    pub(super) fn matches(&self, name: &str) -> bool {
         self.glob.matches_with(name, OPTIONS)
     }
 }
@@ -371,8 +371,7 @@ impl Checked {
     }
 
     /// Whether a single reading beyond a limit makes it fire.
-    #[doc(hidden)]
-    pub fn is_instant(&self) -> bool {
+    pub(crate) fn is_instant(&self) -> bool {
         self.rule.for_ms == 0 && self.has_limit()
     }
 

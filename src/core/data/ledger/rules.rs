@@ -148,7 +148,7 @@ impl RuleSet {
     }
 
     /// Whether its fusion rules depend on which gateways a region has.
-    pub fn needs_members(&self) -> bool {
+    pub(crate) fn needs_members(&self) -> bool {
         self.tables.iter().any(|table| table.kind == GROUP && !table.regions.is_empty())
     }
 

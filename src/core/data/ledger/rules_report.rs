@@ -18,9 +18,9 @@ pub const SETTINGS: &str = "[fusion]";
 /// Rules of a file that are listed one by one, so that a report fits into a value. Others count among the settings.
 const LISTED_MAX: usize = 200;
 /// Rules that a leader lists as matching nothing, and as reaching nobody.
-pub const WARNINGS_MAX: usize = 16;
+pub(crate) const WARNINGS_MAX: usize = 16;
 /// Maximum number of rules listed as firing.
-pub const FIRING_MAX: usize = 128;
+pub(crate) const FIRING_MAX: usize = 128;
 
 /// What a gateway reports. One that has no rules of any kind publishes none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -22,17 +22,17 @@ struct Table<T> {
 
 impl<T> Shared<T> {
     /// An empty table.
-    pub const fn new() -> Self {
+    pub(super) const fn new() -> Self {
         Self(Mutex::new(Table { items: BTreeMap::new(), clean_at: CLEAN_AT_LEAST }))
     }
 
     /// The item with this hash, if it is still alive.
-    pub fn find(&self, hash: Hash) -> Option<Arc<T>> {
+    pub(super) fn find(&self, hash: Hash) -> Option<Arc<T>> {
         self.table().items.get(&hash)?.upgrade()
     }
 
     /// Registers an item for as long as it is alive.
-    pub fn offer(&self, hash: Hash, item: &Arc<T>) {
+    pub(super) fn offer(&self, hash: Hash, item: &Arc<T>) {
         let mut table = self.table();
         table.items.insert(hash, Arc::downgrade(item));
         if table.items.len() >= table.clean_at {

@@ -17,27 +17,27 @@ pub(super) struct ByOrigin {
 }
 
 impl ByOrigin {
-    pub fn get(&self, origin: &NodeId) -> Option<&OriginEntries> {
+    pub(super) fn get(&self, origin: &NodeId) -> Option<&OriginEntries> {
         self.get_key_value(origin).map(|(_, origin_entries)| origin_entries)
     }
 
-    pub fn get_mut(&mut self, origin: &NodeId) -> Option<&mut OriginEntries> {
+    pub(super) fn get_mut(&mut self, origin: &NodeId) -> Option<&mut OriginEntries> {
         self.position(origin).map(|at| self.all.value_at(at))
     }
 
     /// An origin's entries, with the stored copy of its name.
-    pub fn get_key_value(&self, origin: &NodeId) -> Option<&(NodeId, OriginEntries)> {
+    pub(super) fn get_key_value(&self, origin: &NodeId) -> Option<&(NodeId, OriginEntries)> {
         self.position(origin).map(|at| &self.all.items()[at])
     }
 
     /// Adds a new origin without entries.
-    pub fn add(&mut self, origin: &NodeId) -> &mut OriginEntries {
+    pub(super) fn add(&mut self, origin: &NodeId) -> &mut OriginEntries {
         self.order.insert(self.rank(origin), self.all.count() as u32);
         self.all.insert(origin.clone(), OriginEntries::default());
         self.all.get_mut(origin).expect("the origin was inserted above")
     }
 
-    pub fn remove(&mut self, origin: &NodeId) {
+    pub(super) fn remove(&mut self, origin: &NodeId) {
         let (Some(at), Some((last, _))) = (self.all.position(origin), self.all.items().last()) else { return };
         let gone = self.rank(origin);
         let moved = self.rank(last);
@@ -47,17 +47,17 @@ impl ByOrigin {
     }
 
     /// All origins in name order.
-    pub fn iter(&self) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.from(None)
     }
 
     /// The same without the origins before `first`.
-    pub fn from(&self, first: Option<&NodeId>) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
+    pub(super) fn from(&self, first: Option<&NodeId>) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.order[first.map_or(0, |first| self.rank(first))..].iter().map(|at| &self.all.items()[*at as usize])
     }
 
     /// All origins in memory order, which is the fastest to iterate.
-    pub fn unsorted(&self) -> &[(NodeId, OriginEntries)] {
+    pub(super) fn unsorted(&self) -> &[(NodeId, OriginEntries)] {
         self.all.items()
     }
 

@@ -137,8 +137,7 @@ impl Replica {
     }
 
     /// The values of all gateways on a system channel.
-    #[doc(hidden)]
-    pub fn system_values<T: SystemChannel>(&self) -> impl Iterator<Item = (&NodeId, T)> {
+    pub(crate) fn system_values<T: SystemChannel>(&self) -> impl Iterator<Item = (&NodeId, T)> {
         self.of_channel(T::NAME).filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
     }
 

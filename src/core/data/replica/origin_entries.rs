@@ -43,29 +43,29 @@ const FILTERED_MAX: usize = 16;
 
 impl OriginEntries {
     /// Number of items.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.rows.iter().map(Vec::len).sum()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Item> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Item> {
         self.rows.iter().flatten()
     }
 
-    pub fn get(&self, channel: &Channel) -> Option<&Item> {
+    pub(super) fn get(&self, channel: &Channel) -> Option<&Item> {
         self.find(channel).ok().map(|slot| self.at(slot))
     }
 
     /// The item at an occupied slot.
-    pub fn at(&self, (row, at): (usize, usize)) -> &Item {
+    pub(super) fn at(&self, (row, at): (usize, usize)) -> &Item {
         &self.rows[row][at]
     }
 
     /// The items from `channel` on, without that one if `beyond`.
-    pub fn from<'a>(&'a self, channel: &str, beyond: bool) -> impl Iterator<Item = &'a Item> {
+    pub(super) fn from<'a>(&'a self, channel: &str, beyond: bool) -> impl Iterator<Item = &'a Item> {
         let is_before =
             |item: &Item| if beyond { item.channel.as_str() <= channel } else { item.channel.as_str() < channel };
         let row = self.rows.partition_point(|row| row.last().is_some_and(is_before));
@@ -74,7 +74,7 @@ impl OriginEntries {
     }
 
     /// Puts an item at the slot that [`OriginEntries::find`] returned. Returns the replaced item.
-    pub fn put(&mut self, slot: Slot, item: Item) -> Option<Item> {
+    pub(super) fn put(&mut self, slot: Slot, item: Item) -> Option<Item> {
         let old = match slot {
             Ok((row, at)) => Some(std::mem::replace(&mut self.rows[row][at], item)),
             Err((row, at)) => {
@@ -92,12 +92,12 @@ impl OriginEntries {
     }
 
     /// False if none of the wanted fingerprints is here. Each is given by its [`bits_of`].
-    pub fn may_hold(&self, wanted: &[u64]) -> bool {
+    pub(crate) fn may_hold(&self, wanted: &[u64]) -> bool {
         wanted.iter().any(|bits| bits & !self.filter == 0)
     }
 
     /// Removes the items for which `gone` holds, and returns them in order.
-    pub fn extract(&mut self, mut gone: impl FnMut(&Item) -> bool) -> Vec<Item> {
+    pub(super) fn extract(&mut self, mut gone: impl FnMut(&Item) -> bool) -> Vec<Item> {
         let mut taken = Vec::new();
         for row in &mut self.rows {
             taken.extend(row.extract_if(.., |item| gone(item)));
@@ -109,7 +109,7 @@ impl OriginEntries {
     }
 
     /// Finds the slot of a channel.
-    pub fn find(&self, channel: &Channel) -> Slot {
+    pub(super) fn find(&self, channel: &Channel) -> Slot {
         let (row, at) = self.last.get();
         let row = row as usize;
         let near = at as usize;

@@ -90,7 +90,7 @@ impl Roster {
     }
 
     /// The line of the latest key of this name, also if that key was removed.
-    pub fn last_line_of(&self, node: &NodeId) -> Option<&Line> {
+    pub(crate) fn last_line_of(&self, node: &NodeId) -> Option<&Line> {
         let lines = self.lines.values().filter(|line| line.place().is_some_and(|it| it.node == *node));
         lines.max_by_key(|line| (line.holds(), line.at))
     }

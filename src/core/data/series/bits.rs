@@ -4,7 +4,7 @@ use super::SeriesError;
 
 /// Takes numbers and gives bytes.
 #[derive(Default)]
-pub struct Writer {
+pub(super) struct Writer {
     bytes: Vec<u8>,
     /// Bits that do not fill a word yet, in the low positions. Higher bits are shifted out later.
     buffered: u64,
@@ -13,7 +13,7 @@ pub struct Writer {
 
 impl Writer {
     /// Appends the lowest `width` bits of `value`; all others must be zero.
-    pub fn put(&mut self, value: u64, width: u32) {
+    pub(super) fn put(&mut self, value: u64, width: u32) {
         debug_assert!(width >= 64 || value >> width == 0, "{value} is wider than {width} bits");
         let room = 64 - self.count;
         if width < room {
@@ -30,7 +30,7 @@ impl Writer {
 
     /// Appends a number that is usually small: three bits at a time, the lowest first, each three after a bit that says
     /// whether more follow.
-    pub fn put_number(&mut self, mut value: u64) {
+    pub(crate) fn put_number(&mut self, mut value: u64) {
         while value > 7 {
             self.put(8 | value & 7, 4);
             value >>= 3;
@@ -39,7 +39,7 @@ impl Writer {
     }
 
     /// The bytes; the last is filled up with zeros.
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(super) fn finish(mut self) -> Vec<u8> {
         let rest = self.buffered.checked_shl(64 - self.count).unwrap_or(0).to_be_bytes();
         self.bytes.extend_from_slice(&rest[..self.count.div_ceil(8) as usize]);
         self.bytes
@@ -47,26 +47,26 @@ impl Writer {
 }
 
 /// Bits that [`Writer::put_number`] takes for a value.
-pub fn number_width(value: u64) -> u64 {
+pub(crate) fn number_width(value: u64) -> u64 {
     4 * u64::from((64 - value.leading_zeros()).div_ceil(3).max(1))
 }
 
 /// Takes bytes and gives back the numbers.
 ///
 /// Reads past the end return zeros. The caller calls [`Reader::check`] once, after a bounded number of reads.
-pub struct Reader<'a> {
+pub(super) struct Reader<'a> {
     bytes: &'a [u8],
     /// Bits read so far.
     at: usize,
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8]) -> Self {
+    pub(super) fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: 0 }
     }
 
     /// The next `width` bits.
-    pub fn take(&mut self, width: u32) -> u64 {
+    pub(super) fn take(&mut self, width: u32) -> u64 {
         if width > 32 {
             return self.take(width - 32) << 32 | self.take(32);
         }
@@ -76,7 +76,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The next number that [`Writer::put_number`] wrote.
-    pub fn take_number(&mut self) -> u64 {
+    pub(crate) fn take_number(&mut self) -> u64 {
         let mut value = 0;
         for shift in (0..64).step_by(3) {
             let group = self.take(4);
@@ -89,7 +89,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Counts ones up to the next zero, which is taken too, or up to `max` of them, at most 32.
-    pub fn take_ones(&mut self, max: u32) -> u32 {
+    pub(crate) fn take_ones(&mut self, max: u32) -> u32 {
         let ones = self.peek().leading_ones().min(max);
         self.at += (ones + u32::from(ones < max)) as usize;
         ones
@@ -99,7 +99,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// [`SeriesError::Cut`] if the bytes ended before.
-    pub fn check(&self) -> Result<(), SeriesError> {
+    pub(super) fn check(&self) -> Result<(), SeriesError> {
         self.rest().map(drop)
     }
 
@@ -107,7 +107,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// See [`Reader::check`].
-    pub fn rest(&self) -> Result<&'a [u8], SeriesError> {
+    pub(super) fn rest(&self) -> Result<&'a [u8], SeriesError> {
         self.bytes.get(self.at.div_ceil(8)..).ok_or(SeriesError::Cut)
     }
 

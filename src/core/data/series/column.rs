@@ -29,7 +29,7 @@ enum Predictor {
 }
 
 /// A column, ready to be written. The reader must know its length.
-pub struct Column {
+pub(super) struct Column {
     first: i64,
     /// What all distances from the first are multiples of; 0 if all numbers are equal.
     step: u64,
@@ -44,7 +44,7 @@ impl Column {
     ///
     /// # Panics
     /// Without any number.
-    pub fn of(numbers: &[i64]) -> Self {
+    pub(super) fn of(numbers: &[i64]) -> Self {
         let first = numbers[0];
         let step = common_step(numbers);
         let fixed = 2 + number_width(zigzag(first)) + number_width(step);
@@ -73,11 +73,11 @@ impl Column {
     }
 
     /// Bits that it takes.
-    pub fn width(&self) -> u64 {
+    pub(super) fn width(&self) -> u64 {
         self.width
     }
 
-    pub fn put(&self, bits: &mut Writer) {
+    pub(super) fn put(&self, bits: &mut Writer) {
         bits.put_number(zigzag(self.first));
         bits.put_number(self.step);
         if self.step == 0 {
@@ -104,7 +104,7 @@ impl Column {
 }
 
 /// Writes a column in its shortest form; nothing if it is empty.
-pub fn put(numbers: &[i64], bits: &mut Writer) {
+pub(super) fn put(numbers: &[i64], bits: &mut Writer) {
     if !numbers.is_empty() {
         Column::of(numbers).put(bits);
     }
@@ -114,7 +114,7 @@ pub fn put(numbers: &[i64], bits: &mut Writer) {
 ///
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are no column.
-pub fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
+pub(super) fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     if count == 0 {
         return Ok(Vec::new());
     }

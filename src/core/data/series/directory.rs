@@ -22,7 +22,7 @@ const QUALITIES: [Quality; 3] = [Quality::Good, Quality::Uncertain, Quality::Bad
 
 /// What seldom changes from one record of a channel to the next.
 #[derive(Clone, Copy, PartialEq)]
-pub struct Label<Text> {
+pub(super) struct Label<Text> {
     pub unit: Option<Text>,
     pub note: Option<Text>,
     pub quality: Quality,
@@ -32,7 +32,7 @@ pub struct Label<Text> {
 
 /// A directory that is being written.
 #[derive(Default)]
-pub struct Directory<'a> {
+pub(super) struct Directory<'a> {
     words: Listed<&'a str>,
     /// Of each label its unit, its note, and the rest as four bits.
     labels: Listed<(Option<&'a str>, Option<&'a str>, u64)>,
@@ -42,7 +42,7 @@ pub struct Directory<'a> {
 
 impl<'a> Directory<'a> {
     /// The number of each of these labels.
-    pub fn labels(&mut self, labels: impl Iterator<Item = Label<&'a str>>) -> Vec<i64> {
+    pub(super) fn labels(&mut self, labels: impl Iterator<Item = Label<&'a str>>) -> Vec<i64> {
         let mut last = None;
         let number = |label| match last {
             Some((same, number)) if same == label => number,
@@ -62,19 +62,19 @@ impl<'a> Directory<'a> {
     }
 
     /// Adds a column of times.
-    pub fn add_times(&mut self, records: usize, bytes: usize) {
+    pub(super) fn add_times(&mut self, records: usize, bytes: usize) {
         push(&mut self.times, [records as i64, bytes as i64]);
     }
 
     /// Adds a channel that was read at the times of column `times`.
-    pub fn add_channel(&mut self, (node, channel): &'a Source, times: usize, bytes: usize) {
+    pub(crate) fn add_channel(&mut self, (node, channel): &'a Source, times: usize, bytes: usize) {
         let (device, sensor) = channel.as_str().split_at(channel.as_str().rfind('/').map_or(0, |at| at + 1));
         let [node, device, sensor] = [node.as_str(), device, sensor].map(|word| self.words.number(word));
         push(&mut self.channels, [node, device, sensor, times as i64, bytes as i64]);
     }
 
     /// Its bytes.
-    pub fn finish(mut self) -> Vec<u8> {
+    pub(super) fn finish(mut self) -> Vec<u8> {
         let mut numbers = Writer::default();
         numbers.put_number(self.labels.items.len() as u64);
         for (unit, note, flags) in &self.labels.items {
@@ -92,7 +92,7 @@ impl<'a> Directory<'a> {
 }
 
 /// A directory that was read.
-pub struct Contents {
+pub(super) struct Contents {
     words: Vec<SmolStr>,
     pub labels: Vec<Label<SmolStr>>,
     /// Of each column of times its records and bytes.
@@ -101,7 +101,7 @@ pub struct Contents {
 }
 
 /// Where a channel is found.
-pub struct Entry {
+pub(super) struct Entry {
     /// The words of its name: gateway, device, sensor.
     name: [usize; 3],
     /// Its column of times.
@@ -114,7 +114,7 @@ impl Contents {
     ///
     /// # Errors
     /// [`SeriesError`] if there is none, or not a whole one.
-    pub fn take(bytes: &mut &[u8]) -> Result<Self, SeriesError> {
+    pub(super) fn take(bytes: &mut &[u8]) -> Result<Self, SeriesError> {
         let mut bits = Reader::new(bytes);
         let mut labels = Vec::new();
         for _ in 0..bits.take_number() {
@@ -140,7 +140,7 @@ impl Contents {
     ///
     /// # Errors
     /// [`SeriesError::Malformed`] if it has others.
-    pub fn name(&self, entry: &Entry) -> Result<[SmolStr; 3], SeriesError> {
+    pub(super) fn name(&self, entry: &Entry) -> Result<[SmolStr; 3], SeriesError> {
         let [Some(node), Some(device), Some(sensor)] = entry.name.map(|word| self.words.get(word)) else {
             return Err(SeriesError::Malformed("a name"));
         };
@@ -151,7 +151,7 @@ impl Contents {
     ///
     /// # Errors
     /// [`SeriesError::Malformed`] if its words make no names.
-    pub fn source(&self, entry: &Entry) -> Result<Source, SeriesError> {
+    pub(super) fn source(&self, entry: &Entry) -> Result<Source, SeriesError> {
         let [node, device, sensor] = self.name(entry)?;
         let short = device.len().saturating_add(sensor.len()) <= NAME_BYTES_MAX;
         let channel = short.then(|| Channel::new(&[device.as_str(), &sensor].concat()).ok()).flatten();
@@ -217,7 +217,7 @@ fn read_label([flags, unit, note]: [u64; 3], words: &[SmolStr]) -> Result<Label<
 ///
 /// # Errors
 /// [`SeriesError::Cut`] if there are fewer.
-pub fn split<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], SeriesError> {
+pub(super) fn split<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], SeriesError> {
     let (first, rest) = bytes.split_at_checked(length).ok_or(SeriesError::Cut)?;
     *bytes = rest;
     Ok(first)

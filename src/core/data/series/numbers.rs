@@ -17,7 +17,7 @@ const INTEGER_MAX: f64 = (1u64 << 52) as f64;
 
 /// Writes related columns of equal length, all but the first as differences from the first. The reader must know their
 /// number.
-pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
+pub(super) fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
     if columns[0].is_empty() {
         return;
     }
@@ -42,7 +42,7 @@ pub fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
 ///
 /// # Errors
 /// [`SeriesError`] if there are fewer, or if the bytes are no numbers.
-pub fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[Vec<f64>; N], SeriesError> {
+pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[Vec<f64>; N], SeriesError> {
     let mut columns = [const { Vec::new() }; N];
     if count == 0 {
         return Ok(columns);
@@ -93,7 +93,7 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
 }
 
 /// The fewest decimal places with which all numbers can be written, if they can.
-pub fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
+pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
     // More places never hurt a number that has fewer, as long as it stays below the largest whole one.
     let more = |decimals, number: &f64| {
         (decimals..POWERS_OF_TEN.len()).find(|decimals| scaled_integer(*number, *decimals).is_some())
@@ -111,7 +111,7 @@ fn scaled_integer(number: f64, decimals: usize) -> Option<i64> {
 }
 
 /// The number with so many decimal places, if it can be written so.
-pub fn rounded(number: f64, decimals: usize) -> Option<f64> {
+pub(super) fn rounded(number: f64, decimals: usize) -> Option<f64> {
     let ten = POWERS_OF_TEN.get(decimals)?;
     let moved = number * ten;
     (moved.abs() < INTEGER_MAX).then(|| moved.round() / ten)

@@ -24,7 +24,7 @@ use crate::time::Wall;
 const FORMAT: u8 = 1;
 
 /// What a payload can hold of a channel.
-pub trait Record: Dated + Clone {
+pub(super) trait Record: Dated + Clone {
     /// Tells payloads of different records apart.
     const KIND: u8;
 
@@ -54,7 +54,7 @@ const RECORDS_FREE: usize = 1 << 18;
 const RECORDS_PER_BYTE: usize = 4;
 
 /// Writes all records down. Channels without any are left out.
-pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
+pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     let channels = channels.iter().filter(|(_, records)| !records.is_empty());
     let channels: Vec<_> = channels.map(|(source, records)| (source, ascending(records))).collect();
     let mut directory = Directory::default();
@@ -88,7 +88,7 @@ pub fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
 ///
 /// # Errors
 /// [`SeriesError`] if the bytes are no such payload, or not a whole one.
-pub fn unpack<R: Record>(
+pub(super) fn unpack<R: Record>(
     bytes: &[u8],
     wanted: impl FnMut(&NodeId, &Channel) -> bool,
 ) -> Result<BTreeMap<Source, Vec<R>>, SeriesError> {
@@ -103,7 +103,7 @@ pub fn count(bytes: &[u8]) -> usize {
 }
 
 /// Selects channels by name.
-pub fn named(
+pub(super) fn named(
     mut wanted: impl FnMut(&NodeId, &Channel) -> bool,
 ) -> impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError> {
     move |contents, entry| {
@@ -118,7 +118,7 @@ pub fn named(
 ///
 /// # Errors
 /// As [`unpack`], here or for any channel.
-pub fn channels<R: Record>(
+pub(super) fn channels<R: Record>(
     bytes: &[u8],
     mut select: impl FnMut(&Contents, &Entry) -> Result<(Source, bool), SeriesError>,
     within: Option<Range<Wall>>,

@@ -150,7 +150,7 @@ impl Summarizer {
     }
 
     /// Adds the next sample.
-    pub fn add_sample(&mut self, sample: &Sample) {
+    pub(crate) fn add_sample(&mut self, sample: &Sample) {
         if !sample.is_struck() {
             self.add(&Row::from(sample));
         }

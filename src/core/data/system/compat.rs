@@ -14,7 +14,7 @@
 use crate::system::NodeInfo;
 
 /// The protocol level of this version.
-pub const LEVEL: u32 = 1;
+pub(crate) const LEVEL: u32 = 1;
 
 /// A part of the protocol that some released version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,7 +22,8 @@ use crate::state::entry::{Key, VALUE_BYTES_MAX, Value, ValueError};
 use crate::time::Wall;
 
 #[doc(hidden)]
-pub use compat::{Feature, LEVEL};
+pub use compat::Feature;
+pub(crate) use compat::LEVEL;
 pub use output::{ChainProgress, OutputProgress};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
@@ -224,7 +225,7 @@ impl Outline {
     }
 
     /// The `layout` of a global document.
-    pub fn layout_of(document: &Document) -> u32 {
+    pub(crate) fn layout_of(document: &Document) -> u32 {
         let header = document.header();
         let add = |digest: u64, name: &str| xxh3_64_with_seed(name.as_bytes(), digest);
         let rules = header.rules.as_ref().map_or(0, |set| set.number);
@@ -349,8 +350,7 @@ pub const TURN: &str = "@turn";
 /// Channel of [`Upgrade`].
 pub const UPGRADE: &str = "@upgrade";
 /// Channel of [`UplinkReport`].
-#[doc(hidden)]
-pub const UPLINK: &str = "@uplink";
+pub(crate) const UPLINK: &str = "@uplink";
 /// Channel of [`Probe`].
 #[doc(hidden)]
 pub const PROBE: &str = "@probe";
@@ -363,8 +363,7 @@ pub(crate) fn has_priority(channel: &Channel) -> bool {
 /// Channel of [`Waiting`].
 pub const WAITING: &str = "@waiting";
 /// Channel of [`SharedTree`].
-#[doc(hidden)]
-pub const SHARED_TREE: &str = "@shared-tree";
+pub(crate) const SHARED_TREE: &str = "@shared-tree";
 /// Channels of [`OutputProgress`] begin with this, and end with a digest of the target.
 pub const OUTPUT: &str = "@output/";
 /// Channels of [`Suspicion`] begin with this, and end with the suspect's name.

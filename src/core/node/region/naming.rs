@@ -22,7 +22,7 @@ pub(super) struct ReferencedChains(BTreeMap<Voter, u64>);
 
 impl ReferencedChains {
     /// Of the chains that are `stored`, those to name in a document that was taken at this time.
-    pub fn next(&mut self, anchor: Anchor, taken_at: Wall, stored: BTreeMap<Voter, Chain>) -> Vec<Chain> {
+    pub(super) fn next(&mut self, anchor: Anchor, taken_at: Wall, stored: BTreeMap<Voter, Chain>) -> Vec<Chain> {
         let mut first = 0;
         if anchor.is_followed(taken_at) {
             self.0.clear();

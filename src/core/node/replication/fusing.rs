@@ -15,7 +15,7 @@ impl Replication {
     /// The estimates across these regions at the time `at`, from the newest summaries. The result says by which
     /// checkpoint of each region it was made if that is not the `referenced` one, so that anybody can compute it again from
     /// their readings.
-    pub fn fuse_regions(
+    pub(crate) fn fuse_regions(
         &self,
         mut summaries: Vec<Summary>,
         regions: &BTreeSet<RegionId>,
@@ -36,7 +36,7 @@ impl Replication {
     }
 
     /// The newest summary of each region, among those published and those `received` by this node alone.
-    pub fn summaries(&self, received: impl Iterator<Item = Summary>) -> Vec<Summary> {
+    pub(crate) fn summaries(&self, received: impl Iterator<Item = Summary>) -> Vec<Summary> {
         let channel = system::channel(system::SUMMARY);
         let announced = self.replica.of_channel(channel.as_str());
         let read = announced.filter_map(|(_, entry)| match system::understand(&channel, &entry.value) {

@@ -17,7 +17,7 @@ const NUMBERS_REFRESH: Duration = Duration::from_secs(60);
 
 impl Replication {
     /// Publishes this node's problems, if they have changed.
-    pub fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
+    pub(crate) fn publish_health(&mut self, cx: &mut Cx<'_>, reasons: Vec<String>) {
         let short = |reason: String| reason.chars().take(REASON_LENGTH_MAX).collect();
         let reasons: Vec<String> = reasons.into_iter().take(REASONS_MAX).map(short).collect();
         // Peers may have sent back the entry of an earlier incarnation.
@@ -33,7 +33,7 @@ impl Replication {
     }
 
     /// The problems that a node last reported.
-    pub fn problems_of(&self, node: &NodeId) -> Vec<String> {
+    pub(crate) fn problems_of(&self, node: &NodeId) -> Vec<String> {
         let key = Key::new(node.clone(), system::channel(system::HEALTH));
         let health = self.replica.get(&key).and_then(|entry| entry.value.read::<Health>().ok());
         health.unwrap_or_default().reasons

@@ -58,17 +58,17 @@ impl HubClock {
     }
 
     /// True if this node has the time from the hub itself.
-    pub fn is_linked(&self) -> bool {
+    pub(crate) fn is_linked(&self) -> bool {
         self.samples.values().any(|sample| sample.is_of_hub)
     }
 
     /// True if this node has ever got the hub's time.
-    pub fn is_known(&self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
         self.chosen.is_some()
     }
 
     /// True if the trusted time is due to be sent. Records it as sent.
-    pub fn take_due(&mut self, now: Now) -> bool {
+    pub(crate) fn take_due(&mut self, now: Now) -> bool {
         let is_due = self
             .sent
             .is_none_or(|(sent, at)| sent.abs_diff(wall_offset(now)) > STEP_MS || at + SEND_INTERVAL <= now.mono);

@@ -10,22 +10,22 @@ use crate::time::Mono;
 
 impl Replication {
     /// Gossip, for its uplinks.
-    pub fn gossip(&self) -> &Gossip {
+    pub(crate) fn gossip(&self) -> &Gossip {
         &self.gossip
     }
 
     /// The same, to change them.
-    pub fn gossip_mut(&mut self) -> &mut Gossip {
+    pub(crate) fn gossip_mut(&mut self) -> &mut Gossip {
         &mut self.gossip
     }
 
     /// True while our region is metered.
-    pub fn is_metered(&self) -> bool {
+    pub(crate) fn is_metered(&self) -> bool {
         self.gossip.is_metered()
     }
 
     /// Sets whether our region is metered, and publishes a change.
-    pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool, part: Part) {
+    pub(crate) fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool, part: Part) {
         if self.is_metered() != metered {
             self.gossip.set_metered(cx, metered);
             self.publish_self(cx, part, self.is_leaving());
@@ -39,26 +39,26 @@ impl Replication {
         }
     }
 
-    pub fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, link: LinkId, sync: UplinkSync) {
+    pub(crate) fn on_uplink_sync(&mut self, cx: &mut Cx<'_>, link: LinkId, sync: UplinkSync) {
         self.gossip.on_uplink_sync(cx, &self.replica, link, sync);
         self.time_uplink(link);
     }
 
-    pub fn on_uplink_digest(&mut self, cx: &mut Cx<'_>, link: LinkId, theirs: (u64, u64)) {
+    pub(crate) fn on_uplink_digest(&mut self, cx: &mut Cx<'_>, link: LinkId, theirs: (u64, u64)) {
         self.gossip.on_uplink_digest(cx, &self.replica, link, theirs);
     }
 
-    pub fn on_batched(&mut self, cx: &mut Cx<'_>, link: LinkId, update: SensorUpdate) {
+    pub(crate) fn on_batched(&mut self, cx: &mut Cx<'_>, link: LinkId, update: SensorUpdate) {
         self.gossip.on_batched(cx, &mut self.replica, link, update);
     }
 
     /// A peer has greeted again on a link in use (T9).
-    pub fn on_repeated_hello(&mut self, now: Mono, link: LinkId) {
+    pub(crate) fn on_repeated_hello(&mut self, now: Mono, link: LinkId) {
         self.liveness.speed_up_keepalives(now, link);
     }
 
     /// Suspects a gateway that no link leads to (M7).
-    pub fn suspect(&mut self, now: Mono, node: &NodeId) {
+    pub(crate) fn suspect(&mut self, now: Mono, node: &NodeId) {
         self.liveness.suspect(now, node);
     }
 }

@@ -92,7 +92,7 @@ pub(super) struct Part {
 
 impl Replication {
     /// An empty replica.
-    pub fn new(params: &Arc<Params>, me: &Voter, mark: Hlc, last_seen: BTreeMap<NodeId, Addr>) -> Self {
+    pub(super) fn new(params: &Arc<Params>, me: &Voter, mark: Hlc, last_seen: BTreeMap<NodeId, Addr>) -> Self {
         Self {
             clock: Timekeeper::recover(params, mark),
             replica: Replica::new(params.clock_skew_max, params.retain, params.gossip.sketch_symbols_max),
@@ -117,7 +117,7 @@ impl Replication {
     }
 
     /// Fills the replica with our own entries from disk, and with the readings of the newest checkpoints.
-    pub fn restore(&mut self, cx: &Cx<'_>, own: Vec<KeyedEntry>, bodies: &[Body]) {
+    pub(super) fn restore(&mut self, cx: &Cx<'_>, own: Vec<KeyedEntry>, bodies: &[Body]) {
         for keyed in own {
             let (key, entry) = keyed.into_parts();
             self.replica.insert_own(key, entry);
@@ -147,22 +147,22 @@ impl Replication {
     }
 
     /// The replica.
-    pub fn replica(&self) -> &Replica {
+    pub(super) fn replica(&self) -> &Replica {
         &self.replica
     }
 
     /// The state of another node; `None` if it is not known.
-    pub fn liveness_of(&self, node: &NodeId) -> Option<Life> {
+    pub(super) fn liveness_of(&self, node: &NodeId) -> Option<Life> {
         self.liveness.state_of(node)
     }
 
     /// All known nodes, from their `@node` entries.
-    pub fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
+    pub(super) fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
         self.replica.system_values()
     }
 
     /// The known nodes of our region.
-    pub fn local_members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
+    pub(crate) fn local_members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
         // Decoding an entry is much slower than this check.
         let near = self.replica.of_channel(system::NODE).filter(|(node, _)| !self.gossip.is_foreign(node));
         let near = near.filter_map(|(node, entry)| Some((node, entry.value.read::<NodeInfo>().ok()?)));
@@ -170,22 +170,22 @@ impl Replication {
     }
 
     /// True if the node is known to be of another region.
-    pub fn is_remote(&self, node: &NodeId) -> bool {
+    pub(super) fn is_remote(&self, node: &NodeId) -> bool {
         self.gossip.is_foreign(node)
     }
 
     /// A node's published `@node` information.
-    pub fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
+    pub(super) fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.replica.system(node)
     }
 
     /// The same for a node of our region only.
-    pub fn local_info_of(&self, node: &NodeId) -> Option<NodeInfo> {
+    pub(crate) fn local_info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.info_of(node).filter(|info| info.region == self.params.region)
     }
 
     /// The nodes of our region, this one included, for the choice of voters.
-    pub fn members_of_region(&self, now: Mono) -> Vec<Member> {
+    pub(crate) fn members_of_region(&self, now: Mono) -> Vec<Member> {
         self.local_members()
             .map(|(node, info)| {
                 let own = *node == self.me.node;
@@ -201,39 +201,39 @@ impl Replication {
     }
 
     /// The nodes of our region that acknowledge history segments.
-    pub fn confirming(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn confirming(&self) -> BTreeSet<NodeId> {
         let able = self.local_members().filter(|(_, info)| info.confirms);
         able.map(|(node, _)| node.clone()).collect()
     }
 
     /// The entries in which our region's nodes announce their stored history.
-    pub fn chains_of_region(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
+    pub(crate) fn chains_of_region(&self) -> impl Iterator<Item = (&NodeId, &Entry)> {
         self.replica.of_channel(system::HISTORY).filter(|(node, _)| !self.is_remote(node))
     }
 
     /// True if the cluster has other regions, or is configured to have them.
-    pub fn has_other_regions(&self) -> bool {
+    pub(crate) fn has_other_regions(&self) -> bool {
         self.params.initial_voters.len() > 1
             || self.replica.of_channel(system::NODE).any(|(node, _)| self.is_remote(node))
     }
 
     /// Our store belongs to a cluster.
-    pub fn on_joined(&mut self) {
+    pub(super) fn on_joined(&mut self) {
         self.gossip.on_joined();
     }
 
     /// A dial succeeded.
-    pub fn on_connected(&mut self, link: LinkId, addr: &Addr) {
+    pub(super) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.gossip.on_connected(link, addr);
     }
 
     /// A connection is gone.
-    pub fn on_disconnected(&mut self, now: Mono, link: LinkId) {
+    pub(super) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
         self.gossip.on_disconnected(now, link);
     }
 
     /// A dial failed; `refused` if the connection was refused.
-    pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
+    pub(super) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
         let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
         if self.has_many_regions && self.is_remote(&node) {
             self.liveness.on_remote_dial_failed(cx.now.mono, &node, since)
@@ -243,32 +243,32 @@ impl Replication {
     }
 
     /// An address is our own.
-    pub fn on_self_dialed(&mut self, addr: &Addr) {
+    pub(super) fn on_self_dialed(&mut self, addr: &Addr) {
         self.gossip.on_self_dialed(addr);
     }
 
     /// Records the node's scheduling lag.
-    pub fn on_behind(&mut self, by: Duration) {
+    pub(super) fn on_behind(&mut self, by: Duration) {
         self.gossip.on_behind(by);
     }
 
     /// There is room for more on a link.
-    pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(super) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.gossip.on_link_ready(cx, &self.replica, link);
     }
 
     /// Something was sent on a link, which needs no keepalive for a while.
-    pub fn on_sent(&mut self, now: Mono, link: LinkId) {
+    pub(super) fn on_sent(&mut self, now: Mono, link: LinkId) {
         self.liveness.on_sent(now, link);
     }
 
     /// Something came on a link in use.
-    pub fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(super) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.liveness.on_frame(cx, link);
     }
 
     /// A link is ready for use. The peer is asked to confirm the `unconfirmed` channels, for which clients wait.
-    pub fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer, unconfirmed: &BTreeSet<Channel>) {
+    pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer, unconfirmed: &BTreeSet<Channel>) {
         let link = peer.link;
         self.liveness.on_link_up(cx, &peer);
         self.gossip.on_link_up(cx, &self.replica, peer);
@@ -277,35 +277,35 @@ impl Replication {
     }
 
     /// A link is no longer in use.
-    pub fn on_peer_down(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
+    pub(crate) fn on_peer_down(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
         let parted = self.gossip.on_link_down(cx, &self.replica, peer.link);
         self.liveness.on_link_down(cx, peer.link, parted);
         self.clock.on_peer_down(cx, &peer.node);
     }
 
     /// Handles a gossip message.
-    pub fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: GossipMessage) {
+    pub(super) fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: GossipMessage) {
         self.gossip.on_message(cx, &mut self.replica, link, message);
     }
 
     /// The link over which the entries of `origin` come.
-    pub fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
+    pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.gossip.parent_of(origin)
     }
 
     /// Makes a temporary link to a node.
-    pub fn want_link(&mut self, now: Mono, node: &NodeId) {
+    pub(crate) fn want_link(&mut self, now: Mono, node: &NodeId) {
         self.gossip.want(now, node);
     }
 
     /// Keeps direct links to these nodes. `votes` says whether this node votes in its region.
-    pub fn pin(&mut self, nodes: BTreeSet<NodeId>, votes: bool) {
+    pub(super) fn pin(&mut self, nodes: BTreeSet<NodeId>, votes: bool) {
         self.gossip.pin(nodes);
         self.gossip.set_votes(votes);
     }
 
     /// When something here is next due.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         let signatures = self.signing.deadline().min(self.unverified.deadline());
         self.gossip
             .deadline()
@@ -316,7 +316,7 @@ impl Replication {
     }
 
     /// Does all due work except the clock watermark, which goes first (see [`Replication::persist_watermark`]).
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
+    pub(super) fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
         if self.sketches_due <= cx.now.mono {
             self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
             self.replica.flush_sketches();
@@ -336,12 +336,12 @@ impl Replication {
     }
 
     /// Takes the readings of our region that have expired since the last call.
-    pub fn take_expired(&mut self) -> Vec<(Key, Entry)> {
+    pub(crate) fn take_expired(&mut self) -> Vec<(Key, Entry)> {
         std::mem::take(&mut self.expired)
     }
 
     /// The wall clock at this node's start, once it may issue stamps.
-    pub fn began(&self) -> Option<Wall> {
+    pub(super) fn began(&self) -> Option<Wall> {
         self.own.began()
     }
 
@@ -401,18 +401,18 @@ impl Replication {
     }
 
     /// Takes the facts of gossip and liveness since the last call.
-    pub fn take_facts(&mut self) -> (Vec<gossip::Fact>, Vec<liveness::Fact>) {
+    pub(super) fn take_facts(&mut self) -> (Vec<gossip::Fact>, Vec<liveness::Fact>) {
         (self.gossip.take_facts(), self.liveness.take_facts())
     }
 
     /// All facts are handled. If a repair has ended, the replica has what the others have.
-    pub fn on_settled(&mut self) {
+    pub(crate) fn on_settled(&mut self) {
         self.filled = self.filled || self.gossip.converged().is_some();
     }
 
     /// Handles a fact of liveness.
     #[inline(never)]
-    pub fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact, part: Part) {
+    pub(crate) fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact, part: Part) {
         match fact {
             liveness::Fact::Changed { node, state, why } => self.on_life(cx, &node, state, why),
             liveness::Fact::Publish { channel, value } => {
@@ -459,13 +459,20 @@ impl Replication {
     }
 
     /// A node has published its `@node` entry.
-    pub fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
+    pub(super) fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
         self.liveness.on_member(cx, &self.me.node, node, info, stamp);
         self.gossip.on_member(node, info, self.liveness.state_of(node));
     }
 
     /// A node has published a suspicion.
-    pub fn on_suspicion(&mut self, cx: &mut Cx<'_>, by: &NodeId, stamp: Hlc, node: &NodeId, suspicion: &Suspicion) {
+    pub(super) fn on_suspicion(
+        &mut self,
+        cx: &mut Cx<'_>,
+        by: &NodeId,
+        stamp: Hlc,
+        node: &NodeId,
+        suspicion: &Suspicion,
+    ) {
         let own = self.replica.get(&Key::new(self.me.node.clone(), system::node_channel()));
         let own = (&self.me.node, own.map(|entry| entry.stamp));
         // The suspect may have refuted an old suspicion long ago without our knowing yet (L6).
@@ -474,7 +481,7 @@ impl Replication {
     }
 
     /// Drops the entries of a forgotten node. If that is this node, it is alive, and publishes its entries again.
-    pub fn forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, up_to: Hlc, part: Part) {
+    pub(super) fn forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, up_to: Hlc, part: Part) {
         if *node == self.me.node {
             self.clock.observe(up_to);
             self.publish_live_again(cx, part);
@@ -489,7 +496,7 @@ impl Replication {
     }
 
     /// An entry was refused.
-    pub fn note_refusal(&mut self, cx: &mut Cx<'_>, from: NodeId, key: Key, why: EntryRefusal) {
+    pub(crate) fn note_refusal(&mut self, cx: &mut Cx<'_>, from: NodeId, key: Key, why: EntryRefusal) {
         let word = match why {
             EntryRefusal::Future { .. } => "future",
             EntryRefusal::Expired => "expired",
@@ -507,22 +514,22 @@ impl Replication {
     }
 
     /// Entries refused so far, by reason, with the last refused origin.
-    pub fn refusals(&self) -> Vec<(&'static str, u64, NodeId)> {
+    pub(super) fn refusals(&self) -> Vec<(&'static str, u64, NodeId)> {
         self.refusals.iter().map(|(why, (n, who))| (*why, *n, who.clone())).collect()
     }
 
     /// Share of peers with which the last repair found no difference.
-    pub fn converged(&self) -> Option<f64> {
+    pub(super) fn converged(&self) -> Option<f64> {
         self.gossip.converged()
     }
 
     /// Number of keys that wait to be sent, on all links.
-    pub fn waiting(&self) -> usize {
+    pub(super) fn waiting(&self) -> usize {
         self.gossip.waiting()
     }
 
     /// Counts entries, suspects and the like.
-    pub fn count(&self, footprint: &mut Footprint) {
+    pub(super) fn count(&self, footprint: &mut Footprint) {
         footprint.entries = self.replica.len();
         footprint.unwritten = self.own.unwritten();
         self.gossip.count(footprint);
@@ -530,52 +537,52 @@ impl Replication {
     }
 
     /// The time of a checkpoint that is taken at `stamp`, and follows one of `before` (C9).
-    pub fn checkpoint_time(&self, cx: &Cx<'_>, stamp: Option<Hlc>, before: Hlc) -> Hlc {
+    pub(crate) fn checkpoint_time(&self, cx: &Cx<'_>, stamp: Option<Hlc>, before: Hlc) -> Hlc {
         let was_ahead =
             |stamp: &Hlc| self.clock.is_agreed(cx) && stamp.wall() + self.params.clock_skew_max < before.wall();
         stamp.filter(|stamp| *stamp > before || was_ahead(stamp)).unwrap_or(before.next())
     }
 
     /// `now` with the wall clock that this node trusts.
-    pub fn believed(&self, now: Now) -> Now {
+    pub(super) fn believed(&self, now: Now) -> Now {
         self.clock.believed(now)
     }
 
     /// Milliseconds by which the median of the neighbours' clocks is ahead of ours, and whether ours is too wrong to be
     /// used.
-    pub fn clock_offset(&self) -> (Option<i64>, bool) {
+    pub(super) fn clock_offset(&self) -> (Option<i64>, bool) {
         (self.clock.last_median(), self.clock.is_unused())
     }
 
     /// Milliseconds by which a neighbour's clock is ahead of ours.
-    pub fn clock_offset_of(&self, now: Now, node: &NodeId) -> Option<i64> {
+    pub(crate) fn clock_offset_of(&self, now: Now, node: &NodeId) -> Option<i64> {
         self.clock.offset_of(now, node)
     }
 
     /// A neighbour has sent its wall clock. Unless it `counts`, it is only shown.
-    pub fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64, counts: bool) {
+    pub(crate) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64, counts: bool) {
         self.clock.on_offset(cx, node, offset_ms, counts);
     }
 
     /// A neighbour has sent the hub's wall clock.
-    pub fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
+    pub(crate) fn on_hub_time(&mut self, cx: &mut Cx<'_>, from: NodeId, time: Wall, is_of_hub: bool) {
         self.clock.on_hub_time(cx, from, time, is_of_hub);
     }
 
     /// What this node knows of the hub's clock.
-    pub fn hub_clock(&mut self) -> &mut HubClock {
+    pub(crate) fn hub_clock(&mut self) -> &mut HubClock {
         &mut self.clock.hub
     }
 
     /// Persists the next clock watermark, if due.
-    pub fn persist_watermark(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn persist_watermark(&mut self, cx: &mut Cx<'_>) {
         self.clock.on_deadline(cx);
     }
 
     /// After our clock has stepped back, drops entries of other nodes that are now in the future (T5). Nobody with a
     /// right clock accepts them, and they would win over newer ones. Returns true if there were any. For our own
     /// entries see [`Replication::retract_future_entries`].
-    pub fn drop_future_entries(&mut self, cx: &mut Cx<'_>) -> bool {
+    pub(crate) fn drop_future_entries(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
         // Alarms must miss these sensors, whose next readings may be refused too.
         let ahead = self.replica.iter().filter(|(key, entry)| !key.channel.is_system() && entry.stamp.wall() > bound);
@@ -592,12 +599,12 @@ impl Replication {
 #[cfg(test)]
 impl Replication {
     /// The replica, to put into it what has not come by gossip.
-    pub fn replica_mut(&mut self) -> &mut Replica {
+    pub(super) fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica
     }
 
     /// Restarts with another scope of readings, as far as that matters here.
-    pub fn set_scope(&mut self, scope: crate::state::entry::Scope) {
+    pub(super) fn set_scope(&mut self, scope: crate::state::entry::Scope) {
         Arc::make_mut(&mut self.params).scope = scope;
     }
 }

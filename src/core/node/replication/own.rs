@@ -22,7 +22,7 @@ use crate::system::{Forget, ForgetChannel, Metering, NodeInfo};
 use crate::time::{FAST_MAX, Mono, Wall};
 
 /// Own channels and the stamps under which they were written.
-pub type Stamped = Vec<(Channel, Hlc)>;
+pub(crate) type Stamped = Vec<(Channel, Hlc)>;
 
 /// Our own entries that are not on disk yet, and when this node started.
 #[derive(Debug)]
@@ -57,16 +57,16 @@ impl Default for Own {
 }
 
 impl Own {
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.flush_due
     }
 
-    pub fn began(&self) -> Option<Wall> {
+    pub(super) fn began(&self) -> Option<Wall> {
         self.began
     }
 
     /// Number of entries that wait for the disk or for a stamp.
-    pub fn unwritten(&self) -> usize {
+    pub(super) fn unwritten(&self) -> usize {
         self.unwritten.len() + self.unstamped.len() + self.unstamped_readings.len()
     }
 }
@@ -80,24 +80,24 @@ pub(in crate::node) struct Retracted {
 
 impl Retracted {
     /// The channels of these entries.
-    pub fn channels(&self) -> BTreeSet<&Channel> {
+    pub(crate) fn channels(&self) -> BTreeSet<&Channel> {
         self.entries.iter().map(|(key, _)| &key.channel).collect()
     }
 }
 
 impl Replication {
     /// The first stamp after the start, once one could be issued.
-    pub fn start(&self) -> Option<Hlc> {
+    pub(crate) fn start(&self) -> Option<Hlc> {
         self.own.start
     }
 
     /// Issues a stamp; `None` until the clock watermark is on disk.
-    pub fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
+    pub(crate) fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
         self.clock.issue(cx)
     }
 
     /// The newest stamp of this node.
-    pub fn last_stamp(&self) -> Hlc {
+    pub(crate) fn last_stamp(&self) -> Hlc {
         self.clock.last()
     }
 
@@ -117,7 +117,7 @@ impl Replication {
     }
 
     /// A write is durable. Returns the first stamp after the start, once, as soon as it can be issued.
-    pub fn on_persisted(&mut self, cx: &mut Cx<'_>, part: Part) -> Option<Hlc> {
+    pub(crate) fn on_persisted(&mut self, cx: &mut Cx<'_>, part: Part) -> Option<Hlc> {
         self.clock.on_persisted(cx);
         if self.own.start.is_some() {
             return None;
@@ -135,7 +135,7 @@ impl Replication {
 
     /// If our clock turns out to have been so far ahead that everybody refuses our
     /// stamps, restarts the clock and takes back those entries, to be published again.
-    pub fn retract_future_entries(&mut self, cx: &mut Cx<'_>) -> Option<Retracted> {
+    pub(crate) fn retract_future_entries(&mut self, cx: &mut Cx<'_>) -> Option<Retracted> {
         if !self.clock.has_run_ahead(cx) {
             return None;
         }
@@ -150,7 +150,7 @@ impl Replication {
     }
 
     /// Publishes entries again that were taken back, with stamps that others accept.
-    pub fn republish_retracted(&mut self, cx: &mut Cx<'_>, taken: Retracted, part: Part) {
+    pub(crate) fn republish_retracted(&mut self, cx: &mut Cx<'_>, taken: Retracted, part: Part) {
         self.republish(cx, taken.entries);
         self.publish_self(cx, part, false);
         self.clock.want_mark(cx);
@@ -164,12 +164,12 @@ impl Replication {
     }
 
     /// Publishes a value on one of our system channels.
-    pub fn publish(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value) {
+    pub(crate) fn publish(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value) {
         self.publish_together(cx, vec![(channel, value)]);
     }
 
     /// Publishes several values, which cross each link in one message.
-    pub fn publish_together(&mut self, cx: &mut Cx<'_>, values: Vec<(Channel, Value)>) {
+    pub(crate) fn publish_together(&mut self, cx: &mut Cx<'_>, values: Vec<(Channel, Value)>) {
         let scoped = |(channel, value)| {
             let scope = self.scope_of(&channel);
             (channel, value, scope)
@@ -217,12 +217,12 @@ impl Replication {
         }
     }
 
-    pub fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
+    pub(crate) fn publish_scoped(&mut self, cx: &mut Cx<'_>, channel: Channel, value: Value, scope: Scope) {
         self.stamp_and_put(cx, vec![(channel, value, scope)]);
     }
 
     /// Publishes the values that waited for a stamp.
-    pub fn publish_unstamped(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn publish_unstamped(&mut self, cx: &mut Cx<'_>) {
         for (channel, (value, scope)) in std::mem::take(&mut self.own.unstamped) {
             self.publish_scoped(cx, channel, value, scope);
         }
@@ -231,7 +231,7 @@ impl Replication {
     }
 
     /// Publishes this node's identity and address: at start, on change, to refute, and to leave.
-    pub fn publish_self(&mut self, cx: &mut Cx<'_>, part: Part, left: bool) {
+    pub(crate) fn publish_self(&mut self, cx: &mut Cx<'_>, part: Part, left: bool) {
         let Some(start) = self.own.start else { return };
         let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let info = NodeInfo {
@@ -282,7 +282,7 @@ impl Replication {
     }
 
     /// Republishes `@node` when a role change has changed its scope.
-    pub fn republish_self(&mut self, cx: &mut Cx<'_>, part: Part) {
+    pub(crate) fn republish_self(&mut self, cx: &mut Cx<'_>, part: Part) {
         let key = Key::new(self.me.node.clone(), system::node_channel());
         let due = self.scope_of_self(part);
         let changed = self.replica.get(&key).is_some_and(|entry| entry.scope != due);
@@ -294,7 +294,7 @@ impl Replication {
 
     /// Republishes own readings whose scope has changed since the previous start. Regions that no longer get a reading
     /// are notified, so that they do not keep its last value.
-    pub fn rescope_own(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn rescope_own(&mut self, cx: &mut Cx<'_>) {
         let scope = self.params.scope;
         let own = self.replica.of_origin(&self.me.node);
         let other = own.filter(|(key, entry)| !key.channel.is_system() && entry.scope != scope);
@@ -327,7 +327,7 @@ impl Replication {
     }
 
     /// An entry that we wrote and forgot in a crash is back: our clock moves above it.
-    pub fn on_own_origin(&mut self, cx: &mut Cx<'_>, key: Key, entry: Entry, part: Part) {
+    pub(crate) fn on_own_origin(&mut self, cx: &mut Cx<'_>, key: Key, entry: Entry, part: Part) {
         let stamp = entry.stamp;
         self.note_own_change(cx, &key.channel);
         if is_batch(&key.channel) {
@@ -392,7 +392,7 @@ impl Replication {
     }
 
     /// Publishes readings of the local sensors. Those are left out that are invalid, or older than the newest.
-    pub fn on_sensed(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>) {
+    pub(crate) fn on_sensed(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>) {
         let mut batch = Batch::with_capacity(readings.len());
         for (channel, mut reading) in readings {
             reading.time = published_time(cx, reading.time);
@@ -415,7 +415,7 @@ impl Replication {
     /// Publishes a client's readings. One older than the newest of its channel is skipped, and gets the stamp of the
     /// newest, which covers it. With `confirm`, neighbours confirm receipt. Returns `None` and publishes nothing until
     /// the clock watermark is on disk.
-    pub fn put(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>, confirm: bool) -> Option<Stamped> {
+    pub(crate) fn put(&mut self, cx: &mut Cx<'_>, readings: Vec<(Channel, Reading)>, confirm: bool) -> Option<Stamped> {
         let mut batch = Batch::with_capacity(readings.len());
         let mut stamps = Vec::with_capacity(readings.len());
         let mut late = Vec::new();
@@ -449,14 +449,14 @@ impl Replication {
     }
 
     /// Asks a peer to confirm that it holds these of our entries.
-    pub fn confirm_with(&mut self, cx: &mut Cx<'_>, link: LinkId, channels: &BTreeSet<Channel>) {
+    pub(crate) fn confirm_with(&mut self, cx: &mut Cx<'_>, link: LinkId, channels: &BTreeSet<Channel>) {
         let keys: Vec<Key> = channels.iter().map(|channel| Key::new(self.me.node.clone(), channel.clone())).collect();
         self.gossip.confirm_with(cx, &self.replica, link, &keys);
     }
 
     /// Makes all nodes drop a dead node's entries. Returns `None` and does nothing until the clock watermark is on
     /// disk.
-    pub fn publish_forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, part: Part) -> Option<PersistSeq> {
+    pub(crate) fn publish_forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, part: Part) -> Option<PersistSeq> {
         let newest = self.replica.newest_of(node);
         let now = self.issue(cx)?;
         let up_to = newest.map_or(now, |newest| newest.max(now));
@@ -466,7 +466,7 @@ impl Replication {
     }
 
     /// Makes all nodes hide this entry. Returns `None` and does nothing until the clock watermark is on disk.
-    pub fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<PersistSeq> {
+    pub(crate) fn publish_forget_channel(&mut self, cx: &mut Cx<'_>, key: &Key, entry: &Entry) -> Option<PersistSeq> {
         let up_to = entry.stamp;
         let time = entry.value.reading().map(|reading| reading.time);
         self.issue(cx)?;
@@ -477,14 +477,14 @@ impl Replication {
     }
 
     /// A channel is forgotten. If it is our own, its entry leaves the disk.
-    pub fn on_channel_forgotten(&mut self, cx: &Cx<'_>, forget: &ForgetChannel) {
+    pub(crate) fn on_channel_forgotten(&mut self, cx: &Cx<'_>, forget: &ForgetChannel) {
         if forget.origin == self.me.node {
             self.note_own_dropped(cx, forget.channel.clone());
         }
     }
 
     /// Writes all own entries to disk that are not there yet.
-    pub fn write_own(&mut self, cx: &mut Cx<'_>) -> PersistSeq {
+    pub(crate) fn write_own(&mut self, cx: &mut Cx<'_>) -> PersistSeq {
         self.own.flush_due = Mono::NEVER;
         let mut records = Vec::new();
         for channel in self.own.unwritten.take() {
@@ -498,7 +498,7 @@ impl Replication {
     }
 
     /// Another write is about to be synced. Own entries that have waited for half their time go with it.
-    pub fn flush_own_early(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn flush_own_early(&mut self, cx: &mut Cx<'_>) {
         if self.own.flush_due <= cx.now.mono + self.params.store_interval / 2 {
             self.write_own(cx);
         }
@@ -515,7 +515,7 @@ impl Replication {
     }
 
     /// Publishes that this node leaves.
-    pub fn leave(&mut self, cx: &mut Cx<'_>, part: Part) {
+    pub(crate) fn leave(&mut self, cx: &mut Cx<'_>, part: Part) {
         self.publish_self(cx, part, true);
         self.own.leaving = true;
         self.flush_own(cx);

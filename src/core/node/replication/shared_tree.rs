@@ -18,28 +18,28 @@ const AGE_MAX: Duration = Duration::from_secs(30);
 
 impl Replication {
     /// What this node knows of the shared tree.
-    pub fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
+    pub(crate) fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         self.gossip.shared_tree(now)
     }
 
     /// Sets the region's voters if they put other regions' system entries on the shared tree (P20); otherwise empty.
-    pub fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
+    pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.gossip.share_foreign(voters);
     }
 
     /// Sets the next hops towards the roots of other regions (P18).
-    pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
+    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
         self.gossip.set_backbone(next_hops);
     }
 
     /// Tells the region that this node is the root, and whether to use its tree.
-    pub fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
+    pub(crate) fn publish_shared_tree(&mut self, cx: &mut Cx<'_>, used: bool) {
         self.publish_scoped(cx, system::channel(system::SHARED_TREE), Value::of(&SharedTree { used }), Scope::Region);
         self.restore_shared_tree(cx);
     }
 
     /// Records our own entry, which may be from before this start.
-    pub fn restore_shared_tree(&mut self, cx: &Cx<'_>) {
+    pub(crate) fn restore_shared_tree(&mut self, cx: &Cx<'_>) {
         let key = Key::new(self.me.node.clone(), system::channel(system::SHARED_TREE));
         if let Some((stamp, Ok(tree))) = self.replica.get(&key).map(|entry| (entry.stamp, entry.value.read())) {
             self.on_shared_tree(cx, &key.origin, stamp, &tree);
@@ -47,7 +47,7 @@ impl Replication {
     }
 
     /// `root` announced at `stamp` whether to use its tree.
-    pub fn on_shared_tree(&mut self, cx: &Cx<'_>, root: &NodeId, stamp: Hlc, tree: &SharedTree) {
+    pub(crate) fn on_shared_tree(&mut self, cx: &Cx<'_>, root: &NodeId, stamp: Hlc, tree: &SharedTree) {
         let is_fresh = stamp.wall() >= cx.now.wall - AGE_MAX;
         self.gossip.on_shared_tree(cx.now.mono, root, stamp, tree.used && is_fresh);
     }

@@ -68,7 +68,7 @@ impl Slots {
 
 impl Signing {
     /// An own entry has changed or is gone.
-    pub fn note(&mut self, channel: &Channel) {
+    pub(super) fn note(&mut self, channel: &Channel) {
         if self.is_on && !is_batch(channel) {
             let was_unsigned = std::mem::replace(&mut self.coverage(channel).is_unsigned, true);
             self.unsigned.extend((!was_unsigned).then(|| channel.clone()));
@@ -83,19 +83,19 @@ impl Signing {
         self.channels.value_at(at)
     }
 
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         if self.unsigned.is_empty() && !self.is_all_unsigned { Mono::NEVER } else { self.next }
     }
 }
 
 impl Replication {
     /// Gives this node its key.
-    pub fn set_signer(&mut self, signer: Arc<dyn Signer>) {
+    pub(crate) fn set_signer(&mut self, signer: Arc<dyn Signer>) {
         self.signing.signer = Some(signer);
     }
 
     /// Begins to sign, with all that this node has published so far, or ends it.
-    pub fn set_signing(&mut self, is_needed: bool) {
+    pub(crate) fn set_signing(&mut self, is_needed: bool) {
         if is_needed == self.signing.is_on || self.signing.signer.is_none() {
             return;
         }
@@ -104,7 +104,7 @@ impl Replication {
     }
 
     /// True while entries need signatures, which must not arrive long before or after them.
-    pub fn is_signing(&self) -> bool {
+    pub(crate) fn is_signing(&self) -> bool {
         self.signing.is_on
     }
 

@@ -8,23 +8,23 @@ use crate::lookup::Lookup;
 pub(super) struct Unwritten(Lookup<Channel, ()>);
 
 impl Unwritten {
-    pub fn insert(&mut self, channel: Channel) {
+    pub(super) fn insert(&mut self, channel: Channel) {
         self.0.insert(channel, ());
     }
 
     /// Takes all channels, each once and in order.
-    pub fn take(&mut self) -> Vec<Channel> {
+    pub(super) fn take(&mut self) -> Vec<Channel> {
         let mut channels: Vec<Channel> =
             std::mem::take(&mut self.0).items().iter().map(|(channel, ())| channel.clone()).collect();
         channels.sort();
         channels
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.0.count()
     }
 }

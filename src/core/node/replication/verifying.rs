@@ -42,7 +42,7 @@ impl Waiting {
 }
 
 impl Unverified {
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.waiting.front().map_or(Mono::NEVER, |first| first.until)
     }
 
@@ -80,7 +80,7 @@ struct OfOrigin {
 
 impl Replication {
     /// Of the entries that the outpost `from` has sent on `link`, and of those that wait: the ones that may be merged now.
-    pub fn verified(
+    pub(crate) fn verified(
         &mut self,
         cx: &mut Cx<'_>,
         roster: &Roster,
@@ -131,7 +131,7 @@ impl Replication {
 
     /// Drops what no other gateway would accept from this outpost: the batches of a removed key, and the entries of a gateway
     /// that has no key left (G5).
-    pub fn drop_revoked(&mut self, cx: &mut Cx<'_>, roster: &Roster, origin: &NodeId) {
+    pub(crate) fn drop_revoked(&mut self, cx: &mut Cx<'_>, roster: &Roster, origin: &NodeId) {
         if *origin == self.me.node {
             return;
         }

@@ -63,7 +63,7 @@ pub(super) fn name(text: &str) -> NodeId {
 }
 
 /// The defaults, with checkpoints and writes often enough to see many of them soon.
-pub fn params_of(node: &str, region: &str) -> Params {
+pub(super) fn params_of(node: &str, region: &str) -> Params {
     let mut params = Params::new("lab", name(node), RegionId::new(region).unwrap(), node.into());
     params.consensus.checkpoint_interval = Duration::from_secs(5);
     params.store_interval = Duration::from_secs(1);
@@ -73,14 +73,14 @@ pub fn params_of(node: &str, region: &str) -> Params {
 
 impl World {
     /// Nodes that keep a history.
-    pub fn with_history(names: &[&str]) -> Self {
+    pub(crate) fn with_history(names: &[&str]) -> Self {
         let mut world = Self::empty();
         world.pasts = names.iter().map(|node| ((*node).to_owned(), MemoryHistory::default())).collect();
         world.start_all(names);
         world
     }
 
-    pub fn new(names: &[&str]) -> Self {
+    pub(super) fn new(names: &[&str]) -> Self {
         let mut world = Self::empty();
         world.start_all(names);
         world
@@ -92,7 +92,7 @@ impl World {
         }
     }
 
-    pub fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         let now = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(1_700_000_000_000) };
         Self {
             now,
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Nodes of a closed cluster, each with the key of its name.
-    pub fn closed(names: &[&str]) -> Self {
+    pub(super) fn closed(names: &[&str]) -> Self {
         let mut world = Self::empty();
         let assignment = |node: &str| Assignment { node: name(node), region: None };
         let line = |node: &str| Line::new(Grant::Gateway(assignment(node)), &name(node), Wall::default());
@@ -146,21 +146,21 @@ impl World {
         self.keys.get(node).copied().unwrap_or_else(|| key_of(node))
     }
 
-    pub fn start(&mut self, node: &str, names: &[&str], store: u128) {
+    pub(super) fn start(&mut self, node: &str, names: &[&str], store: u128) {
         self.start_speaking(node, names, store, (1, 1));
     }
 
-    pub fn start_speaking(&mut self, node: &str, names: &[&str], store: u128, versions: (u32, u32)) {
+    pub(super) fn start_speaking(&mut self, node: &str, names: &[&str], store: u128, versions: (u32, u32)) {
         let voters = names.iter().map(|n| name(n)).collect();
         self.start_as(node, "main", &BTreeMap::from([(RegionId::new("main").unwrap(), voters)]), store, versions);
     }
 
     /// Starts a node of a region on a fresh store.
-    pub fn start_in(&mut self, node: &str, region: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>, store: u128) {
+    pub(super) fn start_in(&mut self, node: &str, region: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>, store: u128) {
         self.start_as(node, region, voters, store, (1, 1));
     }
 
-    pub fn start_as(
+    pub(super) fn start_as(
         &mut self,
         node: &str,
         region: &str,
@@ -176,7 +176,7 @@ impl World {
     }
 
     /// Starts a node of a region on a fresh store, which knows these alone.
-    pub fn start_at(
+    pub(super) fn start_at(
         &mut self,
         node: &str,
         region: &str,
@@ -190,7 +190,7 @@ impl World {
         self.start_with(node, params, store);
     }
 
-    pub fn start_with(&mut self, node: &str, mut params: Params, store: u128) {
+    pub(super) fn start_with(&mut self, node: &str, mut params: Params, store: u128) {
         params.uplink.metered = self.metered.contains(node);
         let identity = StoreIdentity { id: StoreId(store), fresh: true };
         let history = self.pasts.get(node).map(MemoryHistory::found);
@@ -203,7 +203,7 @@ impl World {
         self.drain();
     }
 
-    pub fn drain(&mut self) {
+    pub(super) fn drain(&mut self) {
         while let Some((node, event)) = self.queue.pop_front() {
             let Some(running) = self.nodes.get_mut(&node) else { continue };
             let mut fx = Vec::new();
@@ -215,7 +215,7 @@ impl World {
         }
     }
 
-    pub fn perform(&mut self, node: &str, effect: Effect) {
+    pub(super) fn perform(&mut self, node: &str, effect: Effect) {
         if let Effect::Dial { addr } = &effect {
             self.dialed.push((node.to_owned(), addr.to_string()));
         }
@@ -307,7 +307,7 @@ impl World {
         }
     }
 
-    pub fn cut(&mut self, link: LinkId) {
+    pub(super) fn cut(&mut self, link: LinkId) {
         if let Some((a, b, other)) = self.links.remove(&link) {
             self.links.remove(&other);
             self.queue.push_back((a, Event::LinkDown { link }));
@@ -315,14 +315,14 @@ impl World {
         }
     }
 
-    pub fn kill(&mut self, node: &str) {
+    pub(super) fn kill(&mut self, node: &str) {
         self.nodes.remove(node);
         let links: Vec<LinkId> = self.links.iter().filter(|(_, (a, ..))| a == node).map(|(id, _)| *id).collect();
         links.into_iter().for_each(|link| self.cut(link));
     }
 
     /// Lets time pass to the next deadline, until `done` holds or `limit` has passed.
-    pub fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) {
+    pub(super) fn run_until(&mut self, limit: Duration, done: impl Fn(&Self) -> bool) {
         let end = self.now.mono + limit;
         while !done(self) {
             assert!(self.now.mono < end, "it did not happen within {limit:?} of virtual time");
@@ -337,18 +337,24 @@ impl World {
     }
 
     /// Lets this much time pass.
-    pub fn pass(&mut self, time: Duration) {
+    pub(super) fn pass(&mut self, time: Duration) {
         let end = self.now.mono + time;
         self.run_until(time + SECONDS(1), |w| w.now.mono >= end);
     }
 
     /// Starts a node again on what its disk holds, in this region.
-    pub fn restart_in(&mut self, node: &str, home: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>) {
+    pub(super) fn restart_in(&mut self, node: &str, home: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>) {
         self.restart_with(node, home, voters, Scope::Global);
     }
 
     /// The same, with readings of this scope.
-    pub fn restart_with(&mut self, node: &str, home: &str, voters: &BTreeMap<RegionId, Vec<NodeId>>, scope: Scope) {
+    pub(super) fn restart_with(
+        &mut self,
+        node: &str,
+        home: &str,
+        voters: &BTreeMap<RegionId, Vec<NodeId>>,
+        scope: Scope,
+    ) {
         let mut own = BTreeMap::new();
         let mut recovered = Recovered { roster: self.roster.clone(), ..Recovered::default() };
         let mut hard: BTreeMap<GroupId, HardState> = BTreeMap::new();
@@ -391,15 +397,15 @@ impl World {
         self.drain();
     }
 
-    pub fn leader(&self) -> Option<String> {
+    pub(super) fn leader(&self) -> Option<String> {
         self.nodes.iter().find(|(_, node)| node.is_leader()).map(|(name, _)| name.clone())
     }
 
-    pub fn committed(&self, node: &str) -> Option<Index> {
+    pub(super) fn committed(&self, node: &str) -> Option<Index> {
         self.nodes[node].group()?.hard().committed.map(|position| position.index)
     }
 
-    pub fn ask(&mut self, node: &str, command: Command) -> RequestId {
+    pub(super) fn ask(&mut self, node: &str, command: Command) -> RequestId {
         self.asked += 1;
         let request = RequestId(self.asked + 1000);
         self.queue.push_back((node.to_owned(), Event::Asked { request, command }));
@@ -407,7 +413,7 @@ impl World {
         request
     }
 
-    pub fn reply(&self, request: RequestId) -> Option<&Reply> {
+    pub(super) fn reply(&self, request: RequestId) -> Option<&Reply> {
         self.replies.iter().find(|(_, asked, _)| *asked == request).map(|(_, _, reply)| reply)
     }
 }

@@ -111,7 +111,7 @@ impl Backfill {
     }
 
     #[inline]
-    pub fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
+    pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if self.is_watching() {
             if self.recent.len() == RECENT_MAX {
                 self.recent.pop_front();
@@ -121,7 +121,7 @@ impl Backfill {
     }
 
     #[inline]
-    pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
+    pub(crate) fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
         // Until the rules are known, no excess can be evaluated.
         if self.is_watching() && (self.index.is_some() || self.late.len() + self.skipped.len() < WAITING_MAX) {
             let times = now.wall - LATE_MAX..now.wall - LATE_MIN;
@@ -131,11 +131,11 @@ impl Backfill {
         }
     }
 
-    pub fn has_excess(&self) -> bool {
+    pub(crate) fn has_excess(&self) -> bool {
         !self.rules.is_empty() && (self.late.len() > WAITING_MAX || self.skipped.len() > SKIPPED_MAX)
     }
 
-    pub fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
+    pub(crate) fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
         if self.late.len() > WAITING_MAX {
             // This drops the readings that no rule watches, which may make enough room.
             self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
@@ -146,12 +146,12 @@ impl Backfill {
         self.follow_skipped(now, inputs, UPLOAD_PAUSE);
     }
 
-    pub fn on_leadership_changed(&mut self) {
+    pub(crate) fn on_leadership_changed(&mut self) {
         self.leader = None;
     }
 
     /// Takes what this gateway had listed before its start.
-    pub fn recall(&mut self, earlier: Missed) {
+    pub(crate) fn recall(&mut self, earlier: Missed) {
         self.listed.episodes.extend(earlier.episodes);
         self.listed.episodes.sort_by_key(|(id, _)| *id);
         self.listed.episodes.dedup_by_key(|(id, _)| *id);
@@ -168,7 +168,7 @@ impl Backfill {
 
     /// An unconfirmed alarm that has reached all its receivers was not missed. It counts only since this gateway
     /// has `started`: an alarm of an old document may have been resolved before that.
-    pub fn note_unconfirmed(&mut self, alarms: &Alarms, started: Wall, now: Wall) {
+    pub(crate) fn note_unconfirmed(&mut self, alarms: &Alarms, started: Wall, now: Wall) {
         let is_delivered =
             |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
         for alarm in alarms.alarms.iter().filter(is_delivered) {
@@ -182,7 +182,7 @@ impl Backfill {
         }
     }
 
-    pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         let has_leader = inputs.leadership != Leadership::None;
         if has_leader && !self.had_leader {
             self.fired.on_leader_regained(now.wall);
@@ -207,7 +207,7 @@ impl Backfill {
     }
 
     /// Evaluates all readings that wait, and lists their excursions. The leader may not have seen the most recent ones.
-    pub fn flush(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+    pub(super) fn flush(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         if self.rules.is_empty() {
             return;
         }
@@ -405,7 +405,7 @@ impl Backfill {
     }
 
     /// As the leader or while there is none, makes alarms of the episodes that the gateways of the region list.
-    pub fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
+    pub(super) fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
         // Alarms that are not committed yet count only while this gateway leads.
         let mut current = FiredAlarms::default();
         current.note(alarms.alarms.iter(), Some(now));

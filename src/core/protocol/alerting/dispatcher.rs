@@ -70,7 +70,7 @@ impl DeliveryId {
 }
 
 impl Dispatcher {
-    pub fn tick(
+    pub(super) fn tick(
         &mut self,
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
@@ -123,11 +123,11 @@ impl Dispatcher {
     }
 
     /// Whether the leader may have named another sender for a notification that is under way, since this one has failed.
-    pub fn may_be_overtaken(&self, notification: &Notification) -> bool {
+    pub(crate) fn may_be_overtaken(&self, notification: &Notification) -> bool {
         self.retried.contains(&DeliveryId::of(notification))
     }
 
-    pub fn on_sent(
+    pub(super) fn on_sent(
         &mut self,
         now: Now,
         notification: &Notification,
@@ -152,7 +152,7 @@ impl Dispatcher {
     }
 
     /// Takes the receipts that this gateway published before its start.
-    pub fn recall(&mut self, earlier: Marks) {
+    pub(crate) fn recall(&mut self, earlier: Marks) {
         for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
             for mark in marks {
                 let id = DeliveryId {

@@ -33,15 +33,15 @@ pub(super) struct Episode {
 }
 
 impl Episode {
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
         self.since == other.since && self.rule == other.rule && self.about == other.about
     }
 
-    pub fn overlaps(&self, other: &Self) -> bool {
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.since <= other.until && other.since <= self.until && self.rule == other.rule && self.about == other.about
     }
 
-    pub fn raise_peak(&mut self, other: Sight) {
+    pub(crate) fn raise_peak(&mut self, other: Sight) {
         let excess = |observation: &Sight| Some((observation.value? - observation.limit?).abs());
         if excess(&other) > excess(&self.peak) {
             self.peak = other;
@@ -88,34 +88,34 @@ pub(super) struct Tracker {
 }
 
 impl Tracker {
-    pub fn new(inputs: &Inputs<'_>, begins_from: Wall) -> Self {
+    pub(super) fn new(inputs: &Inputs<'_>, begins_from: Wall) -> Self {
         let groups = Groups::new((**inputs.fusion).clone());
         Self { groups, open: BTreeMap::new(), begins_from, fired: Vec::new() }
     }
 
-    pub fn open(&self) -> impl Iterator<Item = &Episode> {
+    pub(super) fn open(&self) -> impl Iterator<Item = &Episode> {
         self.open.values().map(|open| &open.episode)
     }
 
     /// Readings from this time on follow. Keeps the open episodes that they continue.
-    pub fn restart(&mut self, inputs: &Inputs<'_>, time: Wall) {
+    pub(super) fn restart(&mut self, inputs: &Inputs<'_>, time: Wall) {
         self.open.retain(|_, open| (open.episode.since..=open.episode.until + open.ttl).contains(&time));
         self.groups = Groups::new((**inputs.fusion).clone());
     }
 
     /// Takes a reading for the estimates of its groups, without evaluating it.
-    pub fn put(&mut self, inputs: &Inputs<'_>, key: &Key, reading: &Reading) {
+    pub(super) fn put(&mut self, inputs: &Inputs<'_>, key: &Key, reading: &Reading) {
         self.groups.put(&inputs.params.region, &key.origin, &key.channel, reading);
     }
 
     /// Goes on with an episode that began earlier.
-    pub fn resume(&mut self, episode: Episode, delay: Duration) {
+    pub(super) fn resume(&mut self, episode: Episode, delay: Duration) {
         let subject = (episode.rule.clone(), episode.about.clone());
         self.open.insert(subject, Open::new(episode, delay));
     }
 
     /// Evaluates readings in their order.
-    pub fn feed(&mut self, inputs: &Inputs<'_>, rules: &[Checked], readings: &[(Key, Reading)]) {
+    pub(super) fn feed(&mut self, inputs: &Inputs<'_>, rules: &[Checked], readings: &[(Key, Reading)]) {
         let region = &inputs.params.region;
         let watches_groups = rules.iter().any(Checked::watches_groups);
         let gateways = &BTreeMap::new();
@@ -178,17 +178,17 @@ impl Tracker {
     }
 
     /// The open episodes that have lasted long enough.
-    pub fn due(&self) -> impl Iterator<Item = &Episode> {
+    pub(super) fn due(&self) -> impl Iterator<Item = &Episode> {
         self.open.values().filter(|open| open.is_due()).map(|open| &open.episode)
     }
 
     /// Reports the open episodes that have lasted long enough, since no more readings have come. None is reported twice.
-    pub fn report_open(&mut self) {
+    pub(crate) fn report_open(&mut self) {
         self.report(|_| true);
     }
 
     /// The same for those whose value is between the limit and `until`, where the leader begins no alarm.
-    pub fn report_receded(&mut self) {
+    pub(crate) fn report_receded(&mut self) {
         self.report(|open| open.has_receded);
     }
 
@@ -200,7 +200,7 @@ impl Tracker {
     }
 
     /// Drops the open episodes that are of no more use.
-    pub fn drop_open(&mut self, is_done: impl Fn(&Episode) -> bool) {
+    pub(crate) fn drop_open(&mut self, is_done: impl Fn(&Episode) -> bool) {
         self.open.retain(|_, open| !is_done(&open.episode));
     }
 }

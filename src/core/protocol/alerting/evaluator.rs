@@ -76,7 +76,7 @@ pub(super) struct Unconfirmed {
 
 impl Unconfirmed {
     /// Whether documents know an alarm by its number.
-    pub fn is_agreed(&self, alarm: &Alarm) -> bool {
+    pub(crate) fn is_agreed(&self, alarm: &Alarm) -> bool {
         alarm.number.is_some_and(|number| number <= self.last_agreed)
     }
 
@@ -129,24 +129,24 @@ impl Unconfirmed {
 }
 
 impl Evaluator {
-    pub fn leading(&self) -> Option<&Alarms> {
+    pub(super) fn leading(&self) -> Option<&Alarms> {
         self.leading.as_ref()
     }
 
     /// The leader's alarms, which begin as those of the newest accepted document (W3).
-    pub fn leading_mut(&mut self, inputs: &Inputs<'_>) -> &mut Alarms {
+    pub(crate) fn leading_mut(&mut self, inputs: &Inputs<'_>) -> &mut Alarms {
         self.leading.get_or_insert_with(|| inputs.accepted.clone())
     }
 
-    pub fn unconfirmed(&self) -> Option<&Unconfirmed> {
+    pub(super) fn unconfirmed(&self) -> Option<&Unconfirmed> {
         self.unconfirmed.as_ref()
     }
 
-    pub fn warnings(&self) -> Option<&RuleWarnings> {
+    pub(super) fn warnings(&self) -> Option<&RuleWarnings> {
         self.flaws.as_ref().or_else(|| self.unconfirmed.as_ref()?.flaws.as_ref())
     }
 
-    pub fn on_leadership_changed(&mut self) {
+    pub(crate) fn on_leadership_changed(&mut self) {
         self.leading = None;
         self.flaws = None;
         self.next = Mono::ZERO;
@@ -164,13 +164,13 @@ impl Evaluator {
 
     /// A value that is back before the next evaluation may have to fire.
     #[inline]
-    pub fn on_reading(&mut self, key: &Key, entry: &Entry) {
+    pub(super) fn on_reading(&mut self, key: &Key, entry: &Entry) {
         if let Some(changes) = self.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
             changes.push((key.clone(), entry.clone()));
         }
     }
 
-    pub fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
+    pub(crate) fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
         if !entries.is_empty() {
             self.expired.drain(..self.expired.len().saturating_sub(CHANGES_MAX));
             self.expired.extend(entries);
@@ -179,13 +179,13 @@ impl Evaluator {
         }
     }
 
-    pub fn on_sent_unconfirmed(&mut self, mark: Mark) {
+    pub(crate) fn on_sent_unconfirmed(&mut self, mark: Mark) {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.sent.push(mark);
         }
     }
 
-    pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         self.follow_leadership(cx.now.mono, inputs, facts);
         if self.is_running || cx.now.mono < self.next {
             return;
@@ -290,7 +290,7 @@ impl Evaluator {
     }
 
     /// Advances the alarms by one step. The leader requests a document, immediately if a notification is due (W3).
-    pub fn on_evaluated(
+    pub(crate) fn on_evaluated(
         &mut self,
         now: Now,
         inputs: &Inputs<'_>,

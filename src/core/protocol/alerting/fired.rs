@@ -48,7 +48,7 @@ impl Coverage {
 
 impl FiredAlarms {
     /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
-    pub fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
+    pub(super) fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
         for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
             if alarm.is_provisional() {
                 continue;
@@ -66,7 +66,7 @@ impl FiredAlarms {
     }
 
     /// An episode becomes the alarm with this number.
-    pub fn note_episode(&mut self, number: u64, episode: &Episode) {
+    pub(crate) fn note_episode(&mut self, number: u64, episode: &Episode) {
         self.coverage(&episode.rule, &episode.about, (number, episode.since), episode.since).extend(episode.until);
     }
 
@@ -76,25 +76,25 @@ impl FiredAlarms {
     }
 
     /// The region has a leader after a time without one.
-    pub fn on_leader_regained(&mut self, now: Wall) {
+    pub(crate) fn on_leader_regained(&mut self, now: Wall) {
         for coverage in self.alarms.values_mut().flat_map(BTreeMap::values_mut) {
             coverage.interrupted_until = Some(now);
         }
     }
 
     /// Forgets alarms whose numbers are far below the `last`.
-    pub fn prune(&mut self, last: u64) {
+    pub(super) fn prune(&mut self, last: u64) {
         self.alarms.retain(|_, of_subject| {
             of_subject.retain(|(number, _), _| *number >= last.saturating_sub(FIRED_MAX));
             !of_subject.is_empty()
         });
     }
 
-    pub fn covers(&self, episode: &Episode) -> bool {
+    pub(super) fn covers(&self, episode: &Episode) -> bool {
         self.covers_within(episode, Duration::ZERO)
     }
 
-    pub fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
+    pub(crate) fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
         let of_subject = self.alarms.get(&(episode.rule.clone(), episode.about.clone()));
         let mut intervals = of_subject.into_iter().flat_map(BTreeMap::values).flat_map(Coverage::intervals);
         intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)

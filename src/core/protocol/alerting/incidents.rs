@@ -43,7 +43,7 @@ pub(super) struct Incidents {
 
 impl Incidents {
     /// Takes what this gateway had stored before its start.
-    pub fn recall(&mut self, earlier: Vec<Incident>) {
+    pub(crate) fn recall(&mut self, earlier: Vec<Incident>) {
         for incident in earlier {
             self.last_request = self.last_request.max(incident.request.unwrap_or_default());
             self.all.entry(key_of(&incident)).or_insert(incident);
@@ -53,7 +53,7 @@ impl Incidents {
 
     /// A receiver has got a notification. `home` is this gateway's region. `overtaken_at` is the time, if another sender may
     /// have been faster.
-    pub fn on_sent(
+    pub(super) fn on_sent(
         &mut self,
         home: &RegionId,
         notification: &Notification,
@@ -100,7 +100,7 @@ impl Incidents {
 
     /// If the receiver has this alarm already, its region has missed the receipt, and would hold the end back until the hours
     /// begin. So the region is asked to resume it.
-    pub fn on_requested_after_hours(&mut self, notification: Notification) {
+    pub(crate) fn on_requested_after_hours(&mut self, notification: Notification) {
         let Notification { region: Some(region), to, alarm, .. } = notification else { return };
         if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to))
             && incident.alarm.rang == alarm.rang
@@ -111,7 +111,7 @@ impl Incidents {
     }
 
     /// Makes a request of each incident that its region's documents lack, until they have it.
-    pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         let mut epochs = BTreeMap::new();
         let mut confirmed = BTreeMap::new();
         self.postponed.retain(|_, until| now.mono < *until);
@@ -143,7 +143,7 @@ impl Incidents {
     }
 
     /// The oldest requests of each region, in order. Regions share the room, so that a dead one blocks no other.
-    pub fn requests(&self) -> Vec<Incident> {
+    pub(super) fn requests(&self) -> Vec<Incident> {
         let mut requested: Vec<&Incident> = self.all.values().filter(|it| it.request.is_some()).collect();
         requested.sort_by_key(|it| (&it.region, it.request));
         let regions = requested.chunk_by(|a, b| a.region == b.region);

@@ -71,12 +71,12 @@ pub(crate) struct Alerting {
 
 impl Alerting {
     /// Takes what happened since the last call, in order.
-    pub fn take_facts(&mut self) -> Vec<Fact> {
+    pub(crate) fn take_facts(&mut self) -> Vec<Fact> {
         std::mem::take(&mut self.facts)
     }
 
     /// Does what is due: called every second, and when a document is committed.
-    pub fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
+    pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.publish_config(inputs);
         // Once a leader has taken over, these alarms list only the receivers that have got them.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
@@ -89,12 +89,12 @@ impl Alerting {
     }
 
     /// This gateway is about to stop.
-    pub fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
+    pub(crate) fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
         self.backfill.flush(now, inputs, &mut self.facts);
     }
 
     /// The rules were evaluated.
-    pub fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
+    pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
         self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.backfill, &mut self.facts);
         if inputs.leadership == Leadership::None {
             self.dispatch(cx, inputs);
@@ -109,7 +109,13 @@ impl Alerting {
     }
 
     /// A notification was sent. One that was not stays due, here or on the gateway that the leader names next (W8).
-    pub fn on_sent(&mut self, now: Now, home: &RegionId, notification: &Notification, outcome: &Result<(), String>) {
+    pub(crate) fn on_sent(
+        &mut self,
+        now: Now,
+        home: &RegionId,
+        notification: &Notification,
+        outcome: &Result<(), String>,
+    ) {
         if outcome.is_ok() {
             let overtaken_at = self.dispatcher.may_be_overtaken(notification).then_some(now.mono);
             self.incidents.on_sent(home, notification, overtaken_at, &mut self.facts);
@@ -121,14 +127,14 @@ impl Alerting {
     }
 
     /// Another node leads, or this one anew.
-    pub fn on_leadership_changed(&mut self) {
+    pub(crate) fn on_leadership_changed(&mut self) {
         self.evaluator.on_leadership_changed();
         self.backfill.on_leadership_changed();
     }
 
     /// An entry has changed.
     #[inline]
-    pub fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {
+    pub(crate) fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if !key.channel.is_system() {
             self.evaluator.on_reading(key, entry);
             self.backfill.on_reading(now, key, entry);
@@ -137,27 +143,27 @@ impl Alerting {
 
     /// This gateway has taken readings. Late ones may never become entries.
     #[inline]
-    pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
+    pub(crate) fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
         self.backfill.on_own_readings(now, readings);
     }
 
     /// Whether more own readings wait than a tick evaluates.
-    pub fn has_excess(&self) -> bool {
+    pub(crate) fn has_excess(&self) -> bool {
         self.backfill.has_excess()
     }
 
     /// Evaluates those readings at once, which slows their writer down.
-    pub fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
+    pub(crate) fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
         self.backfill.evaluate_excess(now, inputs);
     }
 
     /// These readings have left the replica for their age.
-    pub fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
+    pub(crate) fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
         self.evaluator.on_expired(now, entries);
     }
 
     /// An entry that this gateway wrote before its start is back, from its disk or from a peer.
-    pub fn recall(&mut self, channel: &Channel, value: &Value) {
+    pub(crate) fn recall(&mut self, channel: &Channel, value: &Value) {
         match channel.as_str() {
             system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
@@ -167,7 +173,7 @@ impl Alerting {
     }
 
     /// As the leader, acknowledges an alarm. Returns false if none fires with this number.
-    pub fn acknowledge(&mut self, inputs: &Inputs<'_>, number: u64, now: Wall) -> bool {
+    pub(crate) fn acknowledge(&mut self, inputs: &Inputs<'_>, number: u64, now: Wall) -> bool {
         let is_firing = self.evaluator.leading_mut(inputs).see(number, now);
         if is_firing {
             self.facts.push(Fact::CheckpointNow);
@@ -176,42 +182,42 @@ impl Alerting {
     }
 
     /// These receivers are outside their hours.
-    pub fn set_off_hours(&mut self, receivers: BTreeSet<String>) {
+    pub(crate) fn set_off_hours(&mut self, receivers: BTreeSet<String>) {
         self.dispatcher.receivers.off_hours = receivers;
     }
 
     /// A test message has reached this receiver.
-    pub fn on_receiver_works(&mut self, now: Now, name: &str) {
+    pub(crate) fn on_receiver_works(&mut self, now: Now, name: &str) {
         self.dispatcher.receivers.on_outcome(name, &Ok(()), now);
     }
 
     /// Whether this gateway is degraded, or cannot deliver a firing alarm of another region (W14).
-    pub fn stops_heartbeat(&self) -> bool {
+    pub(crate) fn stops_heartbeat(&self) -> bool {
         self.is_degraded || self.dispatcher.has_undelivered_request
     }
 
     /// What the other gateways are to know of this one's receivers.
-    pub fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
+    pub(crate) fn receiver_states(&mut self, now: Mono) -> ReceiverStates {
         self.dispatcher.receivers.states(now)
     }
 
     /// The incidents that this gateway asks their regions to resume.
-    pub fn incidents_to_resume(&self) -> Vec<Incident> {
+    pub(crate) fn incidents_to_resume(&self) -> Vec<Incident> {
         self.incidents.requests()
     }
 
     /// The alarms as this gateway has evaluated them since it leads.
-    pub fn leading(&self) -> Option<&Alarms> {
+    pub(crate) fn leading(&self) -> Option<&Alarms> {
         self.evaluator.leading()
     }
 
     /// The same, or as it evaluates them while nobody leads.
-    pub fn evaluated(&self) -> Option<&Alarms> {
+    pub(crate) fn evaluated(&self) -> Option<&Alarms> {
         self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
     }
 
     /// Rules that cannot do their work, while this gateway leads. While nobody does, only undelivered alarms.
-    pub fn flaws(&self) -> Option<&RuleWarnings> {
+    pub(crate) fn flaws(&self) -> Option<&RuleWarnings> {
         self.evaluator.warnings()
     }
 

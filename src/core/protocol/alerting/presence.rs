@@ -80,7 +80,7 @@ enum Timer {
 
 impl Presence {
     /// Finds the status of all gateways and regions, and notes in `alarms` who should exist.
-    pub fn survey(
+    pub(super) fn survey(
         &mut self,
         now: Now,
         inputs: &Inputs<'_>,
@@ -112,16 +112,16 @@ impl Presence {
         alarms.stopped = stopped.map(|(node, _)| node.clone()).collect();
     }
 
-    pub fn lost_gateways(&self) -> BTreeMap<NodeId, bool> {
+    pub(crate) fn lost_gateways(&self) -> BTreeMap<NodeId, bool> {
         self.gateways.iter().map(|(node, (status, _))| (node.clone(), *status == Status::Lost)).collect()
     }
 
-    pub fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
+    pub(crate) fn lost_regions(&self) -> BTreeMap<RegionId, bool> {
         self.regions.iter().map(|(region, (status, _))| (region.clone(), *status == Status::Lost)).collect()
     }
 
     /// Completes the findings about gateways and regions with what is unknown, and with who reports what.
-    pub fn apply(&self, inputs: &Inputs<'_>, rules: &[Checked], found: &mut Findings) {
+    pub(super) fn apply(&self, inputs: &Inputs<'_>, rules: &[Checked], found: &mut Findings) {
         let unknown = Finding::new(Verdict::Unknown, Sight::default());
         for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
             if rules[*at].rule().when == Some(When::Unhealthy) {
@@ -140,12 +140,12 @@ impl Presence {
     }
 
     /// Whether a subject is a site that is closed for a season, or one of its gateways.
-    pub fn is_closed(&self, about: &About) -> bool {
+    pub(super) fn is_closed(&self, about: &About) -> bool {
         self.status_of(about).is_some_and(|(status, _)| status == Status::Closed)
     }
 
     /// Whether a subject is a gateway or region that is no longer expected.
-    pub fn is_removed(&self, inputs: &Inputs<'_>, about: &About) -> bool {
+    pub(super) fn is_removed(&self, inputs: &Inputs<'_>, about: &About) -> bool {
         (about.other_region.is_some() && self.status_of(about).is_none())
             || gateway_of(about).is_some_and(|node| inputs.is_removed(&node))
     }

@@ -37,7 +37,7 @@ struct Failing {
 
 impl Receivers {
     /// A message was sent, or not.
-    pub fn on_outcome(&mut self, name: &str, outcome: &Result<(), String>, now: Now) {
+    pub(crate) fn on_outcome(&mut self, name: &str, outcome: &Result<(), String>, now: Now) {
         let Err(why) = outcome else {
             if self.is_reported(name) {
                 self.recovered.insert(name.to_owned(), now.mono);
@@ -56,22 +56,22 @@ impl Receivers {
     }
 
     /// Whether it is too early for another attempt.
-    pub fn is_waiting(&self, name: &str, now: Mono) -> bool {
+    pub(crate) fn is_waiting(&self, name: &str, now: Mono) -> bool {
         self.failing.get(name).is_some_and(|failing| now < failing.retry_due)
     }
 
     /// Whether its failure is published to the other gateways.
-    pub fn is_reported(&self, name: &str) -> bool {
+    pub(super) fn is_reported(&self, name: &str) -> bool {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
     }
 
     /// Whether the leader may still take it for failing.
-    pub fn was_reported(&self, name: &str, now: Mono) -> bool {
+    pub(crate) fn was_reported(&self, name: &str, now: Mono) -> bool {
         self.is_reported(name) || self.recovered.get(name).is_some_and(|at| now < *at + RECOVERY)
     }
 
     /// The receiver states to publish.
-    pub fn states(&mut self, now: Mono) -> ReceiverStates {
+    pub(super) fn states(&mut self, now: Mono) -> ReceiverStates {
         self.failing.retain(|_, failing| now < failing.retry_due + FORGOTTEN_AFTER);
         let lasting = self.failing.iter().filter(|(_, failing)| failing.attempts >= REPORTED_AFTER).take(REPORTED_MAX);
         let failing = lasting.map(|(name, failing)| (name.clone(), failing.last.clone())).collect();

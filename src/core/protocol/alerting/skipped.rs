@@ -56,7 +56,7 @@ impl Arrival {
 
 impl Skipped {
     /// Takes the rules with limits. `is_changed` selects the episodes whose rule differs.
-    pub fn set_rules(&mut self, now: Wall, rules: &[Checked], is_changed: impl Fn(&Episode) -> bool) {
+    pub(crate) fn set_rules(&mut self, now: Wall, rules: &[Checked], is_changed: impl Fn(&Episode) -> bool) {
         self.rules = rules.iter().filter(|rule| !rule.watches_groups()).cloned().collect();
         self.rules_since = now;
         self.longest_delay = self.rules.iter().map(Checked::delay).max().unwrap_or_default();
@@ -64,7 +64,7 @@ impl Skipped {
     }
 
     #[inline]
-    pub fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
+    pub(crate) fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
         let oldest = self.oldest(now.wall);
         for (channel, reading) in readings.iter().filter(|(_, it)| oldest <= it.time && it.check().is_ok()) {
             let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
@@ -73,7 +73,7 @@ impl Skipped {
     }
 
     /// The number of readings that wait for a tick.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.arrived.len()
     }
 
@@ -81,7 +81,7 @@ impl Skipped {
         now - AGE_MAX - self.longest_delay
     }
 
-    pub fn tick(&mut self, now: Now, inputs: &Inputs<'_>) {
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>) {
         if self.rules.is_empty() {
             self.tracker = None;
             self.newest.clear();
@@ -113,7 +113,7 @@ impl Skipped {
     }
 
     /// Takes the oldest episodes that have ended, while `is_due` holds for the time at which that was found.
-    pub fn take_ended(&mut self, is_due: impl Fn(Mono) -> bool) -> Vec<Episode> {
+    pub(crate) fn take_ended(&mut self, is_due: impl Fn(Mono) -> bool) -> Vec<Episode> {
         let count = self.ended.partition_point(|(at, _)| is_due(*at));
         self.ended.drain(..count).map(|(_, episode)| episode).collect()
     }

@@ -160,12 +160,12 @@ impl Selection {
 
 impl Repair {
     /// Number of exchanges that we have opened, and of answers that are still to be sent.
-    pub fn under_way(&self) -> usize {
+    pub(super) fn under_way(&self) -> usize {
         self.partners.values().map(|partner| usize::from(partner.open.is_some()) + partner.answers.len()).sum()
     }
 
     /// No repairs yet.
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         Self {
             params: params.clone(),
             due: Mono::ZERO,
@@ -179,7 +179,7 @@ impl Repair {
     }
 
     /// A link is ready for use. The end that dialed opens an exchange, which covers young entries as well (R7).
-    pub fn on_link_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: &Peer) {
+    pub(super) fn on_link_up(&mut self, cx: &mut Cx<'_>, replica: &Replica, peer: &Peer) {
         let partner = Partner {
             share: Share::between(&self.params.region, &peer.region),
             equal: None,
@@ -197,14 +197,14 @@ impl Repair {
     }
 
     /// A link is no longer in use.
-    pub fn on_link_down(&mut self, cx: &Cx<'_>, link: LinkId) {
+    pub(super) fn on_link_down(&mut self, cx: &Cx<'_>, link: LinkId) {
         self.partners.remove(&link);
         self.awaiting_first.remove(&link);
         self.schedule_first_repair(cx);
     }
 
     /// Opens an exchange with the peer on `link` that covers young entries as well, as soon as no other is under way.
-    pub fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
+    pub(super) fn start_with(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         if self.partners.keys().any(|link| self.is_busy(cx.now.mono, *link)) {
             self.awaiting_first.insert(link);
         } else {
@@ -227,7 +227,7 @@ impl Repair {
     }
 
     /// A digest came. Without symbols it opens an exchange, otherwise it answers ours.
-    pub fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, digest: &StateDigest) {
+    pub(crate) fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, digest: &StateDigest) {
         let Some(partner) = self.partners.get(&link) else { return };
         if scope_of(partner.share) != digest.scope {
             return reject(cx, link, "a digest of another scope than the two nodes share");
@@ -361,7 +361,7 @@ impl Repair {
     }
 
     /// A peer asks for symbols or entries.
-    pub fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, asked: StateRequest) {
+    pub(super) fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, asked: StateRequest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         if scope_of(partner.share) != asked.scope {
             return reject(cx, link, "a request of another scope than the two nodes share");
@@ -392,7 +392,7 @@ impl Repair {
     }
 
     /// A chunk of entries from a peer was merged.
-    pub fn on_update(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, update: Merged<'_>) {
+    pub(crate) fn on_update(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, update: Merged<'_>) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         partner.missed |= !update.settled.is_empty();
         let now = cx.now.mono;
@@ -413,7 +413,7 @@ impl Repair {
     }
 
     /// The last chunk on a link has been handed to the network.
-    pub fn on_link_ready(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
+    pub(super) fn on_link_ready(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId) {
         if let Some(partner) = self.partners.get_mut(&link) {
             partner.sending = false;
             self.send(cx, replica, link);
@@ -453,13 +453,13 @@ impl Repair {
 
     /// Records the node's scheduling lag. Under lag, repairs run less often, since they would mostly find what push is
     /// about to deliver (R10).
-    pub fn on_behind(&mut self, by: Duration) {
+    pub(super) fn on_behind(&mut self, by: Duration) {
         self.delay = by.saturating_mul(DELAY_FACTOR).min(DELAY_MAX);
     }
 
     /// Opens an exchange on one of `links` if it is due. Returns true if one with a member without a link is due as
     /// well.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica, links: &[LinkId]) -> bool {
+    pub(super) fn on_deadline(&mut self, cx: &mut Cx<'_>, replica: &Replica, links: &[LinkId]) -> bool {
         let now = cx.now.mono;
         if self.due > now {
             return false;
@@ -524,17 +524,17 @@ impl Repair {
     }
 
     /// When the next repair is due.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.due
     }
 
     /// True if an exchange with the peer on `link` has ended.
-    pub fn has_compared(&self, link: LinkId) -> bool {
+    pub(crate) fn has_compared(&self, link: LinkId) -> bool {
         self.partners.get(&link).is_some_and(|partner| partner.equal.is_some())
     }
 
     /// Share of peers with which the last exchange found no difference older than `settle_after`.
-    pub fn converged(&self) -> Option<f64> {
+    pub(super) fn converged(&self) -> Option<f64> {
         let known: Vec<bool> = self.partners.values().filter_map(|partner| partner.equal).collect();
         let equal = known.iter().filter(|equal| **equal).count();
         (!known.is_empty()).then(|| equal as f64 / known.len() as f64)

@@ -108,30 +108,30 @@ fn digest(replica: &Replica, site: &RegionId) -> (u64, u64) {
 }
 
 impl Uplinks {
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub fn has(&self, link: LinkId) -> bool {
+    pub(super) fn has(&self, link: LinkId) -> bool {
         self.0.contains_key(&link)
     }
 
     /// The link of our own region, if it ends here.
-    pub fn own(&self) -> Option<LinkId> {
+    pub(super) fn own(&self) -> Option<LinkId> {
         self.0.iter().find(|(_, uplink)| uplink.is_own).map(|(link, _)| *link)
     }
 
     /// The newest link of a site, if one ends here.
-    pub fn of(&self, site: &RegionId) -> Option<LinkId> {
+    pub(super) fn of(&self, site: &RegionId) -> Option<LinkId> {
         self.0.iter().filter(|(_, uplink)| uplink.site == *site).map(|(link, _)| *link).max()
     }
 
     /// True once the hub has sent what this site lacked.
-    pub fn is_filled(&self) -> bool {
+    pub(crate) fn is_filled(&self) -> bool {
         self.0.values().any(|uplink| uplink.is_own && uplink.is_filled)
     }
 
-    pub fn open(&mut self, link: LinkId, site: RegionId, is_own: bool) {
+    pub(super) fn open(&mut self, link: LinkId, site: RegionId, is_own: bool) {
         let uplink = Uplink {
             site,
             is_own,
@@ -149,12 +149,12 @@ impl Uplinks {
         self.0.insert(link, uplink);
     }
 
-    pub fn close(&mut self, link: LinkId) {
+    pub(super) fn close(&mut self, link: LinkId) {
         self.0.remove(&link);
     }
 
     /// Asks the peer for what we lack. With `both`, it then asks the same.
-    pub fn ask(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, both: bool) {
+    pub(super) fn ask(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, both: bool) {
         let Some(uplink) = self.0.get(&link) else { return };
         let stored: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();
         let salt = cx.rng.bits() >> 12;
@@ -163,7 +163,7 @@ impl Uplinks {
     }
 
     /// Sends what the peer's filter lacks.
-    pub fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: Rest) {
+    pub(super) fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: Rest) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         let filter = Filter::from_bytes(theirs.filter, theirs.salt);
         for (fingerprint, key) in shared(replica, &uplink.site) {
@@ -183,7 +183,7 @@ impl Uplinks {
     }
 
     /// The hub has flushed its queue, and sends a digest of what the site should have.
-    pub fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
+    pub(crate) fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, theirs: (u64, u64)) {
         let Some(uplink) = self.0.get(&link).filter(|uplink| uplink.is_own) else { return };
         if digest(replica, &uplink.site) != theirs {
             self.ask(cx, replica, link, true);
@@ -191,7 +191,7 @@ impl Uplinks {
     }
 
     /// A batch has come. With `poll`, ours is due.
-    pub fn on_batch(&mut self, link: LinkId, poll: bool) {
+    pub(crate) fn on_batch(&mut self, link: LinkId, poll: bool) {
         if let Some(uplink) = self.0.get_mut(&link) {
             uplink.is_filled = true;
             if poll && !uplink.is_own {
@@ -202,7 +202,7 @@ impl Uplinks {
 
     /// Notes a new global entry for the links that carry it. `is_near` if its origin is of our region.
     #[inline(never)]
-    pub fn offer(&mut self, replica: &Replica, key: &Key, is_near: bool, from: Option<LinkId>, confirm: bool) {
+    pub(super) fn offer(&mut self, replica: &Replica, key: &Key, is_near: bool, from: Option<LinkId>, confirm: bool) {
         if !concerns_all(&key.channel) && !self.0.values().next().is_some_and(|first| first.is_own) {
             return;
         }
@@ -241,7 +241,7 @@ impl Uplinks {
 
     /// Queues a message for the next batch. A region report replaces older ones, and segments of one tail share a
     /// message.
-    pub fn queue(&mut self, link: LinkId, mut message: Message) {
+    pub(super) fn queue(&mut self, link: LinkId, mut message: Message) {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         if let Message::History(HistoryMessage::HistoryTail(tail)) = &message {
             uplink.bytes += tail.pieces.iter().map(|segment| segment.samples.len()).sum::<usize>();
@@ -274,25 +274,25 @@ impl Uplinks {
         }
     }
 
-    pub fn flush_soon(&mut self, link: LinkId) {
+    pub(crate) fn flush_soon(&mut self, link: LinkId) {
         if let Some(uplink) = self.0.get_mut(&link) {
             uplink.due = Mono::ZERO;
         }
     }
 
     /// The network has taken the last batch.
-    pub fn on_ready(&mut self, link: LinkId) {
+    pub(crate) fn on_ready(&mut self, link: LinkId) {
         if let Some(uplink) = self.0.get_mut(&link) {
             uplink.is_sending = false;
         }
     }
 
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.0.values().filter(|uplink| !uplink.is_sending).map(|uplink| uplink.due).fold(Mono::NEVER, Mono::min)
     }
 
     /// Sends the batches that are due.
-    pub fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+    pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         let now = cx.now.mono;
         for (link, uplink) in self.0.iter_mut().filter(|(_, uplink)| !uplink.is_sending && uplink.due <= now) {
             let entries = uplink.take_entries(replica);

@@ -39,7 +39,7 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// A checkpoint is committed.
-    pub fn on_committed(&mut self, checkpoint: CheckpointRef, substance: Substance, summary: Option<Value>) {
+    pub(crate) fn on_committed(&mut self, checkpoint: CheckpointRef, substance: Substance, summary: Option<Value>) {
         if self.newest.as_ref().is_none_or(|(_, before)| *before != substance) {
             self.changed = checkpoint.index;
         }
@@ -52,7 +52,7 @@ impl Outbox {
     }
 
     /// The report to send now, if any. It is due again after `retry`.
-    pub fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
+    pub(crate) fn take(&mut self, now: Mono, me: &NodeId, leader: Claim, retry: Duration) -> Option<RegionNews> {
         if self.to.as_ref() != Some(&leader) {
             self.to = Some(leader.clone());
             self.acknowledged = None;
@@ -79,7 +79,7 @@ impl Outbox {
     }
 
     /// The top-level leader has answered.
-    pub fn on_ack(&mut self, ack: &RegionNewsAck) {
+    pub(crate) fn on_ack(&mut self, ack: &RegionNewsAck) {
         if ack.lacks_base {
             self.acknowledged = None;
             self.due = Mono::ZERO;
@@ -113,7 +113,7 @@ pub(crate) struct ReceivedNews {
 
 impl Inbox {
     /// Stores a report, and returns the acknowledgement.
-    pub fn on_news(&mut self, news: &RegionNews) -> RegionNewsAck {
+    pub(crate) fn on_news(&mut self, news: &RegionNews) -> RegionNewsAck {
         let CheckpointRef { region, index, observers, .. } = news.checkpoint.clone();
         let received = self.0.entry(region.clone()).or_default();
         let base = received.bases.iter().find(|(index, _)| Some(*index) == news.base);
@@ -137,12 +137,12 @@ impl Inbox {
     }
 
     /// A region's latest report.
-    pub fn of(&self, region: &RegionId) -> Option<&ReceivedNews> {
+    pub(crate) fn of(&self, region: &RegionId) -> Option<&ReceivedNews> {
         self.0.get(region)
     }
 
     /// The newest summary of each region.
-    pub fn summaries(&self) -> impl Iterator<Item = &Summary> {
+    pub(crate) fn summaries(&self) -> impl Iterator<Item = &Summary> {
         self.0.values().filter_map(|received| received.summary.as_ref())
     }
 }

@@ -47,22 +47,22 @@ pub(super) struct Copy {
 }
 
 impl Copy {
-    pub fn recovered(segments: Vec<Arc<Segment>>) -> Self {
+    pub(super) fn recovered(segments: Vec<Arc<Segment>>) -> Self {
         let mut copy = Self { is_recovered: true, ..Self::default() };
         segments.into_iter().for_each(|segment| copy.insert(segment));
         copy.unwritten.clear();
         copy
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = &Arc<Segment>> {
+    pub(super) fn pieces(&self) -> impl Iterator<Item = &Arc<Segment>> {
         self.pieces.values()
     }
 
-    pub fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
+    pub(crate) fn take_unwritten(&mut self) -> Vec<Arc<Segment>> {
         std::mem::take(&mut self.unwritten).iter().filter_map(|position| self.pieces.get(position)).cloned().collect()
     }
 
-    pub fn mark_unwritten(&mut self) {
+    pub(crate) fn mark_unwritten(&mut self) {
         self.unwritten = self.pieces.keys().copied().collect();
     }
 
@@ -76,7 +76,7 @@ impl Copy {
         (covered.into_iter().map(|(position, _)| position).collect(), forgotten)
     }
 
-    pub fn contains(&self, position: TailPosition) -> bool {
+    pub(super) fn contains(&self, position: TailPosition) -> bool {
         self.pieces.contains_key(&position)
     }
 

@@ -74,45 +74,45 @@ struct InFlight {
 }
 
 impl Fetching {
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.due
     }
 
     /// How far a chain goes anywhere.
-    pub fn newest_of(&self, chain: &Voter) -> Option<u64> {
+    pub(super) fn newest_of(&self, chain: &Voter) -> Option<u64> {
         self.holders.get(chain)?.values().max().copied()
     }
 
     /// The chains of a gateway, and how far each goes anywhere.
-    pub fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&Voter, u64)> {
+    pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&Voter, u64)> {
         let chains = self.holders.iter().filter(move |(chain, _)| chain.node == *node);
         chains.filter_map(|(chain, holders)| Some((chain, *holders.values().max()?)))
     }
 
     /// The gateways that hold a chain of this one.
-    pub fn holders_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn holders_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.holders.iter().filter(move |(chain, _)| chain.node == *node).flat_map(|(_, holders)| holders.keys())
     }
 
     /// True if the payload of this block is lost here.
-    pub fn is_damaged(&self, chain: &Voter, number: u64) -> bool {
+    pub(super) fn is_damaged(&self, chain: &Voter, number: u64) -> bool {
         self.damaged.contains_key(&(chain.clone(), number))
     }
 
     /// A block is durable here.
-    pub fn on_kept(&mut self, chain: &Voter, number: u64) {
+    pub(super) fn on_kept(&mut self, chain: &Voter, number: u64) {
         self.damaged.remove(&(chain.clone(), number));
     }
 
     /// The newest block of a chain that this many gateways hold.
-    pub fn newest_with(&self, chain: &Voter, holders: usize) -> Option<u64> {
+    pub(crate) fn newest_with(&self, chain: &Voter, holders: usize) -> Option<u64> {
         let mut numbers: Vec<u64> = self.holders.get(chain)?.values().copied().collect();
         numbers.sort_unstable();
         numbers.into_iter().nth_back(holders.checked_sub(1)?)
     }
 
     /// The gateways that hold a chain at least up to here.
-    pub fn with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
+    pub(super) fn with(&self, chain: &Voter, number: u64) -> Vec<NodeId> {
         let holders = self.holders.get(chain).into_iter().flatten();
         holders.filter(|(_, newest)| **newest >= number).map(|(node, _)| node.clone()).collect()
     }

@@ -14,7 +14,7 @@ use crate::series::{self, Series};
 const PREFIX: u128 = u64::from_be_bytes(*b"corrects") as u128;
 
 /// True if the chain of this store holds corrections that another gateway has made.
-pub fn is_correction_chain(store: StoreId) -> bool {
+pub(crate) fn is_correction_chain(store: StoreId) -> bool {
     store.0 >> 64 == PREFIX
 }
 

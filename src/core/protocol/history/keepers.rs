@@ -8,15 +8,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::id::NodeId;
 
 /// Copies of a history besides its gateway's own.
-pub const COPIES: usize = 2;
+pub(super) const COPIES: usize = 2;
 
 /// The gateways on the ring, in its order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ring(Vec<(u64, NodeId)>);
+pub(super) struct Ring(Vec<(u64, NodeId)>);
 
 impl Ring {
     /// A ring of these gateways.
-    pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
+    pub(super) fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let mut nodes: Vec<_> = nodes.into_iter().map(|node| (ring_position(&node), node)).collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -24,22 +24,22 @@ impl Ring {
     }
 
     /// True if this gateway is on the ring.
-    pub fn has(&self, node: &NodeId) -> bool {
+    pub(super) fn has(&self, node: &NodeId) -> bool {
         self.0.binary_search(&(ring_position(node), node.clone())).is_ok()
     }
 
     /// All gateways on the ring.
-    pub fn members(&self) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn members(&self) -> impl Iterator<Item = &NodeId> {
         self.0.iter().map(|(_, node)| node)
     }
 
     /// The replicas of what `node` measures. It need not be on the ring itself.
-    pub fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn keepers_of(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         self.successors(node).take(COPIES)
     }
 
     /// All other gateways, beginning with the one after `node`.
-    pub fn successors(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn successors(&self, node: &NodeId) -> impl Iterator<Item = &NodeId> {
         let here = (ring_position(node), node.clone());
         let after = self.0.partition_point(|other| *other <= here);
         let (before, after) = self.0.split_at(after);
@@ -48,7 +48,7 @@ impl Ring {
 }
 
 /// For each of `origins`, its replicas while all of `members` are alive.
-pub fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
+pub(crate) fn keepers_among(members: impl IntoIterator<Item = NodeId>, origins: &[NodeId]) -> Vec<Vec<NodeId>> {
     let ring = Ring::new(members);
     origins.iter().map(|origin| ring.keepers_of(origin).cloned().collect()).collect()
 }

@@ -47,9 +47,10 @@ use keepers::{COPIES, Ring};
 use returns::Returns;
 use seal::until_next_hour;
 use storing::Storing;
-use writers::Writers;
 #[doc(hidden)]
-pub use {gone::is_correction_chain, keepers::keepers_among, writers::Safety};
+pub use writers::Safety;
+use writers::Writers;
+pub(crate) use {gone::is_correction_chain, keepers::keepers_among};
 
 /// Readings gather for this long before they go to the replicas.
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);

@@ -44,15 +44,15 @@ impl Default for Returns {
 
 impl Returns {
     /// True while segments of this chain are on their way.
-    pub fn has(&self, chain: &Voter) -> bool {
+    pub(super) fn has(&self, chain: &Voter) -> bool {
         self.chains.contains_key(chain)
     }
 
-    pub fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Segment>)> {
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (&Voter, &Arc<Segment>)> {
         self.chains.iter().flat_map(|(chain, pending)| pending.pieces.values().map(move |segment| (chain, segment)))
     }
 
-    pub fn add(&mut self, now: Mono, chain: &Voter, segments: &[Arc<Segment>]) {
+    pub(super) fn add(&mut self, now: Mono, chain: &Voter, segments: &[Arc<Segment>]) {
         for segment in segments.iter().filter(|segment| series::count(&segment.samples) > 0) {
             let pending = self.chains.entry(chain.clone()).or_insert(Pending { pieces: BTreeMap::new(), since: now });
             pending.pieces.insert(segment.place, Arc::clone(segment));

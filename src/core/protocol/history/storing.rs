@@ -48,7 +48,7 @@ struct Release {
 }
 
 impl Storing {
-    pub fn new(durable: TailPosition) -> Self {
+    pub(super) fn new(durable: TailPosition) -> Self {
         Self { durable, requested: durable, due: Mono::NEVER, in_flight: VecDeque::new(), releases: Vec::new() }
     }
 }

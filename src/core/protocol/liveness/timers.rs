@@ -30,7 +30,7 @@ impl Timers {
     /// known.
     ///
     /// The two ends learn of each other at different times. So an end that knows nothing sends often and waits long.
-    pub fn of(params: &Params, kind: LinkKind, bears: Option<Duration>) -> Self {
+    pub(super) fn of(params: &Params, kind: LinkKind, bears: Option<Duration>) -> Self {
         let near = Self { keepalive: params.liveness.keepalive_interval, silence: params.liveness.silence_max };
         let silence = params.uplink.silence_max.max(near.silence);
         match (kind, bears) {

@@ -73,14 +73,14 @@ struct Hop {
 
 impl Probes {
     /// Knows no probe.
-    pub fn new(params: &Params) -> Self {
+    pub(crate) fn new(params: &Params) -> Self {
         let me = params.node.clone();
         let region = params.region.clone();
         Self { me, region, seen: BTreeMap::new(), requests: Requests::default(), in_repair: false, due: Mono::NEVER }
     }
 
     /// Whether a client may start a probe now, and wait for this many gateways (E6).
-    pub fn admit(&mut self, now: Mono, awaited: usize) -> Result<(), RefusedCommand> {
+    pub(crate) fn admit(&mut self, now: Mono, awaited: usize) -> Result<(), RefusedCommand> {
         if self.seen.len() < PROBES_MAX && self.requests.admit(now, awaited) {
             Ok(())
         } else {
@@ -89,7 +89,7 @@ impl Probes {
     }
 
     /// This gateway has written a probe. The client is answered when all `awaited` have answered, or after `timeout`.
-    pub fn on_written(
+    pub(crate) fn on_written(
         &mut self,
         cx: &mut Cx<'_>,
         request: RequestId,
@@ -104,12 +104,12 @@ impl Probes {
     }
 
     /// This message is handled next, and may bring probes.
-    pub fn on_gossip(&mut self, message: &GossipMessage) {
+    pub(crate) fn on_gossip(&mut self, message: &GossipMessage) {
         self.in_repair = matches!(message, GossipMessage::StateUpdate(_));
     }
 
     /// A probe of another gateway came on `link` (E2).
-    pub fn on_received(&mut self, now: Mono, link: LinkId, origin: &NodeId, stamp: Hlc, timeout: Duration) {
+    pub(crate) fn on_received(&mut self, now: Mono, link: LinkId, origin: &NodeId, stamp: Hlc, timeout: Duration) {
         if self.seen.len() < PROBES_MAX {
             let unsent = vec![self.own_arrival(origin, stamp)];
             let seen = ProbeState {
@@ -143,7 +143,7 @@ impl Probes {
 
     /// A message is sent. Notes the probes in it.
     #[inline]
-    pub fn on_sent(&mut self, now: Mono, link: LinkId, message: &Message) {
+    pub(crate) fn on_sent(&mut self, now: Mono, link: LinkId, message: &Message) {
         if !self.seen.is_empty() {
             self.note_hops(now, link, message);
         }
@@ -165,7 +165,7 @@ impl Probes {
     }
 
     /// An answer of `peer` came on `link`. It counts only if the probe was sent there (E3).
-    pub fn on_answer(&mut self, cx: &mut Cx<'_>, link: LinkId, peer: &NodeId, answer: ProbeAnswer) {
+    pub(crate) fn on_answer(&mut self, cx: &mut Cx<'_>, link: LinkId, peer: &NodeId, answer: ProbeAnswer) {
         let ProbeAnswer { origin, stamp, by_repair, held_us, mut arrivals } = answer;
         let Some(seen) = self.seen.get_mut(&(origin, stamp)) else { return };
         let Some(hop) = seen.hops.get_mut(&(link, by_repair)) else { return };
@@ -193,12 +193,12 @@ impl Probes {
     }
 
     /// When to call [`Probes::on_deadline`] next.
-    pub fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         self.due
     }
 
     /// Forgets old probes, and answers clients whose time is over. Returns the answers that are due, with their links.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>) -> Vec<(LinkId, ProbeAnswer)> {
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>) -> Vec<(LinkId, ProbeAnswer)> {
         let now = cx.now.mono;
         let mut answers = Vec::new();
         if now < self.due {
@@ -232,7 +232,7 @@ impl Probes {
     }
 
     /// Number of probes that are remembered.
-    pub fn under_way(&self) -> usize {
+    pub(crate) fn under_way(&self) -> usize {
         self.seen.len()
     }
 }

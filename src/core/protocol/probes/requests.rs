@@ -37,7 +37,7 @@ struct Request {
 
 impl Requests {
     /// True if there is room for a probe that waits for this many gateways. It then counts as started.
-    pub fn admit(&mut self, now: Mono, awaited: usize) -> bool {
+    pub(super) fn admit(&mut self, now: Mono, awaited: usize) -> bool {
         self.starts.retain(|start| now < *start + Duration::from_secs(1));
         let has_room =
             self.starts.len() < PER_SECOND_MAX && self.open.len() < OPEN_MAX && awaited < self.remaining_capacity();
@@ -49,14 +49,14 @@ impl Requests {
         GATEWAYS_MAX.saturating_sub(self.open.values().map(|open| open.awaited.len() + open.arrivals.len()).sum())
     }
 
-    pub fn open(&mut self, id: RequestId, stamp: Hlc, (written, until): (Mono, Mono), awaited: Vec<NodeId>) {
+    pub(super) fn open(&mut self, id: RequestId, stamp: Hlc, (written, until): (Mono, Mono), awaited: Vec<NodeId>) {
         let request = Request { id, written, until, awaited: awaited.into_iter().collect(), arrivals: BTreeMap::new() };
         self.open.insert(stamp, request);
     }
 
     /// The probe that was `written` with this stamp has reached these gateways. So have the earlier ones that it replaced on
     /// the way (E4).
-    pub fn on_arrivals(&mut self, cx: &mut Cx<'_>, stamp: Hlc, written: Mono, arrivals: Vec<Arrival>) {
+    pub(crate) fn on_arrivals(&mut self, cx: &mut Cx<'_>, stamp: Hlc, written: Mono, arrivals: Vec<Arrival>) {
         let mut room = self.remaining_capacity();
         for (own, request) in self.open.range_mut(..=stamp) {
             for arrival in arrivals.iter().filter(|arrival| arrival.previous.is_none_or(|previous| previous < *own)) {
@@ -74,7 +74,7 @@ impl Requests {
     }
 
     /// Answers the clients whose time is over with what has come.
-    pub fn expire(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.answer(cx, |request| request.until <= now);
     }

@@ -17,7 +17,7 @@ pub(super) struct Breaks(BTreeMap<NodeId, VecDeque<Mono>>);
 
 impl Breaks {
     /// The link to this peer broke.
-    pub fn note(&mut self, now: Mono, peer: &NodeId) {
+    pub(super) fn note(&mut self, now: Mono, peer: &NodeId) {
         self.0.retain(|_, breaks| breaks.back().is_some_and(|last| now.since(*last) < WINDOW));
         let breaks = self.0.entry(peer.clone()).or_default();
         breaks.push_back(now);
@@ -27,7 +27,7 @@ impl Breaks {
     }
 
     /// The peers whose links break again and again.
-    pub fn many(&self, now: Mono) -> Vec<NodeId> {
+    pub(super) fn many(&self, now: Mono) -> Vec<NodeId> {
         let is_many = |breaks: &VecDeque<Mono>| breaks.len() == FLAPPING_MIN && now.since(breaks[0]) < WINDOW;
         self.0.iter().filter(|(_, breaks)| is_many(breaks)).map(|(peer, _)| peer.clone()).collect()
     }

@@ -21,12 +21,12 @@ pub(super) struct Refusals {
 
 impl Refusals {
     /// Whether the refusal of this peer is new to the log.
-    pub fn should_log(&mut self, peer: (NodeId, StoreId)) -> bool {
+    pub(crate) fn should_log(&mut self, peer: (NodeId, StoreId)) -> bool {
         self.logged.insert(peer)
     }
 
     /// Records a mutual refusal that lasts until an operator fixes it.
-    pub fn note(&mut self, now: Mono, peer: NodeId, why: String) {
+    pub(super) fn note(&mut self, now: Mono, peer: NodeId, why: String) {
         self.recent.retain(|_, (at, _)| now.since(*at) < REPORTED_FOR);
         if self.recent.len() < REMEMBERED_MAX || self.recent.contains_key(&peer) {
             self.recent.insert(peer, (now, why));
@@ -34,18 +34,18 @@ impl Refusals {
     }
 
     /// A link to this peer is in use.
-    pub fn on_accepted(&mut self, peer: &NodeId) {
+    pub(super) fn on_accepted(&mut self, peer: &NodeId) {
         self.recent.remove(peer);
     }
 
     /// What was refused lately, and why.
-    pub fn recent(&self, now: Mono) -> Vec<String> {
+    pub(super) fn recent(&self, now: Mono) -> Vec<String> {
         let fresh = self.recent.values().filter(|(at, _)| now.since(*at) < REPORTED_FOR);
         fresh.map(|(_, why)| why.clone()).collect()
     }
 
     /// This store now belongs to another cluster, so all refusals must be re-evaluated.
-    pub fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 }

@@ -47,7 +47,7 @@ impl Holders {
 
     /// True if these have all of the tail that its gateway has sent. A replica that has restarted since may lack a
     /// part.
-    pub fn has_tail(&self, answered: &Answered) -> bool {
+    pub(crate) fn has_tail(&self, answered: &Answered) -> bool {
         let answers = || self.keepers.iter().map(|keeper| answered.get(keeper));
         answers().all(|answer| answer.is_some()) || answers().flatten().any(Option::is_some)
     }

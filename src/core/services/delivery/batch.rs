@@ -38,7 +38,7 @@ pub(super) struct Batch {
 
 impl Batch {
     /// The first batch that has readings, or an empty one that covers all that was examined. Nothing up to `examined` is read.
-    pub fn next(
+    pub(super) fn next(
         task: &ChainTask,
         pending: &PendingBlocks,
         store: &impl BlockStore,

@@ -107,7 +107,7 @@ struct ChainState {
 
 impl Chains {
     /// Updates the claims, and returns what this gateway is to send.
-    pub fn tasks(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Vec<ChainTask> {
+    pub(super) fn tasks(&mut self, node: &Node, table: &Table, reaches: bool, now: Mono) -> Vec<ChainTask> {
         let Some(history) = node.history() else { return Vec::new() };
         let me = &node.params().node;
         let stored = history.held();
@@ -141,7 +141,7 @@ impl Chains {
     }
 
     /// The gateways whose chains are claimed.
-    pub fn claims(&self) -> BTreeSet<NodeId> {
+    pub(super) fn claims(&self) -> BTreeSet<NodeId> {
         self.0.iter().filter(|(_, state)| state.claimed.is_some()).map(|(chain, _)| chain.node.clone()).collect()
     }
 }

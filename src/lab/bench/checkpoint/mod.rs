@@ -31,7 +31,7 @@ use stages::{Observed, Stages, watch};
 #[command(after_help = "A global checkpoint should cost one round trip between regions and one within a region with \
     its write. The stages are those of the answers that completed the quorum; where the leader's own region or disk was \
     last, only the whole time counts. Thresholds: total_p50, total_p99, across_p50, in_region_p50, write_p50 and their p99.")]
-pub struct CheckpointArgs {
+pub(super) struct CheckpointArgs {
     /// Number of global checkpoints to measure
     #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     checkpoints: u32,
@@ -146,7 +146,7 @@ fn median(times: Times) -> String {
     duration_us((times.p50_ms * 1000.0) as u64)
 }
 
-pub async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let progress = bar(u64::from(args.checkpoints) * args.world.settings() as u64, "watching checkpoints");
     let figures = match args.world.transport {

@@ -6,7 +6,7 @@ use crate::bench::mark::Mark;
 
 /// The stages of a global checkpoint in µs. Their sum is its whole time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Stages {
+pub(super) struct Stages {
     /// From the proposal until it reached the relay of the region that answered last.
     pub out_us: u64,
     /// Until it reached the voter whose answer the relay waited for.
@@ -21,24 +21,24 @@ pub struct Stages {
 
 impl Stages {
     /// Time from proposal to commit.
-    pub fn total_us(self) -> u64 {
+    pub(crate) fn total_us(self) -> u64 {
         self.across_us() + self.in_region_us()
     }
 
     /// Time of the round trip between regions.
-    pub fn across_us(self) -> u64 {
+    pub(crate) fn across_us(self) -> u64 {
         self.out_us + self.back_us
     }
 
     /// Time of the round trip within the region, with the write.
-    pub fn in_region_us(self) -> u64 {
+    pub(crate) fn in_region_us(self) -> u64 {
         self.in_region_out_us + self.write_us + self.in_region_back_us
     }
 }
 
 /// Times of all global checkpoints that were observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Observed {
+pub(super) struct Observed {
     /// Checkpoints for which the last answer came from another region.
     pub remote: Vec<Stages>,
     /// Times from proposal to commit in µs, for checkpoints with the last answer from the leader's own region or disk.
@@ -51,7 +51,7 @@ const HANDLING_US: u64 = 1000;
 
 /// Computes the stages from marks in the order of time. Each has its time and the number of its gateway, for which
 /// `region_of` gives the region.
-pub fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) -> Observed {
+pub(super) fn watch(notes: &[(u64, usize, Mark)], region_of: impl Fn(usize) -> String) -> Observed {
     let mut watched = Observed::default();
     let proposals = notes.iter().enumerate().filter_map(|(i, (at, node_index, mark))| match mark {
         Mark::Proposed { index } => Some((i, *at, *node_index, *index)),

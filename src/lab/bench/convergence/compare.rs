@@ -29,7 +29,7 @@ fn columns<'a>() -> [Column<Pair<'a>>; 9] {
 ///
 /// # Errors
 /// If the file does not exist, or is not the result of this benchmark.
-pub fn read(path: &Path) -> Result<Report, CliError> {
+pub(super) fn read(path: &Path) -> Result<Report, CliError> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).map_err(|error| CliError::because(name.clone(), &error))?;
     serde_json::from_str(&text).map_err(|error| {
@@ -38,12 +38,12 @@ pub fn read(path: &Path) -> Result<Report, CliError> {
 }
 
 /// The run of the baseline with the same settings.
-pub fn same<'a>(baseline: &'a Report, run: &Run) -> Option<&'a Run> {
+pub(super) fn same<'a>(baseline: &'a Report, run: &Run) -> Option<&'a Run> {
     baseline.runs.iter().find(|old| old.as_run() == run.as_run() && old.invalid_reason().is_none())
 }
 
 /// A row for each run: the earlier figures, the new ones, and the change in percent.
-pub fn render(report: &Report, baseline: &Report) -> String {
+pub(super) fn render(report: &Report, baseline: &Report) -> String {
     let compared = report.runs.iter().filter(|run| run.invalid_reason().is_none());
     let pairs: Vec<Pair<'_>> = compared.map(|run| (same(baseline, run), run)).collect();
     output::table(&columns(), &pairs, false)

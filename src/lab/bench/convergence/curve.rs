@@ -17,13 +17,13 @@ const SHARED: char = '*';
 const LINE: char = '·';
 
 /// Runs that differ only in the number of gateways, in ascending order of it.
-pub struct Curve<'a> {
+pub(super) struct Curve<'a> {
     pub name: String,
     pub runs: Vec<&'a Run>,
 }
 
 /// The curves of all runs that have figures. In a sweep, the number of regions grows along a curve.
-pub fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
+pub(crate) fn curves(runs: &[Run], is_sweep: bool) -> Vec<Curve<'_>> {
     let mut all: Vec<Curve<'_>> = Vec::new();
     for run in runs.iter().filter(|run| run.invalid_reason().is_none()) {
         let name = name(run, is_sweep);
@@ -66,7 +66,7 @@ fn name(run: &Run, is_sweep: bool) -> String {
 
 impl Curve<'_> {
     /// Its name, with the points that were measured at a lower rate.
-    pub fn label(&self) -> String {
+    pub(super) fn label(&self) -> String {
         let lowered =
             self.runs.iter().filter_map(|run| Some(format!("N={} at {}/s", run.setting.nodes, run.lowered_rate?)));
         let lowered: Vec<String> = lowered.collect();
@@ -74,13 +74,13 @@ impl Curve<'_> {
     }
 
     /// Number of gateways and time in µs of each run.
-    pub fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
+    pub(super) fn points(&self, pick: fn(&Run) -> u64) -> Vec<(f64, f64)> {
         self.runs.iter().map(|run| (run.setting.nodes as f64, pick(run) as f64)).collect()
     }
 }
 
 /// Median and p99 of the time to all, on logarithmic axes; `None` unless a curve has two points.
-pub fn chart(curves: &[Curve<'_>]) -> Option<String> {
+pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
     curves.iter().find(|curve| curve.runs.len() > 1)?;
     let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);
     let x = Axis::log(runs().map(|run| run.setting.nodes as f64), "", trim);

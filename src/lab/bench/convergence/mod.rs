@@ -32,7 +32,7 @@ use real::RunOptions;
 use result::{FIGURES, Report, Run};
 use setting::{Lists, Setting, Transport};
 
-pub use setting::List;
+pub(super) use setting::List;
 
 /// Options for the gateways that this command starts.
 const OF_STARTED_CLUSTERS: [&str; 16] = [
@@ -60,7 +60,7 @@ const OF_STARTED_CLUSTERS: [&str; 16] = [
     was due, not from when it was sent; a run that cannot keep its schedule lowers its rate, and says so. What is \
     measured and what is not: src/docs/measuring.md."
 )]
-pub struct ConvergenceArgs {
+pub(super) struct ConvergenceArgs {
     /// Measure the running cluster instead of starting one. The gateway that is asked writes probes; in a closed cluster
     /// that needs the role admin
     #[arg(long, conflicts_with_all = OF_STARTED_CLUSTERS)]
@@ -138,12 +138,12 @@ pub struct ConvergenceArgs {
 
 impl ConvergenceArgs {
     /// True if no gateways run in this program.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.live
     }
 }
 
-pub async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: ConvergenceArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let baseline = args.baseline.as_deref().map(compare::read).transpose()?;
     let host = Host::here();

@@ -18,7 +18,7 @@ use sensorctl_runtime::clock::machine_micros;
 
 /// How much is measured for each setting.
 #[derive(Clone, Copy)]
-pub struct RunOptions {
+pub(super) struct RunOptions {
     /// Number of updates in each repetition.
     pub writes: u64,
     /// Number of repetitions.
@@ -60,20 +60,20 @@ const LEAD_TIME_US: u64 = 50_000;
 const LEAD_TIME_US_PER_NODE: u64 = 100;
 
 /// Number of updates that a setting needs, with the warm-up. The progress bar counts them.
-pub fn updates(setting: &Setting, options: RunOptions) -> u64 {
+pub(super) fn updates(setting: &Setting, options: RunOptions) -> u64 {
     let warm_up = if setting.transport == Transport::Model { 0 } else { warm_up(setting) };
     warm_up + options.writes * options.repetitions as u64
 }
 
 /// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and from that the
 /// gateways learn by which links to send. On a shared tree one is enough.
-pub fn warm_up(setting: &Setting) -> u64 {
+pub(crate) fn warm_up(setting: &Setting) -> u64 {
     WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * setting.nodes as u64)
 }
 
 /// Updates per second in the warm-up. They are fewer than later, since the first update of an origin costs several
 /// times as much as the others.
-pub fn warm_up_rate(setting: &Setting) -> f64 {
+pub(crate) fn warm_up_rate(setting: &Setting) -> f64 {
     let deliveries = if shares_a_tree(setting) { SHARED_WARM_UP_DELIVERIES } else { WARM_UP_DELIVERIES };
     setting.rate.min(deliveries / setting.nodes as f64)
 }
@@ -86,7 +86,7 @@ fn shares_a_tree(setting: &Setting) -> bool {
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
-pub async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
+pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let hosting = match (setting.transport, setting.processes) {
         (Transport::Memory, _) => Hosting::Memory,
         (Transport::Sim | Transport::Model | Transport::Live, _) => {

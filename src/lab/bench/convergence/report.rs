@@ -12,7 +12,7 @@ use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 use crate::bench::{Percentiles, svg};
 
 /// The whole page. With a baseline, it shows both results.
-pub fn page(report: &Report, baseline: Option<&Report>) -> String {
+pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width, initial-scale=1\"><title>sensorctl bench convergence</title>\

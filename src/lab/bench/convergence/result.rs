@@ -15,7 +15,7 @@ use sensorctl_cli::print::output::NONE;
 use sensorctl_shell::api::probes::TargetState;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Report {
+pub(super) struct Report {
     /// `sensorctl/bench-convergence/v1`.
     pub schema: String,
     /// Seed from which the gateway of each update is drawn.
@@ -37,7 +37,7 @@ pub struct Report {
 
 /// Result of one setting. The figures are medians over its repetitions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Run {
+pub(super) struct Run {
     #[serde(flatten)]
     pub setting: Setting,
     /// Size of a frame with one update, in bytes.
@@ -99,7 +99,7 @@ pub struct Run {
 
 /// Further results of probes in a running cluster. All times of the run are of the gateways that answered.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Live {
+pub(super) struct Live {
     /// The gateway that wrote the probes.
     pub writer: String,
     /// True if its readings stay in its region, and only that was measured.
@@ -122,7 +122,7 @@ pub struct Live {
 
 /// Time until the last gateway of one region held a probe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RegionTimes {
+pub(super) struct RegionTimes {
     pub region: String,
     /// Number of its gateways, and of those that answered every probe.
     pub gateways: usize,
@@ -135,7 +135,7 @@ pub struct RegionTimes {
 
 /// The link on which probes took longest.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SlowLink {
+pub(super) struct SlowLink {
     pub from: String,
     pub to: String,
     /// Number of probes that it carried.
@@ -147,7 +147,7 @@ pub struct SlowLink {
 
 /// A gateway that did not answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Missing {
+pub(super) struct Missing {
     pub node: String,
     pub region: Option<String>,
     /// What the cluster knows of it.
@@ -158,7 +158,7 @@ pub struct Missing {
 
 /// A gateway that got probes by repair.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Repaired {
+pub(super) struct Repaired {
     pub node: String,
     /// Number of those probes.
     pub probes: u64,
@@ -166,7 +166,7 @@ pub struct Repaired {
 
 /// Average traffic that a gateway received per update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct PerNodeUpdate {
+pub(super) struct PerNodeUpdate {
     /// Number of frames.
     pub messages: f64,
     /// Bytes of these frames.
@@ -175,7 +175,7 @@ pub struct PerNodeUpdate {
 
 /// Measurements of one repetition.
 #[derive(Default)]
-pub struct Repetition {
+pub(super) struct Repetition {
     /// Times of the updates.
     pub times: Times,
     /// Times of the plain TCP frames, in µs.
@@ -193,7 +193,7 @@ pub struct Repetition {
 }
 
 /// The figures of a run.
-pub const FIGURES: &[Figure<Run>] = &[
+pub(crate) const FIGURES: &[Figure<Run>] = &[
     time("p50", |run| us(run.to_all.p50_us)),
     time("p90", |run| us(run.to_all.p90_us)),
     time("p99", |run| us(run.to_all.p99_us)),
@@ -228,18 +228,18 @@ fn us(value: u64) -> Option<f64> {
 }
 
 /// True if at most 1% of all `writes` began late.
-pub fn is_on_schedule(late: u64, writes: u64) -> bool {
+pub(crate) fn is_on_schedule(late: u64, writes: u64) -> bool {
     late * 100 <= writes
 }
 
 impl Run {
     /// A run without figures.
-    pub fn failed(setting: Setting, why: String) -> Self {
+    pub(super) fn failed(setting: Setting, why: String) -> Self {
         Self { failed: Some(why), ..Self::of(setting, 0, 0, &[]) }
     }
 
     /// Medians over repetitions of `writes` updates each.
-    pub fn of(setting: Setting, frame_bytes: usize, writes: u64, repetitions: &[Repetition]) -> Self {
+    pub(super) fn of(setting: Setting, frame_bytes: usize, writes: u64, repetitions: &[Repetition]) -> Self {
         let median_of = |pick: fn(&Repetition) -> &hdrhistogram::Histogram<u64>| {
             Percentiles::median(&repetitions.iter().map(|r| Percentiles::of(pick(r))).collect::<Vec<_>>())
         };
@@ -287,22 +287,22 @@ impl Run {
     }
 
     /// The same figures, which were measured at `rate` since that of the setting could not be kept.
-    pub fn lowered_to(self, rate: f64) -> Self {
+    pub(crate) fn lowered_to(self, rate: f64) -> Self {
         Self { kept_schedule: false, lowered_rate: self.kept_schedule.then_some(rate), ..self }
     }
 
     /// The setting with the rate that was used.
-    pub fn as_run(&self) -> Setting {
+    pub(crate) fn as_run(&self) -> Setting {
         Setting { rate: self.lowered_rate.unwrap_or(self.setting.rate), ..self.setting }
     }
 
     /// A figure by its name, for people; a dash if it was not measured, or does not hold for the setting.
-    pub fn render(&self, name: &str) -> String {
+    pub(super) fn render(&self, name: &str) -> String {
         if self.invalid_reason().is_some() { NONE.to_owned() } else { figure::render(FIGURES, name, self) }
     }
 
     /// Why there are no figures to show; `None` if there are.
-    pub fn invalid_reason(&self) -> Option<String> {
+    pub(crate) fn invalid_reason(&self) -> Option<String> {
         if let Some(why) = &self.failed {
             return Some(why.clone());
         }
@@ -315,7 +315,7 @@ impl Run {
     }
 
     /// Why the figures do not hold for the setting that was asked for; `None` if they do.
-    pub fn caveat(&self) -> Option<String> {
+    pub(crate) fn caveat(&self) -> Option<String> {
         let lowered = |rate| format!("more than 1% of the writes began late, so it was measured at {rate}/s");
         self.invalid_reason().or(self.lowered_rate.map(lowered))
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// How the gateways are connected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub enum Transport {
+pub(super) enum Transport {
     /// Real connections on loopback
     #[default]
     Tcp,
@@ -25,7 +25,7 @@ pub enum Transport {
 
 impl Transport {
     /// Name on the command line and in results.
-    pub const fn as_str(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
             Self::Memory => "memory",
@@ -36,14 +36,14 @@ impl Transport {
     }
 
     /// True if time and links are simulated.
-    pub const fn is_virtual(self) -> bool {
+    pub(crate) const fn is_virtual(self) -> bool {
         matches!(self, Self::Sim | Self::Model)
     }
 }
 
 /// Settings of one run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Setting {
+pub(super) struct Setting {
     /// How the gateways are connected.
     pub transport: Transport,
     /// Number of gateways.
@@ -93,13 +93,13 @@ const SWEEP_REGIONS_MAX: usize = 10;
 
 impl Setting {
     /// The same gateways in about as many regions as each has gateways; `None` if they cannot have regions.
-    pub fn in_regions(&self) -> Option<Self> {
+    pub(crate) fn in_regions(&self) -> Option<Self> {
         let regions = ((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX);
         (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
     }
 
     /// The next round rate below this one: 50 after 100, then 20 and 10. `None` from one write a second on.
-    pub fn lower_rate(&self) -> Option<f64> {
+    pub(crate) fn lower_rate(&self) -> Option<f64> {
         let round = (0..7).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(power)));
         round.take_while(|rate| *rate <= self.rate / 2.0).last()
     }
@@ -108,7 +108,7 @@ impl Setting {
     ///
     /// # Errors
     /// Names the value that is out of its range.
-    pub fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), String> {
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,
             Transport::Model | Transport::Live => 5_000_000.0,
@@ -138,7 +138,7 @@ impl Setting {
 }
 
 /// All combinations of the values, in the order in which they are measured.
-pub fn grid(transports: &[Transport], lists: &Lists) -> Vec<Setting> {
+pub(super) fn grid(transports: &[Transport], lists: &Lists) -> Vec<Setting> {
     let mut settings = Vec::new();
     for &transport in transports {
         let loss = if transport.is_virtual() { lists.loss.0.as_slice() } else { &[0.0] };
@@ -175,7 +175,7 @@ pub fn grid(transports: &[Transport], lists: &Lists) -> Vec<Setting> {
 }
 
 /// The values to combine.
-pub struct Lists {
+pub(super) struct Lists {
     /// Numbers of gateways.
     pub nodes: List<usize>,
     /// Numbers of regions.
@@ -211,7 +211,7 @@ impl Lists {
 
 /// Values separated by commas.
 #[derive(Clone, Debug, PartialEq)]
-pub struct List<T>(pub Vec<T>);
+pub(crate) struct List<T>(pub Vec<T>);
 
 impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
     type Err = String;

@@ -8,7 +8,7 @@ use sensorctl_cli::print::output::{Column, NONE, duration_us, number, print_note
 use sensorctl_cli::print::wrap;
 
 /// Columns of the terminal that table, chart and notes fit into.
-pub const WIDTH: usize = 100;
+pub(super) const WIDTH: usize = 100;
 
 /// Columns that say what was measured.
 const SETTING: &[Column<Run>] = &[
@@ -60,12 +60,12 @@ fn chosen(run: &Run, value: usize) -> String {
 }
 
 /// The columns of figures that at least one run has.
-pub fn measured(runs: &[Run]) -> Vec<Column<Run>> {
+pub(super) fn measured(runs: &[Run]) -> Vec<Column<Run>> {
     MEASURED.iter().filter(|column| runs.iter().any(|run| column.text(run) != NONE)).copied().collect()
 }
 
 /// A row for each run, and one for each region of a running cluster.
-pub fn runs(runs: &[Run], wide: bool) -> String {
+pub(super) fn runs(runs: &[Run], wide: bool) -> String {
     let live_runs = runs.iter().filter_map(|run| run.live.as_ref()).filter(|live| live.regions.len() > 1);
     let regions: String =
         live_runs.map(|live| format!("\n\n{}", output::table(show::REGIONS, &live.regions, wide))).collect();
@@ -73,12 +73,12 @@ pub fn runs(runs: &[Run], wide: bool) -> String {
 }
 
 /// Prints a paragraph on standard error.
-pub fn note(text: &str) {
+pub(super) fn note(text: &str) {
     print_note(&wrap::wrap_lines(text, WIDTH).join("\n"));
 }
 
 /// What does not fit into the table.
-pub fn notes(report: &Report) -> Vec<String> {
+pub(super) fn notes(report: &Report) -> Vec<String> {
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         return show::notes(run, live);
     }

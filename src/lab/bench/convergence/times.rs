@@ -14,7 +14,7 @@ use crate::bench::{histogram, record};
 
 /// Times in µs of one repetition.
 #[derive(Clone)]
-pub struct Times {
+pub(crate) struct Times {
     /// Time from when an update was due until it reached the last gateway.
     pub to_all: Histogram<u64>,
     /// Time until it reached 99% of the gateways.
@@ -43,7 +43,7 @@ impl Default for Times {
 
 impl Times {
     /// Adds the times of another part of the same repetition.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         let pairs = [
             (&mut self.to_all, &other.to_all),
             (&mut self.to_99, &other.to_99),
@@ -63,7 +63,7 @@ impl Times {
     ///
     /// # Errors
     /// The first update that did not reach a gateway, and the number of that gateway.
-    pub fn of(
+    pub(crate) fn of(
         schedule: Schedule,
         notes: &[ArrivalLog],
         region_of: impl Fn(usize) -> usize,
@@ -118,7 +118,7 @@ fn by_writer(notes: &ArrivalLog) -> ByWriter {
 
 /// Mean time from each writer to each receiver. With many gateways, several share a row and a column.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct HeatMap {
+pub(crate) struct HeatMap {
     /// Number of gateways.
     pub nodes: usize,
     /// Number of rows, and of columns.
@@ -153,7 +153,7 @@ impl HeatMap {
     }
 
     /// Mean times in µs, row by row; `None` where nothing was written.
-    pub fn means(&self) -> Vec<Option<f64>> {
+    pub(crate) fn means(&self) -> Vec<Option<f64>> {
         self.cells.iter().map(|(sum, count)| (*count > 0).then(|| *sum as f64 / *count as f64)).collect()
     }
 }

@@ -37,7 +37,7 @@ fn links(setting: &Setting) -> Links {
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
-pub fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
+pub(super) fn crowd(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     let plan = Plan {
         nodes: setting.nodes,
         regions: setting.regions,
@@ -126,7 +126,7 @@ fn write(scale_sim: &mut ScaleSim, schedule: Schedule, progress: &ProgressBar) {
 ///
 /// # Errors
 /// If an update does not reach every gateway, since the links do not connect all of them.
-pub fn model(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
+pub(super) fn model(setting: Setting, options: RunOptions, progress: &ProgressBar) -> Result<Run, CliError> {
     progress.set_message(format!("{setting}: generating the overlay"));
     let plan = flood::Plan { nodes: setting.nodes, degree: setting.degree, links: links(&setting), seed: options.seed };
     let mut flood = Flood::new(plan);

@@ -3,7 +3,7 @@
 mod trial;
 mod real;
 mod report;
-pub mod virtual_time;
+pub(super) mod virtual_time;
 
 use std::path::PathBuf;
 
@@ -32,7 +32,7 @@ use trial::{Failover, Victim};
     and over simulated links; --far-ms takes a comma-separated list. Thresholds: p50, p99, max and elected_p50, \
     elected_p99, elected_max, of everything measured."
 )]
-pub struct FailoverArgs {
+pub(super) struct FailoverArgs {
     /// Number of victims of each kind
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     kills: u32,
@@ -95,7 +95,7 @@ struct Failovers {
 
 /// Percentiles in ms.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
-pub struct Times {
+pub(super) struct Times {
     /// Median.
     pub p50_ms: f64,
     /// 99th percentile.
@@ -106,7 +106,7 @@ pub struct Times {
 
 impl Times {
     /// Percentiles of these times in ms.
-    pub fn of(ms: impl Iterator<Item = f64>) -> Self {
+    pub(super) fn of(ms: impl Iterator<Item = f64>) -> Self {
         let mut times = histogram();
         ms.for_each(|ms| record(&mut times, (ms * 1000.0) as u64));
         let Percentiles { p50_us, p99_us, max_us, .. } = Percentiles::of(&times);
@@ -135,7 +135,7 @@ const FIGURES: &[Figure<Failovers>] = &[
 ];
 
 /// A time in ms as a figure in µs.
-pub fn us(ms: f64) -> Option<f64> {
+pub(super) fn us(ms: f64) -> Option<f64> {
     Some(ms * 1000.0)
 }
 
@@ -160,11 +160,11 @@ const MEASURED: &[Column<Failovers>] = &[
 ];
 
 /// Two one-way trips of `ms` on average.
-pub fn round_trip(ms: Option<f64>) -> String {
+pub(super) fn round_trip(ms: Option<f64>) -> String {
     ms.map_or_else(|| NONE.to_owned(), |ms| format!("{} ms", 2.0 * ms))
 }
 
-pub async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
+pub(super) async fn run(cx: &Context, args: FailoverArgs) -> Result<(), CliError> {
     figure::check(&args.threshold, FIGURES)?;
     let victims = victims(&args)?;
     let progress = bar(u64::from(args.kills) * (victims.len() * args.world.settings()) as u64, "killing leaders");

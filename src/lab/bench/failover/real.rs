@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const QUIET_MS: usize = 1000;
 
 /// A cluster in which each gateway is a process with its own store.
-pub struct Cluster {
+pub(super) struct Cluster {
     pool: WorkerPool,
     members: BTreeMap<String, BTreeSet<String>>,
     agreement: Agreement,
@@ -31,7 +31,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a process fails, or the time is over.
-    pub async fn start(plan: PoolPlan, seed: u64) -> Result<Self, CliError> {
+    pub(super) async fn start(plan: PoolPlan, seed: u64) -> Result<Self, CliError> {
         let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for index in 0..plan.nodes {
             members.entry(plan.region_name(index)).or_default().insert(plan::name(index));
@@ -56,7 +56,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If no gateway takes over, or a killed one does not come back.
-    pub async fn failover(&mut self, victim: Victim, turn: usize) -> Result<Failover, CliError> {
+    pub(super) async fn failover(&mut self, victim: Victim, turn: usize) -> Result<Failover, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;
         while let Ok(received) = tokio::time::timeout_at(until, self.observe()).await {
@@ -102,7 +102,7 @@ impl Cluster {
 ///
 /// # Errors
 /// If the cluster does not start, no gateway takes over, or a killed one does not come back.
-pub async fn failovers(
+pub(super) async fn failovers(
     plan: PoolPlan,
     victims: &[Victim],
     kills: u32,

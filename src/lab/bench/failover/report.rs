@@ -8,7 +8,7 @@ use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
 
 /// The whole page.
-pub fn page(report: &Report) -> String {
+pub(super) fn page(report: &Report) -> String {
     let mut html = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><meta name=\"viewport\" \
          content=\"width=device-width, initial-scale=1\"><title>sensorctl bench failover</title>\

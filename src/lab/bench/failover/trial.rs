@@ -9,7 +9,7 @@ use crate::bench::mark::{Mark, TOP};
 /// What is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub enum Victim {
+pub(crate) enum Victim {
     /// The leader of a region; if there are several regions, one that does not lead the top
     Leader,
     /// The leader of the top
@@ -20,7 +20,7 @@ pub enum Victim {
 
 impl Victim {
     /// Name on the command line and in results.
-    pub const fn as_str(self) -> &'static str {
+    pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Leader => "leader",
             Self::TopLeader => "top-leader",
@@ -31,7 +31,7 @@ impl Victim {
 
 /// One failover: a leader was killed, and another gateway has taken over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Failover {
+pub(crate) struct Failover {
     /// What was killed.
     pub victim: Victim,
     /// Name of the gateway or region that was killed.
@@ -50,7 +50,7 @@ pub struct Failover {
 
 /// The newest known leader and the newest committed index of each group.
 #[derive(Clone, Debug, Default)]
-pub struct Agreement {
+pub(crate) struct Agreement {
     groups: BTreeMap<String, GroupState>,
 }
 
@@ -64,7 +64,7 @@ struct GroupState {
 impl Agreement {
     /// Takes a mark into account, unless it is older than what is known. Gateways that restart receive old messages
     /// again.
-    pub fn observe(&mut self, mark: &Mark) {
+    pub(crate) fn observe(&mut self, mark: &Mark) {
         match mark {
             Mark::Leads { group, node, term } => {
                 let group_state = self.groups.entry(group.clone()).or_default();
@@ -85,35 +85,35 @@ impl Agreement {
     }
 
     /// The leader of a group.
-    pub fn leader(&self, group: &str) -> Option<&str> {
+    pub(crate) fn leader(&self, group: &str) -> Option<&str> {
         self.groups.get(group).map(|group_state| group_state.leader.as_str())
     }
 
     /// The newest committed index of a group.
-    pub fn index(&self, group: &str) -> u64 {
+    pub(crate) fn index(&self, group: &str) -> u64 {
         self.groups.get(group).map_or(0, |group_state| group_state.index)
     }
 
     /// The groups that these gateways lead, each with its newest committed index.
-    pub fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
+    pub(crate) fn led_by(&self, nodes: &BTreeSet<String>) -> Vec<(String, u64)> {
         let led = self.groups.iter().filter(|(_, group_state)| nodes.contains(&group_state.leader));
         led.map(|(group, group_state)| (group.clone(), group_state.index)).collect()
     }
 
     /// True if each of these groups has committed a checkpoint.
-    pub fn has_committed<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> bool {
+    pub(crate) fn has_committed<'a>(&self, groups: impl IntoIterator<Item = &'a String>) -> bool {
         groups.into_iter().all(|group| self.groups.get(group).is_some_and(|group_state| group_state.index > 0))
     }
 }
 
 /// Names of all groups in a cluster with these regions.
-pub fn groups(regions: &BTreeSet<String>) -> Vec<String> {
+pub(super) fn groups(regions: &BTreeSet<String>) -> Vec<String> {
     let top = (regions.len() > 1).then(|| TOP.to_owned());
     regions.iter().cloned().chain(top).collect()
 }
 
 /// A failover that is being measured.
-pub struct Trial {
+pub(super) struct Trial {
     victim: Victim,
     killed: String,
     dead: BTreeSet<String>,
@@ -126,7 +126,7 @@ pub struct Trial {
 impl Trial {
     /// Chooses the victims. `turn` counts up, so that the regions take turns, and `members` are the gateways of every
     /// region. Returns `None` while the group has no leader. The measurement begins with [`Trial::begin`].
-    pub fn choose(
+    pub(super) fn choose(
         victim: Victim,
         turn: usize,
         agreement: &Agreement,
@@ -156,17 +156,17 @@ impl Trial {
     }
 
     /// The gateways to kill.
-    pub fn dead(&self) -> &BTreeSet<String> {
+    pub(super) fn dead(&self) -> &BTreeSet<String> {
         &self.dead
     }
 
     /// The victims have been killed at this time.
-    pub fn begin(&mut self, at_us: u64) {
+    pub(super) fn begin(&mut self, at_us: u64) {
         self.killed_at = at_us;
     }
 
     /// Takes a mark into account. Returns the failover when that is complete.
-    pub fn observe(&mut self, at_us: u64, mark: &Mark) -> Option<Failover> {
+    pub(super) fn observe(&mut self, at_us: u64, mark: &Mark) -> Option<Failover> {
         let ms = |at: u64| at.saturating_sub(self.killed_at) as f64 / 1000.0;
         match mark {
             Mark::Leads { group, node, term } if *group == self.group && !self.dead.contains(node) => {

@@ -26,10 +26,10 @@ const FAILOVER_TIMEOUT_US: u64 = 120_000_000;
 const POLL_US: u64 = 50_000;
 
 /// Marks since the last poll, each with its time and gateway index.
-pub type MarkLog = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
+pub(crate) type MarkLog = Rc<RefCell<Vec<(u64, usize, Mark)>>>;
 
 /// Starts recording the marks of all simulated gateways.
-pub fn note(scale_sim: &mut ScaleSim) -> MarkLog {
+pub(crate) fn note(scale_sim: &mut ScaleSim) -> MarkLog {
     let notes = MarkLog::default();
     let into = notes.clone();
     scale_sim.look_on(Box::new(move |at, index, seen| {
@@ -52,7 +52,7 @@ fn members(plan: &Plan) -> BTreeMap<String, BTreeSet<String>> {
 ///
 /// # Errors
 /// If that takes longer than two virtual minutes.
-pub fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &MarkLog) -> Result<Agreement, CliError> {
+pub(crate) fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &MarkLog) -> Result<Agreement, CliError> {
     let groups = groups(&members(plan).into_keys().collect());
     let mut agreement = Agreement::default();
     while !agreement.has_committed(&groups) {
@@ -69,7 +69,12 @@ pub fn ready(scale_sim: &mut ScaleSim, plan: &Plan, notes: &MarkLog) -> Result<A
 ///
 /// # Errors
 /// If a cluster does not start, or no gateway takes over.
-pub fn failovers(plan: &Plan, victim: Victim, kills: u32, progress: &ProgressBar) -> Result<Vec<Failover>, CliError> {
+pub(crate) fn failovers(
+    plan: &Plan,
+    victim: Victim,
+    kills: u32,
+    progress: &ProgressBar,
+) -> Result<Vec<Failover>, CliError> {
     let one = |turn: u32| {
         let plan = Plan { seed: plan.seed.wrapping_add(u64::from(turn)), ..plan.clone() };
         let over = failover(&plan, victim, turn as usize);

@@ -23,10 +23,11 @@ pub(super) struct Baselines {
 
 impl Baselines {
     /// Their names, in order.
-    pub const NAMES: [&str; 5] = ["mean", "median", "trimmed mean, 20%", "clipped weighted mean", "DerSimonian-Laird"];
+    pub(super) const NAMES: [&str; 5] =
+        ["mean", "median", "trimmed mean, 20%", "clipped weighted mean", "DerSimonian-Laird"];
 
     /// Computes the baselines from values and their standard uncertainties; `None` without any.
-    pub fn of(measurements: &[(f64, f64)]) -> Option<Self> {
+    pub(super) fn of(measurements: &[(f64, f64)]) -> Option<Self> {
         let mut values: Vec<(f64, u64)> = measurements.iter().map(|(value, _)| (*value, 1)).collect();
         let median = robust::median(&mut values)?;
         let sorted: Vec<f64> = values.iter().map(|(value, _)| *value).collect();
@@ -41,16 +42,16 @@ impl Baselines {
         })
     }
 
-    pub fn each(&self) -> [f64; 5] {
+    pub(super) fn each(&self) -> [f64; 5] {
         [self.mean, self.median, self.trimmed, self.clipped, self.dersimonian_laird]
     }
 
-    pub fn map(&self, change: impl Fn(f64) -> f64) -> Self {
+    pub(super) fn map(&self, change: impl Fn(f64) -> f64) -> Self {
         let [mean, median, trimmed, clipped, dersimonian_laird] = self.each().map(change);
         Self { mean, median, trimmed, clipped, dersimonian_laird }
     }
 
-    pub fn plus(&self, other: &Self) -> Self {
+    pub(super) fn plus(&self, other: &Self) -> Self {
         Self {
             mean: self.mean + other.mean,
             median: self.median + other.median,

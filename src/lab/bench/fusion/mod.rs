@@ -30,7 +30,7 @@ use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::time::Wall;
 
 #[derive(Args)]
-pub struct FusionArgs {
+pub(super) struct FusionArgs {
     /// Also measure with this recording: CSV with the header timestamp,node,sensor,value, plain or gzip
     #[arg(value_name = "DATA", requires = "truth")]
     data: Option<PathBuf>,
@@ -129,7 +129,7 @@ struct Detection {
     median_to_detect_s: Option<f64>,
 }
 
-pub fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
+pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
     let synthetic = synthetic::curves(args.sensors as usize, u64::from(args.windows), args.seed)?;
     let mut detection = synthetic::detection(args.seed, u64::from(args.windows / 100).clamp(1, 20))?;
     let recorded = match (&args.data, &args.truth) {

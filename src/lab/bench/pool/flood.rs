@@ -24,7 +24,7 @@ const STREAM_POLLS: u64 = 50;
 
 impl Nodes {
     /// Writes the updates of a stream, at its fixed rate.
-    pub async fn stream(&self, stream: Stream) -> Result<Streamed, CliError> {
+    pub(crate) async fn stream(&self, stream: Stream) -> Result<Streamed, CliError> {
         let node =
             self.node_at(stream.writer).ok_or_else(|| CliError::failed("the writer belongs to another worker"))?;
         let tasks = tokio::runtime::Handle::current();
@@ -56,7 +56,7 @@ impl Nodes {
 
     /// Waits until the gateway of this worker holds this value, or a newer one, of `keys` keys that the first gateway
     /// has written. Returns what the gateway holds then.
-    pub async fn await_keys(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
+    pub(crate) async fn await_keys(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
         let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.received.first()) else {
             return Err(CliError::failed("a worker has no node"));
         };
@@ -89,7 +89,7 @@ impl Nodes {
 
     /// Writes a flood if the gateway to write to belongs to this worker. Waits until all gateways of this worker hold
     /// the flood.
-    pub async fn flood(&self, flood: Flood) -> Result<FloodShare, CliError> {
+    pub(crate) async fn flood(&self, flood: Flood) -> Result<FloodShare, CliError> {
         let before = self.traffic();
         let cpu_before = nodes::cpu_us();
         let writing = match self.node_at(flood.writer) {
@@ -108,7 +108,7 @@ impl Nodes {
     }
 
     /// Writes one key as fast as possible, if the gateway to write to belongs to this worker.
-    pub async fn write_hot_key(
+    pub(crate) async fn write_hot_key(
         &self,
         writer: usize,
         millis: u64,
@@ -132,7 +132,7 @@ impl Nodes {
     }
 
     /// Waits until all gateways of this worker hold this value of the hot key, or a newer one.
-    pub async fn await_hot_key(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
+    pub(crate) async fn await_hot_key(&self, value: u64) -> Result<Vec<(usize, HotKeyState)>, CliError> {
         self.all_arrived(|arrivals| (arrivals.hot.newest >= value).then_some(arrivals.hot)).await
     }
 

@@ -1,10 +1,10 @@
 //! Starts the workers of a benchmark and gives them orders. A worker runs some of the gateways, in its own process or
 //! in this one.
 
-pub mod nodes;
-pub mod orders;
-pub mod plan;
-pub mod worker;
+pub(super) mod nodes;
+pub(super) mod orders;
+pub(super) mod plan;
+pub(super) mod worker;
 
 mod flood;
 mod raw;
@@ -56,7 +56,7 @@ enum CommandChannel {
 
 /// Where the gateways run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hosting {
+pub(super) enum Hosting {
     /// In this many processes, over TCP.
     Processes(usize),
     /// All in this process, over TCP.
@@ -66,7 +66,7 @@ pub enum Hosting {
 }
 
 /// Settings of a worker pool.
-pub struct PoolPlan {
+pub(super) struct PoolPlan {
     /// Number of gateways.
     pub nodes: usize,
     /// Number of regions, among which the gateways are distributed evenly.
@@ -92,12 +92,12 @@ pub struct PoolPlan {
 
 impl PoolPlan {
     /// Number of the region of a gateway.
-    pub fn region_of(&self, index: usize) -> usize {
+    pub(super) fn region_of(&self, index: usize) -> usize {
         index % self.regions
     }
 
     /// Name of the region of a gateway.
-    pub fn region_name(&self, index: usize) -> String {
+    pub(super) fn region_name(&self, index: usize) -> String {
         match self.regions {
             1 => "main".to_owned(),
             _ => format!("r{}", self.region_of(index)),
@@ -139,7 +139,7 @@ impl PoolPlan {
 }
 
 /// All workers.
-pub struct WorkerPool {
+pub(super) struct WorkerPool {
     plan: PoolPlan,
     workers: Vec<WorkerLink>,
     receiver: mpsc::UnboundedReceiver<(usize, WorkerMessage)>,
@@ -152,7 +152,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn start(plan: PoolPlan) -> Result<Self, CliError> {
+    pub(super) async fn start(plan: PoolPlan) -> Result<Self, CliError> {
         Self::start_watched(plan, &mut |_| ()).await
     }
 
@@ -160,7 +160,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn start_watched(plan: PoolPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
+    pub(crate) async fn start_watched(plan: PoolPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
         let (sender, message) = mpsc::unbounded_channel();
@@ -190,7 +190,7 @@ impl WorkerPool {
         Ok(pool)
     }
 
-    pub fn plan(&self) -> &PoolPlan {
+    pub(super) fn plan(&self) -> &PoolPlan {
         &self.plan
     }
 
@@ -298,7 +298,7 @@ impl WorkerPool {
     }
 
     /// Addresses that receive the plain TCP frames used for comparison: one for each gateway.
-    pub fn receivers(&self) -> Vec<String> {
+    pub(super) fn receivers(&self) -> Vec<String> {
         self.workers.iter().map(|worker| worker.raw.clone()).cycle().take(self.plan.nodes).collect()
     }
 
@@ -306,7 +306,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the worker has ended.
-    pub async fn order(&mut self, i: usize, order: &WorkerCommand) -> Result<(), CliError> {
+    pub(super) async fn order(&mut self, i: usize, order: &WorkerCommand) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
             CommandChannel::Process { stdin, .. } => {
                 let mut line = serde_json::to_vec(order).expect("a command serializes to JSON");
@@ -323,7 +323,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker has ended.
-    pub async fn send_all(&mut self, order: &WorkerCommand) -> Result<(), CliError> {
+    pub(super) async fn send_all(&mut self, order: &WorkerCommand) -> Result<(), CliError> {
         for i in 0..self.workers.len() {
             self.order(i, order).await?;
         }
@@ -334,7 +334,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker failed, or one did not answer within `duration` plus the timeout.
-    pub async fn answers<T>(
+    pub(super) async fn answers<T>(
         &mut self,
         duration: Duration,
         mut pick: impl FnMut(WorkerMessage) -> Option<T>,
@@ -351,7 +351,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker failed, or none sent anything for `timeout`.
-    pub async fn next(&mut self, timeout: Duration) -> Result<(usize, WorkerMessage), CliError> {
+    pub(super) async fn next(&mut self, timeout: Duration) -> Result<(usize, WorkerMessage), CliError> {
         match tokio::time::timeout(timeout, self.receiver.recv()).await {
             Ok(Some((_, WorkerMessage::Failed { why }))) => Err(CliError::failed(why)),
             Ok(Some(message)) => Ok(message),
@@ -361,7 +361,7 @@ impl WorkerPool {
     }
 
     /// Stops all workers gracefully and waits for them to exit.
-    pub async fn stop(mut self) {
+    pub(super) async fn stop(mut self) {
         for worker in std::mem::take(&mut self.workers) {
             match worker.orders {
                 CommandChannel::Process { mut process, stdin } => {
@@ -381,7 +381,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the process cannot be started.
-    pub async fn add(&mut self) -> Result<usize, CliError> {
+    pub(super) async fn add(&mut self) -> Result<usize, CliError> {
         let i = self.workers.len();
         let index = self.plan.nodes;
         let dir = Some(self.dir.join(plan::name(index)));
@@ -397,7 +397,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the worker has ended.
-    pub async fn join(&mut self, i: usize) -> Result<(), CliError> {
+    pub(super) async fn join(&mut self, i: usize) -> Result<(), CliError> {
         let voters =
             self.workers.iter().flat_map(|worker| &worker.nodes).filter(|node| node.node_index < self.plan.nodes);
         let bootstrap = vec![voters.map(|node| node.listen.clone()).collect()];
@@ -415,7 +415,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the worker has ended already, or runs in this process.
-    pub fn signal(&self, i: usize, signal: Signal) -> Result<(), CliError> {
+    pub(super) fn signal(&self, i: usize, signal: Signal) -> Result<(), CliError> {
         let CommandChannel::Process { process, .. } = &self.workers[i].orders else {
             return Err(CliError::failed("only a process can be sent a signal"));
         };
@@ -430,7 +430,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If the worker has ended already, or runs in this process.
-    pub async fn kill(&mut self, i: usize) -> Result<(), CliError> {
+    pub(super) async fn kill(&mut self, i: usize) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
             CommandChannel::Process { process, .. } => Ok(process.kill().await?),
             CommandChannel::Here { .. } => Err(CliError::failed("only a process can be killed")),
@@ -442,7 +442,7 @@ impl WorkerPool {
     ///
     /// # Errors
     /// If a worker fails, or the time is over.
-    pub async fn restart(
+    pub(super) async fn restart(
         &mut self,
         restarted: &[usize],
         on_message: &mut impl FnMut(WorkerMessage),

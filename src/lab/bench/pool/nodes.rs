@@ -18,11 +18,11 @@ use sensorctl_runtime::runner::NodeHandle;
 /// Prefix of the channels that a flood writes.
 const FLOODED: &str = "flood/";
 /// The hot key: a channel that is written again and again.
-pub const HOT: &str = "hot";
+pub(crate) const HOT: &str = "hot";
 
 /// The gateways of one worker.
 #[derive(Default)]
-pub struct Nodes {
+pub(crate) struct Nodes {
     /// Numbers and handles of the gateways.
     pub nodes: Vec<(usize, NodeHandle)>,
     /// What each gateway has received, in the same order.
@@ -31,7 +31,7 @@ pub struct Nodes {
 
 impl Nodes {
     /// Traffic that the gateways have received so far.
-    pub fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         let mut traffic = Traffic::default();
         for (_, node) in &self.nodes {
             let of = |kind: &&'static str| ((*kind).to_owned(), node.metrics().frames("in", kind));
@@ -41,14 +41,14 @@ impl Nodes {
     }
 
     /// The gateway with this number; `None` if it belongs to another worker.
-    pub fn node_at(&self, index: usize) -> Option<NodeHandle> {
+    pub(crate) fn node_at(&self, index: usize) -> Option<NodeHandle> {
         self.nodes.iter().find(|(at, _)| *at == index).map(|(_, node)| node.clone())
     }
 }
 
 /// What a gateway has received. Recorded on the task of the gateway.
 #[derive(Default)]
-pub struct Received {
+pub(crate) struct Received {
     /// What it has received of floods.
     pub flooded: Flooded,
     /// For each update: its number, the number of the gateway that wrote it, and the time of arrival.
@@ -67,17 +67,17 @@ impl Received {
     }
 
     /// True if for every writer this update, or a newer one, has arrived.
-    pub fn has(&self, last: &BTreeMap<usize, u64>) -> bool {
+    pub(crate) fn has(&self, last: &BTreeMap<usize, u64>) -> bool {
         last.iter().all(|(writer, update)| self.newest.get(*writer).is_some_and(|newest| newest > update))
     }
 }
 
 /// The record, shared with the observer of the gateway.
-pub type SharedReceived = Arc<Mutex<Received>>;
+pub(crate) type SharedReceived = Arc<Mutex<Received>>;
 
 /// What a gateway has received of floods and of the hot key. Recorded on the task of the gateway.
 #[derive(Default)]
-pub struct Flooded {
+pub(crate) struct Flooded {
     /// Number of changes in channels of floods, and the time of the last one.
     pub keys: u64,
     pub keys_us: u64,
@@ -89,14 +89,14 @@ pub struct Flooded {
 
 impl Flooded {
     /// Records that a gateway has introduced itself.
-    pub fn note_member(&mut self, node: &NodeId) {
+    pub(crate) fn note_member(&mut self, node: &NodeId) {
         if self.keys == 0 {
             self.members.insert(node.clone());
         }
     }
 
     /// Records a change, if it belongs to a flood or to the hot key.
-    pub fn note(&mut self, key: &Key, entry: &Entry, at_us: u64) {
+    pub(crate) fn note(&mut self, key: &Key, entry: &Entry, at_us: u64) {
         let channel = key.channel.as_str();
         if channel.starts_with(FLOODED) {
             self.keys += 1;
@@ -110,7 +110,7 @@ impl Flooded {
 }
 
 /// Records what a gateway receives.
-pub fn note(seen: Activity<'_>, arrivals: &SharedReceived) {
+pub(crate) fn note(seen: Activity<'_>, arrivals: &SharedReceived) {
     let Activity::Changed(key, entry) = seen else { return };
     let at_us = machine_micros();
     let arrivals = || arrivals.lock().expect("the lock is not poisoned");
@@ -128,7 +128,7 @@ pub fn note(seen: Activity<'_>, arrivals: &SharedReceived) {
 }
 
 /// The reading for an update. Its value is the number of the update, and a note fills it up to the size `payload`.
-pub fn update_of(update: u64, payload: usize, time: Wall) -> Reading {
+pub(crate) fn update_of(update: u64, payload: usize, time: Wall) -> Reading {
     let reading = Reading::new(update as f64, time);
     let natural = serde_json::to_vec(&reading).expect("a reading serializes to JSON").len();
     // `,"note":""` takes ten bytes of its own.
@@ -138,18 +138,18 @@ pub fn update_of(update: u64, payload: usize, time: Wall) -> Reading {
 }
 
 /// The channel of a key of a flood.
-pub fn flooded(key: u64) -> Channel {
+pub(crate) fn flooded(key: u64) -> Channel {
     Channel::new(&format!("{FLOODED}{key}")).expect("a good name")
 }
 
 /// Memory of this process in KiB; `None` if the system does not say.
-pub fn resident_kib() -> Option<u64> {
+pub(crate) fn resident_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     status.lines().find(|line| line.starts_with("VmRSS:"))?.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Processor time that this process has used, in µs.
-pub fn cpu_us() -> u64 {
+pub(crate) fn cpu_us() -> u64 {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1000
 }

@@ -10,12 +10,12 @@ use sensorctl_core::id::Hash;
 use sensorctl_core::roster::Change;
 
 /// How long a flood may take to reach all gateways.
-pub const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An order to a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "snake_case")]
-pub enum WorkerCommand {
+pub(crate) enum WorkerCommand {
     /// Open the ports. Answered by [`WorkerMessage::Bound`].
     Bind { nodes: Vec<NodePlan>, cluster: ClusterPlan },
     /// Start the gateways, each with the addresses that it contacts first. Answered by [`WorkerMessage::Ready`] when every
@@ -48,7 +48,7 @@ pub enum WorkerCommand {
 /// A message from a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "told", rename_all = "snake_case")]
-pub enum WorkerMessage {
+pub(crate) enum WorkerMessage {
     /// The ports are open: addresses of the gateways in the order of the plan, their keys if the cluster is closed, and the address
     /// for plain TCP frames.
     Bound { peers: Vec<String>, keys: Vec<Hash>, raw: String },
@@ -91,7 +91,7 @@ pub enum WorkerMessage {
 
 /// What one worker measured for a schedule. Times are in µs of the machine's monotonic clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Share {
+pub(crate) struct Share {
     /// Number of writes that began more than one interval late.
     pub missed: u64,
     /// For each gateway of the worker, the updates that arrived.
@@ -108,7 +108,7 @@ pub struct Share {
 
 /// The updates that reached one gateway, in their order of arrival.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct ArrivalLog {
+pub(crate) struct ArrivalLog {
     /// Number of the gateway.
     #[serde(rename = "place")]
     pub node_index: usize,
@@ -119,7 +119,7 @@ pub struct ArrivalLog {
 
 /// What a gateway has received of the hot key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HotKeyState {
+pub(crate) struct HotKeyState {
     /// How often the key changed on this gateway.
     pub changes: u64,
     /// The newest value.
@@ -130,7 +130,7 @@ pub struct HotKeyState {
 
 /// Settings of a flood, the same for every worker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Flood {
+pub(crate) struct Flood {
     /// Number of the gateway to write to.
     pub writer: usize,
     /// Number of keys, which are written once each.
@@ -145,7 +145,7 @@ pub struct Flood {
 
 /// What one worker measured for a flood. Times are in µs of the machine's monotonic clock.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct FloodShare {
+pub(crate) struct FloodShare {
     /// When the flood began; `None` if another worker writes it.
     pub begun_us: Option<u64>,
     /// For each gateway of the worker, its number and when it held the whole flood.
@@ -160,7 +160,7 @@ pub struct FloodShare {
 
 /// How the hot key was written.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct HotKeyWrites {
+pub(crate) struct HotKeyWrites {
     /// Number of updates. The last one has the highest value.
     pub written: u64,
     /// How long the writing took.
@@ -171,7 +171,7 @@ pub struct HotKeyWrites {
 
 /// Settings of a stream: updates at a fixed rate, which change the first keys of a flood round-robin.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Stream {
+pub(crate) struct Stream {
     /// Number of the gateway to write to.
     pub writer: usize,
     /// Number of keys.
@@ -186,7 +186,7 @@ pub struct Stream {
 
 /// How a stream was written.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Streamed {
+pub(crate) struct Streamed {
     /// Number of updates. Each key was changed equally often.
     pub written: u64,
     /// Value of the last round.
@@ -199,7 +199,7 @@ pub struct Streamed {
 
 /// What a gateway has received so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Kept {
+pub(crate) struct Kept {
     /// When the gateway was asked, or when it held what was asked for if that was later, in µs of the machine's
     /// monotonic clock.
     pub at_us: u64,
@@ -214,6 +214,6 @@ pub struct Kept {
 }
 
 /// The result of a flood, if `message` is one.
-pub fn flood_share(message: WorkerMessage) -> Option<FloodShare> {
+pub(crate) fn flood_share(message: WorkerMessage) -> Option<FloodShare> {
     if let WorkerMessage::Flooded { share } = message { Some(share) } else { None }
 }

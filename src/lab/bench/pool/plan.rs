@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use sensorctl_core::rng::Rng;
 
 /// The channel whose updates are measured.
-pub const CHANNEL: &str = "bench";
+pub(crate) const CHANNEL: &str = "bench";
 
 /// Settings that all gateways of a cluster share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct ClusterPlan {
+pub(crate) struct ClusterPlan {
     /// Initial voters of every region.
     pub voters: BTreeMap<String, Vec<String>>,
     /// Time between checkpoints.
@@ -31,7 +31,7 @@ pub struct ClusterPlan {
 
 /// Settings of one gateway.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct NodePlan {
+pub(crate) struct NodePlan {
     /// Number of the gateway.
     #[serde(rename = "place")]
     pub node_index: usize,
@@ -44,28 +44,28 @@ pub struct NodePlan {
 
 impl NodePlan {
     /// Name of the gateway.
-    pub fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         name(self.node_index)
     }
 }
 
 /// Name of the gateway with this number.
-pub fn name(index: usize) -> String {
+pub(crate) fn name(index: usize) -> String {
     format!("n{index}")
 }
 
 /// Number of the gateway with this name.
-pub fn index_of(name: &str) -> Option<usize> {
+pub(crate) fn index_of(name: &str) -> Option<usize> {
     name.strip_prefix('n')?.parse().ok()
 }
 
 /// Frames and their bytes, by message type.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Traffic(pub BTreeMap<String, (u64, u64)>);
+pub(crate) struct Traffic(pub BTreeMap<String, (u64, u64)>);
 
 impl Traffic {
     /// Adds other traffic.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         for (kind, (frames, bytes)) in &other.0 {
             let sum = self.0.entry(kind.clone()).or_default();
             *sum = (sum.0 + frames, sum.1 + bytes);
@@ -73,26 +73,26 @@ impl Traffic {
     }
 
     /// The traffic since `before`.
-    pub fn since(&self, before: &Self) -> Self {
+    pub(crate) fn since(&self, before: &Self) -> Self {
         let of = |kind: &String| before.0.get(kind).copied().unwrap_or_default();
         let grown = self.0.iter().map(|(kind, now)| (kind.clone(), (now.0 - of(kind).0, now.1 - of(kind).1)));
         Self(grown.filter(|(_, (frames, _))| *frames > 0).collect())
     }
 
     /// Frames and bytes of one type.
-    pub fn of(&self, kind: &str) -> (u64, u64) {
+    pub(crate) fn of(&self, kind: &str) -> (u64, u64) {
         self.0.get(kind).copied().unwrap_or_default()
     }
 
     /// Bytes of all types.
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.0.values().map(|(_, bytes)| bytes).sum()
     }
 }
 
 /// The schedule of updates, the same for every worker. It says when each update is due and on which gateway.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Schedule {
+pub(crate) struct Schedule {
     /// When the first update is due, by the machine's monotonic clock in µs.
     pub begin_us: u64,
     /// Time between updates in ns, so that high rates are exact.
@@ -113,7 +113,7 @@ pub struct Schedule {
 
 impl Schedule {
     /// For each update: its number, the gateway to write it on, and when it is due in µs.
-    pub fn updates(self) -> impl Iterator<Item = (u64, usize, u64)> {
+    pub(crate) fn updates(self) -> impl Iterator<Item = (u64, usize, u64)> {
         let mut rng = Rng::new(self.seed ^ self.first);
         let due = move |i| self.begin_us + i * self.interval_ns / 1000;
         let drawn = move |i: u64, nodes| if self.in_turn { i as usize % nodes } else { rng.below(nodes) };
@@ -122,12 +122,12 @@ impl Schedule {
 
     /// A write counts as sent in time if it begins no later than this after it was due: one interval, and at least 1
     /// ms.
-    pub fn lateness_allowed_us(self) -> u64 {
+    pub(crate) fn lateness_allowed_us(self) -> u64 {
         (self.interval_ns / 1000).max(1000)
     }
 
     /// Length of the schedule in µs, up to the end of the last interval.
-    pub fn duration_us(self) -> u64 {
+    pub(crate) fn duration_us(self) -> u64 {
         self.count * self.interval_ns / 1000
     }
 }

@@ -17,7 +17,7 @@ use sensorctl_runtime::task;
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
 
 /// Answers every frame with the time at which it had arrived completely. Runs until the task is dropped.
-pub async fn receive(listener: TcpListener) {
+pub(super) async fn receive(listener: TcpListener) {
     loop {
         match listener.accept().await {
             Ok((stream, _)) => drop(task::spawn(async move {
@@ -46,7 +46,7 @@ async fn answer(mut stream: tokio::net::TcpStream) -> std::io::Result<()> {
 ///
 /// # Errors
 /// If a receiver cannot be reached, or its connection breaks.
-pub fn write(
+pub(super) fn write(
     schedule: Schedule,
     receivers: &[String],
     bytes: usize,

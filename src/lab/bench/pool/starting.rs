@@ -20,19 +20,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT: Duration = Duration::from_millis(500);
 
 /// Holds back new gateways, and reports progress.
-pub struct Starting<'a> {
+pub(super) struct Starting<'a> {
     sender: &'a mpsc::UnboundedSender<WorkerMessage>,
     /// What was reported last, and when.
     reported: (usize, Instant),
 }
 
 impl<'a> Starting<'a> {
-    pub fn new(sender: &'a mpsc::UnboundedSender<WorkerMessage>) -> Self {
+    pub(super) fn new(sender: &'a mpsc::UnboundedSender<WorkerMessage>) -> Self {
         Self { sender, reported: (0, Instant::now()) }
     }
 
     /// Waits until the gateway with this number may start.
-    pub async fn wait_for_turn(&mut self, own: &Nodes, index: usize) {
+    pub(crate) async fn wait_for_turn(&mut self, own: &Nodes, index: usize) {
         if index > JOINING_MIN {
             self.wait_until_known(own, index - (index / 4).clamp(JOINING_MIN, JOINING_MAX)).await;
         }

@@ -45,7 +45,7 @@ const POLLS_AT_ONCE: usize = 50;
 ///
 /// # Errors
 /// If stdin or stdout breaks.
-pub fn run() -> Result<(), CliError> {
+pub(crate) fn run() -> Result<(), CliError> {
     let runtime = process::runtime()?;
     let done = runtime.block_on(serve_stdin());
     runtime.shutdown_background();
@@ -78,7 +78,7 @@ async fn serve_stdin() -> Result<(), CliError> {
 }
 
 /// Follows orders until the channel closes.
-pub async fn serve(
+pub(crate) async fn serve(
     mut worker: Worker,
     mut orders: mpsc::UnboundedReceiver<WorkerCommand>,
     sender: mpsc::UnboundedSender<WorkerMessage>,
@@ -99,7 +99,7 @@ pub async fn serve(
 
 /// A worker with its gateways.
 #[derive(Default)]
-pub struct Worker {
+pub(crate) struct Worker {
     /// Connects the gateways within this process; `None` for TCP.
     memory: Option<MemoryNet>,
     bound: Vec<(NodePlan, Listener, Params, Option<Arc<Keyring>>)>,
@@ -110,7 +110,7 @@ pub struct Worker {
 
 impl Worker {
     /// A worker that runs no gateways yet.
-    pub fn new(memory: Option<MemoryNet>) -> Self {
+    pub(crate) fn new(memory: Option<MemoryNet>) -> Self {
         Self { memory, ..Self::default() }
     }
 

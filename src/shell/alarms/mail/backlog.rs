@@ -71,7 +71,7 @@ pub(super) struct WriteError {
 
 impl Backlog {
     /// Reads the backlog of a data directory. A file that cannot be read is set aside: see [`Backlog::damaged_file`].
-    pub fn open(dir: &Path) -> Self {
+    pub(crate) fn open(dir: &Path) -> Self {
         let path = dir.join(FILE);
         let mut damaged = dir.join(DAMAGED_FILE);
         let queues = read(&path).unwrap_or_else(|error| {
@@ -87,11 +87,11 @@ impl Backlog {
     }
 
     /// The file that this start or an earlier one could not read, until somebody deletes it.
-    pub fn damaged_file(&self) -> Option<&Path> {
+    pub(crate) fn damaged_file(&self) -> Option<&Path> {
         self.damaged.as_deref().filter(|path| path.exists())
     }
 
-    pub async fn is_empty(&self) -> bool {
+    pub(crate) async fn is_empty(&self) -> bool {
         self.state.lock().await.queues.receivers.is_empty()
     }
 

@@ -50,12 +50,12 @@ impl From<SetupError> for Failure {
 }
 
 impl Mail {
-    pub fn new(subject: String, text: String) -> Self {
+    pub(super) fn new(subject: String, text: String) -> Self {
         let date_s = u32::try_from(Timestamp::now().as_second()).unwrap_or_default();
         Self { id: format!("{:032x}", entropy::bits()), date_s, subject, text, dropped_before: 0 }
     }
 
-    pub fn body(&self) -> String {
+    pub(super) fn body(&self) -> String {
         let Self { text, dropped_before, .. } = self;
         if *dropped_before == 0 {
             return text.clone();

@@ -46,7 +46,7 @@ pub(super) struct RtuLine<S> {
 }
 
 impl<S> RtuLine<S> {
-    pub fn new(stream: S, received: Arc<Mutex<Vec<u8>>>) -> Self {
+    pub(super) fn new(stream: S, received: Arc<Mutex<Vec<u8>>>) -> Self {
         Self { stream, sent: Vec::new(), pending: Vec::new(), received }
     }
 }

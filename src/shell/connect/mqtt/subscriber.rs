@@ -46,7 +46,7 @@ impl Subscriber {
     ///
     /// # Errors
     /// Why there is no connection.
-    pub async fn open(broker: &Broker, id: &str, is_persistent: bool) -> Result<Self, ConnectError> {
+    pub(crate) async fn open(broker: &Broker, id: &str, is_persistent: bool) -> Result<Self, ConnectError> {
         let mut options = options(broker, id)?;
         options.set_clean_session(!is_persistent).set_ack_mode(AckMode::Manual);
         let (client, events, is_resumed) = connect(options).await?;
@@ -63,27 +63,27 @@ impl Subscriber {
     }
 
     /// Asks for the messages of a filter. Only those that are `queued` wait at the broker while the connection is down.
-    pub fn subscribe(&self, filter: &str, queued: bool) {
+    pub(crate) fn subscribe(&self, filter: &str, queued: bool) {
         self.request(Request::Subscribe(filter.to_owned(), if queued { QoS::AtLeastOnce } else { QoS::AtMostOnce }));
     }
 
-    pub fn unsubscribe(&self, filter: &str) {
+    pub(crate) fn unsubscribe(&self, filter: &str) {
         self.request(Request::Unsubscribe(filter.to_owned()));
     }
 
-    pub fn acknowledge(&self, receipt: Receipt) {
+    pub(crate) fn acknowledge(&self, receipt: Receipt) {
         self.request(Request::Acknowledge(receipt));
     }
 
     /// Waits for at least one item and returns all that have arrived; empty once the connection has ended. Cancel-safe.
-    pub async fn next(&mut self) -> Vec<Incoming> {
+    pub(crate) async fn next(&mut self) -> Vec<Incoming> {
         let mut all = Vec::new();
         self.incoming.recv_many(&mut all, INBOX).await;
         all
     }
 
     /// Why the connection has ended.
-    pub async fn why(mut self) -> String {
+    pub(crate) async fn why(mut self) -> String {
         (&mut self.task).await.unwrap_or_else(|_| "the connection was closed".to_owned())
     }
 

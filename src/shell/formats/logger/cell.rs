@@ -9,7 +9,7 @@ const GROUP_MARKS: [char; 5] = [' ', '\u{A0}', '\u{202F}', '\'', '’'];
 
 /// What a cell holds.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Content {
+pub(super) enum Content {
     /// A number, with the unit behind it. `rounded` has the digits of an integer that `value` does not hold exactly.
     Number { value: f64, unit: Option<String>, rounded: Option<String> },
     /// On or off.
@@ -24,14 +24,14 @@ pub enum Content {
 
 /// The decimal separators seen in the unambiguous numbers of a column or table.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct DecimalMarks {
+pub(super) struct DecimalMarks {
     pub point: bool,
     pub comma: bool,
 }
 
 impl DecimalMarks {
     /// Looks at one more cell.
-    pub fn learn(&mut self, text: &str) {
+    pub(super) fn learn(&mut self, text: &str) {
         let (_, digits, rest) = split(text);
         let may_point = !self.point && digits.contains('.');
         let may_comma = !self.comma && digits.contains(',');
@@ -44,18 +44,18 @@ impl DecimalMarks {
     }
 
     /// False if a cell has no mark but those that are known.
-    pub fn may_learn_from(self, cell: &[u8]) -> bool {
+    pub(crate) fn may_learn_from(self, cell: &[u8]) -> bool {
         cell.iter().any(|byte| (*byte == b'.' && !self.point) || (*byte == b',' && !self.comma))
     }
 
     /// These separators, or `others` if none was seen.
-    pub fn or(self, others: Self) -> Self {
+    pub(super) fn or(self, others: Self) -> Self {
         if self == Self::default() { others } else { self }
     }
 }
 
 /// Reads a cell of a column that has these marks.
-pub fn read(text: &str, marks: DecimalMarks) -> Content {
+pub(super) fn read(text: &str, marks: DecimalMarks) -> Content {
     let only_commas = marks.comma && !marks.point;
     // Most cells are short plain numbers, and this is quick.
     if !only_commas
@@ -88,7 +88,7 @@ pub fn read(text: &str, marks: DecimalMarks) -> Content {
 }
 
 /// The value of a cell such as `-21.5`, without decoding it as a text. It is exact, since both operands of the division are.
-pub fn short_decimal(cell: &[u8]) -> Option<f64> {
+pub(crate) fn short_decimal(cell: &[u8]) -> Option<f64> {
     let digits = cell.strip_prefix(b"-").unwrap_or(cell);
     if digits.len() > 15 || !digits.first()?.is_ascii_digit() {
         return None;
@@ -110,7 +110,7 @@ pub fn short_decimal(cell: &[u8]) -> Option<f64> {
 }
 
 /// A point of the compass, in degrees.
-pub fn compass_point(text: &str) -> Option<Content> {
+pub(crate) fn compass_point(text: &str) -> Option<Content> {
     const POINTS: [&str; 16] =
         ["N", "NNE", "NE", "ENE", "E", "ESE", "SE", "SSE", "S", "SSW", "SW", "WSW", "W", "WNW", "NW", "NNW"];
     let is_match = |name: &&str| name.eq_ignore_ascii_case(text);
@@ -122,7 +122,7 @@ pub fn compass_point(text: &str) -> Option<Content> {
 }
 
 /// Whether a cell holds a reading, whatever the style of its table.
-pub fn is_value(text: &str) -> bool {
+pub(crate) fn is_value(text: &str) -> bool {
     !matches!(read(text, DecimalMarks::default()), Content::Nothing(_) | Content::Text { .. })
 }
 

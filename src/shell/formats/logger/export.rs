@@ -9,7 +9,7 @@ use sensorctl_core::time::Wall;
 
 /// The columns of an export.
 #[derive(Clone, Copy)]
-pub struct Export {
+pub(super) struct Export {
     pub time: usize,
     pub node: usize,
     pub channel: usize,
@@ -24,7 +24,7 @@ pub struct Export {
 
 impl Export {
     /// The columns, if this is the header of an export.
-    pub fn of(header: &[String]) -> Option<Self> {
+    pub(super) fn of(header: &[String]) -> Option<Self> {
         let column = |name| position(header, name);
         Some(Self {
             time: column("time")?,
@@ -40,7 +40,7 @@ impl Export {
     }
 
     /// The reading of a row. `number` reads a cell.
-    pub fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, String> {
+    pub(super) fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, String> {
         if self.count.is_some_and(|count| !cells.text(count).is_empty()) {
             return Err("the row is a summary, not a reading: export the readings, without --every".to_owned());
         }
@@ -66,7 +66,7 @@ impl Export {
 }
 
 /// A cell without the apostrophe that keeps a spreadsheet from taking it for a formula.
-pub fn unescaped(cell: &str) -> &str {
+pub(crate) fn unescaped(cell: &str) -> &str {
     let is_formula = |text: &&str| {
         text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && text.parse::<f64>().is_err()
     };

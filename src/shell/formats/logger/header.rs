@@ -20,7 +20,7 @@ const SECONDS_MIN: f64 = 1e9;
 
 /// What a table is.
 #[derive(Clone, Copy)]
-pub enum Kind {
+pub(super) enum Kind {
     /// That of a logger or a spreadsheet.
     Logger,
     /// One with the columns `timestamp`, `node`, `sensor` and `value`, whose times are in UTC.
@@ -30,7 +30,7 @@ pub enum Kind {
 }
 
 /// What the first rows of a table say.
-pub struct Header {
+pub(super) struct Header {
     pub kind: Kind,
     /// The name of each column.
     pub names: Vec<String>,
@@ -46,18 +46,18 @@ pub struct Header {
 }
 
 /// Finds the header. Recordings and exports are known only if `detects_own_formats` is set.
-pub fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
+pub(super) fn locate(rows: &[Vec<String>], options: &Options, detects_own_formats: bool) -> Option<Located<Header>> {
     let head = Head { rows, options, detects_own_formats };
     head.by_names().or_else(|| head.by_dates())
 }
 
 /// A row without the empty cells at its end.
-pub fn filled(row: &[String]) -> &[String] {
+pub(super) fn filled(row: &[String]) -> &[String] {
     &row[..row.iter().rposition(|cell| !cell.is_empty()).map_or(0, |last| last + 1)]
 }
 
 /// What a column without a header is called.
-pub fn numbered(column: usize) -> String {
+pub(super) fn numbered(column: usize) -> String {
     format!("column{}", column + 1)
 }
 

@@ -4,7 +4,7 @@ use crate::formats::logger::cell::Content;
 use sensorctl_core::id::Channel;
 
 /// The cells of one channel.
-pub struct Series {
+pub(super) struct Series {
     pub channel: Channel,
     /// Its column or sensor, as the table names it.
     pub header: String,
@@ -20,14 +20,14 @@ pub struct Series {
 }
 
 impl Series {
-    pub fn new(channel: Channel, header: String) -> Self {
+    pub(super) fn new(channel: Channel, header: String) -> Self {
         let name = header.to_lowercase();
         let may_be_direction = ["wind", "dir", "bearing", "heading"].iter().any(|word| name.contains(word));
         Self { channel, header, may_be_direction, numbers: 0, switches: 0, words: 0, odd: None, rounded: None }
     }
 
     /// Counts one more cell.
-    pub fn count(&mut self, content: Content) {
+    pub(super) fn count(&mut self, content: Content) {
         match content {
             Content::Number { value, rounded, .. } => {
                 self.numbers += 1;
@@ -46,22 +46,22 @@ impl Series {
     }
 
     /// Whether it is only ever on or off. Among numbers or other states, `off` is no 0.
-    pub fn is_switch(&self) -> bool {
+    pub(crate) fn is_switch(&self) -> bool {
         self.switches > 0 && self.numbers + self.words == 0
     }
 
     /// Whether its cells are readings.
-    pub fn is_read(&self) -> bool {
+    pub(super) fn is_read(&self) -> bool {
         self.is_switch() || self.numbers > 0 && self.words <= self.numbers
     }
 
     /// Why its cells are no readings, if they are not.
-    pub fn fault(&self) -> Option<String> {
+    pub(super) fn fault(&self) -> Option<String> {
         (!self.is_read()).then(|| self.odd.clone().unwrap_or_else(|| "it is empty".to_owned()))
     }
 
     /// What to tell the user, if integers are rounded.
-    pub fn rounding(&self) -> Option<String> {
+    pub(super) fn rounding(&self) -> Option<String> {
         let (count, text, value) = self.rounded.as_ref()?;
         Some(format!("{}: integers above 2^53 are rounded, as {text} to {value:.0} ({count} in all)", self.header))
     }

@@ -61,19 +61,19 @@ pub(super) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub fn new(origin: &'a Origin<'a>, message: &'a Value, now: Wall) -> Self {
+    pub(super) fn new(origin: &'a Origin<'a>, message: &'a Value, now: Wall) -> Self {
         let time = own_time(origin.profile, message, now);
         let decoded = Decoded { has_time: time.is_some(), ..Decoded::of(origin) };
         Self { origin, message, time: time.unwrap_or(now), decoded }
     }
 
-    pub fn all(mut self) -> Decoded {
+    pub(super) fn all(mut self) -> Decoded {
         self.visit(&self.top(), self.message, None);
         self.decoded
     }
 
     /// The number that `steps` lead to, if it is one.
-    pub fn pick(&self, pick: &Pick, steps: &[(&str, &'a Value)], channel: Channel) -> Option<Measured> {
+    pub(super) fn pick(&self, pick: &Pick, steps: &[(&str, &'a Value)], channel: Channel) -> Option<Measured> {
         let mut at = self.top();
         let mut found = self.message;
         for (key, inner) in steps {

@@ -26,7 +26,7 @@ pub(crate) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    pub fn new(transport: Transport, topic: &'a str) -> Self {
+    pub(crate) fn new(transport: Transport, topic: &'a str) -> Self {
         Self { transport, topic, broker: None, bridges: None }
     }
 
@@ -81,7 +81,7 @@ pub(crate) struct Origin<'a> {
 
 impl Origin<'_> {
     /// A device that no profile knows, with one name for everything.
-    pub fn named(name: &str) -> Self {
+    pub(crate) fn named(name: &str) -> Self {
         Self {
             profile: &UNKNOWN,
             topic: name.to_owned(),
@@ -103,7 +103,7 @@ impl Origin<'_> {
 
 impl Profiles {
     /// Classifies a message by the first matching rule.
-    pub fn classify(&self, envelope: &Envelope<'_>, message: &Value) -> (Option<Availability>, Content<'_>) {
+    pub(crate) fn classify(&self, envelope: &Envelope<'_>, message: &Value) -> (Option<Availability>, Content<'_>) {
         let levels: Vec<&str> = envelope.topic.split('/').collect();
         let rules = self.iter().flat_map(|profile| profile.message.iter().map(move |rule| (profile, rule)));
         let mut rules = rules.filter(|(_, rule)| rule.source == envelope.transport).filter_map(|(profile, rule)| {

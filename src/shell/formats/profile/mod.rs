@@ -62,7 +62,7 @@ impl Profiles {
     }
 
     /// Describes a chip's input or a vendor's point, using the first profile that knows it.
-    pub fn describe(&self, transport: Transport, keys: [&str; 2], number: Option<f64>) -> Description<'_> {
+    pub(crate) fn describe(&self, transport: Transport, keys: [&str; 2], number: Option<f64>) -> Description<'_> {
         let path = format!(".{}", keys.join("."));
         let mut applying = self.iter().filter(|profile| profile.message.iter().any(|rule| rule.source == transport));
         let found = applying.find_map(|profile| Some((profile, profile.field(&path, number, &Value::Null)?)));

@@ -41,12 +41,12 @@ impl TryFrom<Vec<String>> for Paths {
 }
 
 impl Paths {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// `path` has a dot before each key.
-    pub fn matches(&self, path: &str) -> bool {
+    pub(crate) fn matches(&self, path: &str) -> bool {
         let options = MatchOptions { case_sensitive: false, ..MatchOptions::new() };
         let tails = path.rmatch_indices('.').take(LEVELS_MAX).map(|(at, _)| &path[at + 1..]);
         tails.chain([path]).any(|tail| self.0.iter().any(|pattern| pattern.matches_with(tail, options)))
@@ -109,12 +109,12 @@ impl Level {
 }
 
 impl TopicPattern {
-    pub fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         self.0.iter().any(|level| level.name.as_deref() == Some(name))
     }
 
     /// The named parts of a topic that matches. `{bridge...}` only takes what `is_bridge`.
-    pub fn captures(&self, topic: &[&str], is_bridge: &dyn Fn(&str) -> bool) -> Option<Captures<'_>> {
+    pub(crate) fn captures(&self, topic: &[&str], is_bridge: &dyn Fn(&str) -> bool) -> Option<Captures<'_>> {
         if topic.len() > LEVELS_MAX { None } else { capture(&self.0, topic, is_bridge) }
     }
 }
@@ -145,13 +145,13 @@ pub(super) struct Template(String);
 
 impl Template {
     /// A part with braces that is neither of the payload nor one that `is_captured`.
-    pub fn unknown_part(&self, is_captured: impl Fn(&str) -> bool) -> Option<&str> {
+    pub(crate) fn unknown_part(&self, is_captured: impl Fn(&str) -> bool) -> Option<&str> {
         let is_known = |name: &str| name.starts_with('.') || name == "topic" || is_captured(name);
         self.0.split('/').find(|part| part.contains(['{', '}']) && !placeholder(part).is_some_and(is_known))
     }
 
     /// Parts that the message does not have are left out.
-    pub fn fill(&self, captures: &Captures<'_>, message: &Value) -> String {
+    pub(super) fn fill(&self, captures: &Captures<'_>, message: &Value) -> String {
         let fill = |part: &str| {
             let Some(name) = placeholder(part) else { return Some(part.to_owned()) };
             match name.strip_prefix('.') {

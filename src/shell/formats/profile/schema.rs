@@ -126,7 +126,7 @@ pub(crate) struct InvalidRule {
 
 impl InvalidRule {
     /// Why the values of an object are invalid, if they are.
-    pub fn reason(&self, fields: &Map<String, Value>) -> Option<String> {
+    pub(crate) fn reason(&self, fields: &Map<String, Value>) -> Option<String> {
         let flag = fields.get(&self.key)?;
         let is_above = self.above.is_some_and(|limit| flag.as_f64().is_some_and(|number| number > limit));
         (is_above || self.is.as_ref() == Some(flag)).then(|| format!("the device says that {} is {flag}", self.key))
@@ -179,14 +179,14 @@ pub(crate) struct Example {
 
 impl Profile {
     /// The first rule for a field.
-    pub fn field(&self, path: &str, number: Option<f64>, message: &Value) -> Option<&FieldRule> {
+    pub(crate) fn field(&self, path: &str, number: Option<f64>, message: &Value) -> Option<&FieldRule> {
         self.field.iter().find(|rule| {
             rule.path.matches(path) && rule.has.occur_in(message) && (rule.above.is_none() || number > rule.above)
         })
     }
 
     /// What a rule says of a field. `around` are the objects that may state its unit, the nearest first.
-    pub fn describe<'a>(&'a self, rule: Option<&'a FieldRule>, around: &[&Value]) -> Description<'a> {
+    pub(crate) fn describe<'a>(&'a self, rule: Option<&'a FieldRule>, around: &[&Value]) -> Description<'a> {
         let Some(rule) = rule else { return Description { errors: &self.errors, ..Description::default() } };
         let stated = around.iter().find_map(|object| rule.unit_from.iter().find_map(|key| object.get(key)?.as_str()));
         let unit = match stated {

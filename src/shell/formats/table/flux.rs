@@ -3,19 +3,19 @@
 use csv::ByteRecord;
 
 /// Brings the rows of all tables into the columns of the first.
-pub struct Tables {
+pub(super) struct Tables {
     first: ByteRecord,
     current: ByteRecord,
 }
 
 impl Tables {
     /// `None` unless this is such a header.
-    pub fn of(header: &ByteRecord) -> Option<Self> {
+    pub(super) fn of(header: &ByteRecord) -> Option<Self> {
         is_header(header).then(|| Self { first: header.clone(), current: header.clone() })
     }
 
     /// Returns false for annotations and headers. Tags that the first table lacks are appended to the name of the field.
-    pub fn align(&mut self, row: &mut ByteRecord) -> bool {
+    pub(super) fn align(&mut self, row: &mut ByteRecord) -> bool {
         if matches!(row.get(0), Some(b"#group" | b"#datatype" | b"#default")) {
             return false;
         }

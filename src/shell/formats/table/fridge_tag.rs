@@ -6,13 +6,13 @@ use std::io::{self, Read};
 const BYTES_MAX: u64 = 4 << 20;
 
 /// Whether a file begins as a report does.
-pub fn is_report(head: &[u8]) -> bool {
+pub(crate) fn is_report(head: &[u8]) -> bool {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
     line.starts_with(b"Device:") && String::from_utf8_lossy(line).contains("Fridge-tag")
 }
 
 /// The report as a long table, line for line. A day's mean gets the time of its noon.
-pub fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
+pub(crate) fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if report.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {
         return Err(io::Error::other("it begins as the report of a Fridge-tag, and is too long for one"));

@@ -6,10 +6,10 @@ use std::io::{Cursor, Read, Result};
 const CHUNK_BYTES: u64 = 16 * 1024;
 
 /// Makes a code unit of two bytes.
-pub type ByteOrder = fn([u8; 2]) -> u16;
+pub(super) type ByteOrder = fn([u8; 2]) -> u16;
 
 /// The byte order of a text that begins so, if it is UTF-16. Without a mark, its first two characters must be ASCII.
-pub fn byte_order(head: &[u8]) -> Option<ByteOrder> {
+pub(crate) fn byte_order(head: &[u8]) -> Option<ByteOrder> {
     match head {
         [0xFF, 0xFE, ..] | [1..0x80, 0, 1..0x80, 0, ..] => Some(u16::from_le_bytes),
         [0xFE, 0xFF, ..] | [0, 1..0x80, 0, 1..0x80, ..] => Some(u16::from_be_bytes),
@@ -18,14 +18,14 @@ pub fn byte_order(head: &[u8]) -> Option<ByteOrder> {
 }
 
 /// Reads UTF-16 and gives UTF-8. What is no character becomes U+FFFD.
-pub struct Utf16<R> {
+pub(super) struct Utf16<R> {
     input: R,
     order: ByteOrder,
     decoded: Cursor<Vec<u8>>,
 }
 
 impl<R: Read> Utf16<R> {
-    pub fn new(input: R, order: ByteOrder) -> Self {
+    pub(super) fn new(input: R, order: ByteOrder) -> Self {
         Self { input, order, decoded: Cursor::default() }
     }
 

@@ -22,22 +22,26 @@ const PARTS_MAX: usize = 10_000;
 const COLUMNS_MAX: usize = 16_384;
 const DAY_MS: i64 = 86_400_000;
 
-pub struct Workbook(Xlsx<BufReader<File>>);
+pub(super) struct Workbook(Xlsx<BufReader<File>>);
 
 impl Workbook {
     /// Opens a file that has passed [`check_size`].
-    pub fn open(path: &Path) -> Result<Self, TableError> {
+    pub(super) fn open(path: &Path) -> Result<Self, TableError> {
         calamine::open_workbook(path).map(Self).map_err(TableError::Xlsx)
     }
 
     /// The names of the sheets that have cells.
-    pub fn sheets(&self) -> Vec<String> {
+    pub(super) fn sheets(&self) -> Vec<String> {
         let sheets = self.0.sheets_metadata().iter().filter(|sheet| sheet.typ == SheetType::WorkSheet);
         sheets.map(|sheet| sheet.name.clone()).collect()
     }
 
     /// Reads the non-empty rows with their numbers, until `take` returns false.
-    pub fn rows(&mut self, sheet: &str, mut take: impl FnMut(u64, &ByteRecord) -> bool) -> Result<(), TableError> {
+    pub(super) fn rows(
+        &mut self,
+        sheet: &str,
+        mut take: impl FnMut(u64, &ByteRecord) -> bool,
+    ) -> Result<(), TableError> {
         let is_1904 = self.0.has_1904_epoch();
         let mut cells = self.0.worksheet_cells_reader(sheet).map_err(TableError::Xlsx)?;
         let mut record = ByteRecord::new();
@@ -70,7 +74,7 @@ impl Workbook {
 }
 
 /// Refuses a file that is too large, packed or unpacked.
-pub fn check_size(path: &Path) -> Result<(), TableError> {
+pub(crate) fn check_size(path: &Path) -> Result<(), TableError> {
     if path.metadata()?.len() > FILE_BYTES_MAX {
         return Err(TableError::TooLarge { max_mib: FILE_BYTES_MAX >> 20 });
     }

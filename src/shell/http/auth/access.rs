@@ -96,7 +96,13 @@ pub(crate) struct Caller {
 }
 
 impl Access {
-    pub fn new(node: NodeId, cluster: &str, keyring: Arc<Keyring>, config: &AccessConfig, dir: Option<&Path>) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        cluster: &str,
+        keyring: Arc<Keyring>,
+        config: &AccessConfig,
+        dir: Option<&Path>,
+    ) -> Self {
         let AccessConfig { local, anyone, .. } = config.clone();
         let dir = dir.and_then(|dir| dir.canonicalize().ok());
         // Now, since the disk may be full when the owner needs it.
@@ -117,26 +123,26 @@ impl Access {
     }
 
     /// Whether every program on this machine may administer.
-    pub fn is_admin_for_all_local(&self, roster: &Roster) -> bool {
+    pub(crate) fn is_admin_for_all_local(&self, roster: &Roster) -> bool {
         self.local.contains(&Role::Admin) && !(self.dir.is_some() && roster.is_admin_for_owner())
     }
 
     /// Whether the request has the cookie of a session that may acknowledge alarms.
-    pub fn may_acknowledge(&self, connection: Connection, headers: &HeaderMap, now: Wall) -> bool {
+    pub(crate) fn may_acknowledge(&self, connection: Connection, headers: &HeaderMap, now: Wall) -> bool {
         connection.secured.is_some()
             && session_of(headers, &self.cookie)
                 .is_some_and(|token| self.keyring.roster().may_acknowledge(&token.id(), now))
     }
 
     /// Who used the open API within a day, and would be refused if it were closed.
-    pub fn callers(&self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
+    pub(crate) fn callers(&self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner).recent(now)
     }
 }
 
 impl Caller {
     /// Who sent the request with these headers, which has passed the origin check.
-    pub fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
+    pub(crate) fn new(access: &Arc<Access>, at: Now, connection: Connection, headers: &HeaderMap) -> Self {
         let Connection { peer, own, secured, forwarded } = connection;
         let access = access.clone();
         let peer = peer.map(|peer| peer.to_canonical());
@@ -148,7 +154,7 @@ impl Caller {
     ///
     /// # Errors
     /// The answer for a caller who has not.
-    pub fn require(&mut self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
+    pub(crate) fn require(&mut self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
         let roster = self.access.keyring.roster();
         match self.authenticate(&roster, headers, needs, self.at.wall) {
             Ok(proof) => {
@@ -172,7 +178,7 @@ impl Caller {
     }
 
     /// Whether an authorized request would still be authorized at this time.
-    pub fn is_still_allowed(&self, headers: &HeaderMap, needs: Role, now: Wall) -> bool {
+    pub(crate) fn is_still_allowed(&self, headers: &HeaderMap, needs: Role, now: Wall) -> bool {
         let roster = self.access.keyring.roster();
         let proof = self.authenticate(&roster, headers, needs, now);
         if let Ok(Proof::Token(id)) = proof {
@@ -182,7 +188,7 @@ impl Caller {
     }
 
     /// Who it is, for the audit trail.
-    pub fn actor(&self) -> String {
+    pub(crate) fn actor(&self) -> String {
         let roster = self.access.keyring.roster();
         match (self.proof, &self.requester, self.peer) {
             (Proof::Token(id), ..) => match roster.line(&id).map(|line| &line.grant) {
@@ -267,7 +273,7 @@ impl Caller {
     }
 
     /// Whether it came over TLS.
-    pub fn is_secured(&self) -> bool {
+    pub(crate) fn is_secured(&self) -> bool {
         self.secured.is_some()
     }
 
@@ -280,7 +286,7 @@ impl Caller {
     }
 
     /// Counts a wrong token or link.
-    pub fn may_try_again(&self) -> bool {
+    pub(crate) fn may_try_again(&self) -> bool {
         let Some(peer) = self.peer else { return true };
         self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).record_failure(peer, self.at.mono)
     }

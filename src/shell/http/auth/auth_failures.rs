@@ -20,7 +20,7 @@ pub(crate) struct AuthFailures {
 
 impl AuthFailures {
     /// Counts a wrong token. False if there were too many.
-    pub fn record_failure(&mut self, from: IpAddr, now: Mono) -> bool {
+    pub(crate) fn record_failure(&mut self, from: IpAddr, now: Mono) -> bool {
         let addr = network(from);
         if self.by_addr.len() >= ADDRS_MAX && !self.by_addr.contains_key(&addr) {
             self.by_addr.retain(|_, (began, _)| now.since(*began) < WINDOW);

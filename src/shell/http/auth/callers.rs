@@ -19,7 +19,7 @@ pub(crate) struct Callers {
 
 impl Callers {
     /// Counts a request.
-    pub fn note(&mut self, from: IpAddr, now: Mono) {
+    pub(crate) fn note(&mut self, from: IpAddr, now: Mono) {
         if self.by_addr.len() >= ADDRS_MAX && !self.by_addr.contains_key(&from) {
             self.drop_old(now);
             if self.by_addr.len() >= ADDRS_MAX {
@@ -32,7 +32,7 @@ impl Callers {
     }
 
     /// The callers of the last day, latest first: address, time since the last request, number of requests.
-    pub fn recent(&mut self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
+    pub(crate) fn recent(&mut self, now: Mono) -> Vec<(IpAddr, Duration, u64)> {
         self.drop_old(now);
         let mut all: Vec<_> =
             self.by_addr.iter().map(|(addr, (last, count))| (*addr, now.since(*last), *count)).collect();

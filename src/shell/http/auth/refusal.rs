@@ -32,7 +32,7 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    pub fn answer(self, node: &NodeId) -> Response {
+    pub(super) fn answer(self, node: &NodeId) -> Response {
         let unauthorized = StatusCode::UNAUTHORIZED;
         let forbidden = StatusCode::FORBIDDEN;
         let another = "on any gateway, `sensorctl token` makes another";

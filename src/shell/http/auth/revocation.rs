@@ -30,7 +30,7 @@ pub(crate) struct Revoked;
 
 impl Admitted {
     /// The same body, which fails with [`Revoked`] instead of going on.
-    pub fn guard(self, body: Body) -> Body {
+    pub(crate) fn guard(self, body: Body) -> Body {
         let mut revoked = Some(self.until_revoked().boxed());
         let mut parts = body.into_data_stream();
         Body::from_stream(stream::poll_fn(move |cx| match revoked.as_mut().map(|revoked| revoked.poll_unpin(cx)) {

@@ -12,10 +12,10 @@ use sensorctl_core::time::Mono;
 use sensorctl_runtime::access::Token;
 
 /// How long a link works.
-pub const LINK_VALID: Duration = Duration::from_secs(5 * 60);
+pub(crate) const LINK_VALID: Duration = Duration::from_secs(5 * 60);
 
 /// Links that work at a time.
-pub const LINKS_MAX: usize = 1000;
+pub(crate) const LINKS_MAX: usize = 1000;
 
 /// What the session of a link may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) struct Links(Mutex<BTreeMap<Hash, (Mono, Permission)>>);
 
 impl Links {
     /// Adds a link; false if too many links are open.
-    pub fn add(&self, link: Hash, permission: Permission, now: Mono) -> bool {
+    pub(crate) fn add(&self, link: Hash, permission: Permission, now: Mono) -> bool {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|_, (until, _)| now < *until);
         let has_room = links.len() < LINKS_MAX;
@@ -42,7 +42,7 @@ impl Links {
     }
 
     /// Uses a link up. `None` if it does not work.
-    pub fn take(&self, link: &Hash, now: Mono) -> Option<Permission> {
+    pub(crate) fn take(&self, link: &Hash, now: Mono) -> Option<Permission> {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (until, permission) = links.remove(link)?;
         (now < until).then_some(permission)

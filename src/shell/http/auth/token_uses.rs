@@ -29,23 +29,23 @@ struct Times {
 }
 
 impl TokenUses {
-    pub fn open(dir: Option<&Path>) -> Self {
+    pub(crate) fn open(dir: Option<&Path>) -> Self {
         let path = dir.map(|dir| dir.join(FILE));
         let saved = path.as_ref().and_then(|path| serde_json::from_slice(&std::fs::read(path).ok()?).ok());
         let saved: BTreeMap<Hash, Wall> = saved.unwrap_or_default();
         Self { path, times: Mutex::new(Times { used: saved.clone(), saved }) }
     }
 
-    pub fn note(&self, token: Hash, now: Wall) {
+    pub(crate) fn note(&self, token: Hash, now: Wall) {
         self.times().used.insert(token, now);
     }
 
-    pub fn last(&self, token: &Hash) -> Option<Wall> {
+    pub(crate) fn last(&self, token: &Hash) -> Option<Wall> {
         self.times().used.get(token).copied()
     }
 
     /// Writes the file if it lags too far behind. Only tokens for which `exists` is true stay in it.
-    pub fn save_if_due(&self, exists: impl Fn(&Hash) -> bool) {
+    pub(crate) fn save_if_due(&self, exists: impl Fn(&Hash) -> bool) {
         let mut times = self.times();
         let lags = |(token, used): (&Hash, &Wall)| times.saved.get(token).is_none_or(|saved| *saved + LAG_MAX <= *used);
         if !times.used.iter().any(lags) {

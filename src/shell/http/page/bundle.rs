@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 ///
 /// # Panics
 /// If a module imports one that is not there, or in another form. The tests read all modules of the page.
-pub fn bundle(modules: &[(&'static str, &'static str)], first: &'static str) -> String {
+pub(crate) fn bundle(modules: &[(&'static str, &'static str)], first: &'static str) -> String {
     let mut script = String::new();
     add(modules, first, &mut BTreeSet::new(), &mut script);
     script

@@ -45,7 +45,7 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
 }
 
 /// The data of a part, from at most [`PART_BYTES_MAX`] bytes of a body.
-pub fn compress(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     let mut encoder = DeflateEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
 }

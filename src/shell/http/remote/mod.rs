@@ -5,7 +5,7 @@
 
 mod links;
 mod compat;
-pub mod regions;
+pub(super) mod regions;
 
 use std::time::Duration;
 
@@ -25,15 +25,15 @@ use sensorctl_core::system::{self, Feature, NodeInfo};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::QueryError;
 
-pub use links::compress;
+pub(super) use links::compress;
 
 /// Concurrent remote requests per client request.
-pub const AT_ONCE: usize = 32;
+pub(super) const AT_ONCE: usize = 32;
 /// Maximum size of a buffered response.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A request to another gateway.
-pub struct Request {
+pub(super) struct Request {
     pub method: Method,
     /// With the query string.
     pub path: String,
@@ -44,7 +44,7 @@ pub struct Request {
 
 /// Why another gateway gave no answer, or none that is a success.
 #[derive(Debug)]
-pub struct RemoteError {
+pub(super) struct RemoteError {
     /// The gateway's name and the cause.
     pub why: String,
     /// The status, if it answered with an error.
@@ -53,7 +53,7 @@ pub struct RemoteError {
 
 impl Request {
     /// A `GET` with the role `read`.
-    pub fn get(path: impl Into<String>) -> Self {
+    pub(super) fn get(path: impl Into<String>) -> Self {
         Self { method: Method::GET, path: path.into(), body: Bytes::new(), role: Role::Read }
     }
 }
@@ -75,7 +75,12 @@ impl From<RemoteError> for Failure {
 ///
 /// # Errors
 /// If there is no response of that gateway.
-pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration) -> Result<Response, RemoteError> {
+pub(super) async fn send(
+    api: &Api,
+    node: &NodeId,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Response, RemoteError> {
     let wanted = node.clone();
     let known = api.node.inspect(move |own, _| Some((info_of(own, &wanted)?, own.liveness_of(&wanted)))).await;
     let (info, liveness) =
@@ -108,7 +113,7 @@ pub async fn send(api: &Api, node: &NodeId, request: &Request, timeout: Duration
 ///
 /// # Errors
 /// If there is no response of that gateway, or it is no success.
-pub async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Body, RemoteError> {
+pub(super) async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Body, RemoteError> {
     let (head, body) = send(api, node, &Request::get(path), timeout).await?.into_parts();
     if head.status.is_success() {
         return Ok(body);
@@ -122,7 +127,7 @@ pub async fn stream(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> 
 ///
 /// # Errors
 /// As for [`stream`], or if the body breaks off or is too long.
-pub async fn bytes(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Bytes, RemoteError> {
+pub(super) async fn bytes(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> Result<Bytes, RemoteError> {
     let body = stream(api, node, path, timeout).await?;
     axum::body::to_bytes(body, ANSWER_BYTES_MAX).await.map_err(|error| RemoteError::new(node, error))
 }
@@ -131,7 +136,7 @@ pub async fn bytes(api: &Api, node: &NodeId, path: &str, timeout: Duration) -> R
 ///
 /// # Errors
 /// As for [`bytes`], or if the answer has another form.
-pub async fn json<T: DeserializeOwned>(
+pub(super) async fn json<T: DeserializeOwned>(
     api: &Api,
     node: &NodeId,
     path: &str,
@@ -141,6 +146,6 @@ pub async fn json<T: DeserializeOwned>(
 }
 
 /// What a gateway has published about itself.
-pub fn info_of(node: &Node, of: &NodeId) -> Option<NodeInfo> {
+pub(super) fn info_of(node: &Node, of: &NodeId) -> Option<NodeInfo> {
     node.replica().get(&Key::new(of.clone(), system::node_channel()))?.value.read().ok()
 }

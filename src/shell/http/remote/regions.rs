@@ -19,7 +19,7 @@ use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::task;
 
 /// How long one gateway of a region may take.
-pub const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Gateways of a region that are tried in turn.
 const TRIES: usize = 3;
 /// Interval for polling for new regions while a client watches.
@@ -32,7 +32,7 @@ const EVENT_BYTES_MAX: usize = 1 << 20;
 
 /// A region, and how to ask it.
 #[derive(Clone)]
-pub struct Region {
+pub(crate) struct Region {
     pub id: RegionId,
     /// The gateways to try, in this order.
     pub gateways: Vec<NodeId>,
@@ -69,7 +69,7 @@ impl Region {
     ///
     /// # Errors
     /// Why the first one gave none.
-    pub async fn json<T: DeserializeOwned>(
+    pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         api: &Api,
         path: &str,
@@ -87,12 +87,12 @@ impl Region {
 }
 
 /// All regions but this gateway's own.
-pub async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
+pub(crate) async fn others(api: &Api) -> Result<Vec<Region>, Failure> {
     matching(api, None).await
 }
 
 /// The other regions in which `pattern` can match.
-pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
+pub(crate) async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region>, Failure> {
     let inspect = |node: &Node, now| {
         let absent = node.absent_regions();
         (node.top().is_some() || !absent.is_empty()).then(|| (node.view(now), absent))
@@ -119,7 +119,7 @@ pub async fn matching(api: &Api, pattern: Option<&Pattern>) -> Result<Vec<Region
 }
 
 /// Asks each region for its own path, several at a time.
-pub async fn ask<T: DeserializeOwned>(
+pub(crate) async fn ask<T: DeserializeOwned>(
     api: &Api,
     regions: Vec<Region>,
     timeout: Duration,
@@ -137,7 +137,7 @@ pub async fn ask<T: DeserializeOwned>(
 ///
 /// `path` gives the stream of a region, if that is wanted. Its second argument says that events may have been missed. Each time
 /// a region's stream is lost there is an event `unreachable` with the region's name.
-pub fn follow(
+pub(crate) fn follow(
     api: Api,
     pattern: Option<Pattern>,
     path: impl Fn(&RegionId, bool) -> Option<String> + Send + 'static,

@@ -26,7 +26,7 @@ const MINUTE_MS: u64 = 60_000;
 
 impl RowWriter {
     /// Appends a row. Appends nothing, and returns false, if the entry is no reading.
-    pub fn write(&mut self, into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
+    pub(super) fn write(&mut self, into: &mut Vec<u8>, key: &Key, entry: &Entry, region: &RegionId, now: Wall) -> bool {
         let Some(reading) = RawReading::of(entry.value.as_str()) else {
             return write_any(into, key, entry, region, now);
         };

@@ -51,7 +51,7 @@ pub(super) type Forward<'a, B> = (Method, &'a str, &'a B, Role);
 
 impl<'a> Change<'a> {
     /// Begins with the newest rules that this gateway knows.
-    pub async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
+    pub(super) async fn begin(api: &'a Api, caller: &Caller, query: ActorQuery) -> Result<Self, Failure> {
         let (base, at) = api.node.inspect(|node, now| (node.newest_rules().clone(), now.wall)).await?;
         let by = match (&caller.requester, query.by) {
             (Some(gateway), Some(by)) => {
@@ -63,7 +63,7 @@ impl<'a> Change<'a> {
     }
 
     /// The answer to a change that leads to these tables, and has not been made.
-    pub fn compare(&self, tables: &[Table]) -> RulesApplied {
+    pub(super) fn compare(&self, tables: &[Table]) -> RulesApplied {
         let text = |table: Option<&Table>| table.map(|table| rules::render(std::slice::from_ref(table)));
         let differences = rules::differences(&self.base.tables, tables).into_iter().map(|difference| {
             let (change, table) = difference.describe();
@@ -88,12 +88,12 @@ impl<'a> Change<'a> {
     }
 
     /// Whether this gateway decides on rules, so that `base` is the newest for sure.
-    pub async fn decides(&self) -> Result<bool, Failure> {
+    pub(super) async fn decides(&self) -> Result<bool, Failure> {
         Ok(self.api.node.inspect(|node, _| node.top().or(node.group()).is_some_and(|group| group.is_leader())).await?)
     }
 
     /// Has the cluster agree on `next`. If another gateway decides, that one is sent `forward` in its place.
-    pub async fn commit(
+    pub(super) async fn commit(
         &self,
         next: RuleSet,
         forward: Forward<'_, impl Serialize + Sync>,
@@ -110,7 +110,7 @@ impl<'a> Change<'a> {
     }
 
     /// Forwards the request to the deciding gateway, with the caller's name.
-    pub async fn forward(
+    pub(super) async fn forward(
         &self,
         (method, path, body, role): Forward<'_, impl Serialize + Sync>,
     ) -> Result<RulesApplied, Failure> {

@@ -95,7 +95,7 @@ pub(super) struct Live(Body);
 
 impl Live {
     /// Merges local events with those of other regions. Ends when the local stream does.
-    pub fn with_others(own: Body, others: impl Stream<Item = Bytes> + Send + 'static) -> Self {
+    pub(crate) fn with_others(own: Body, others: impl Stream<Item = Bytes> + Send + 'static) -> Self {
         let own = own.into_data_stream().map(Some).chain(stream::iter([None]));
         let both = stream::select(own, others.map(|events| Some(Ok(events))));
         Self(Body::from_stream(both.scan((), |(), next| std::future::ready(next))))

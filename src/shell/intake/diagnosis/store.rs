@@ -49,7 +49,7 @@ pub(super) struct Store {
 
 impl Store {
     /// The file of a data directory, and what it holds.
-    pub fn open(dir: &Path, now: Mono) -> (Self, Saved) {
+    pub(super) fn open(dir: &Path, now: Mono) -> (Self, Saved) {
         let path = dir.join(FILE);
         let saved = read(&path).unwrap_or_else(|err| {
             if err.kind() != io::ErrorKind::NotFound {
@@ -61,12 +61,12 @@ impl Store {
     }
 
     /// Whether it is time to write.
-    pub fn is_due(&self, now: Mono, has_changes: bool, drift_after: Duration) -> bool {
+    pub(super) fn is_due(&self, now: Mono, has_changes: bool, drift_after: Duration) -> bool {
         now.since(self.written_at) >= if has_changes { self.pause } else { self.pause.max(drift_after / 2) }
     }
 
     /// Replaces the file. A gateway that has nothing to keep gets none.
-    pub async fn write(&mut self, saved: Saved, now: Mono) {
+    pub(super) async fn write(&mut self, saved: Saved, now: Mono) {
         self.written_at = now;
         if saved.sensors.is_empty() && !self.exists {
             return;

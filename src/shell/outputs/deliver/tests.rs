@@ -6,10 +6,10 @@ use super::*;
 
 /// A database that may be down, and refuses some points.
 #[derive(Default)]
-pub struct Database(pub Mutex<State>);
+pub(crate) struct Database(pub Mutex<State>);
 
 #[derive(Default)]
-pub struct State {
+pub(crate) struct State {
     pub is_down: bool,
     /// The times of the estimates that it has, and of the readings.
     pub estimates: Vec<u64>,

@@ -4,7 +4,7 @@
 //! read, so that the gateway resumes there after a restart.
 
 mod chunk;
-pub mod positions;
+pub(super) mod positions;
 mod reading;
 mod rotated;
 mod tail;
@@ -30,7 +30,7 @@ use tail::Tail;
 /// Bytes that are read at a time, so that a long file is never in memory whole.
 const CHUNK_BYTES: usize = 4 * LINE_BYTES_MAX;
 
-pub async fn run(config: FileSource, feed: &Feed, positions: Positions) {
+pub(super) async fn run(config: FileSource, feed: &Feed, positions: Positions) {
     let path = Path::new(&config.path);
     let mut tail = Tail::new(&config, feed, positions);
     let mut is_failing = false;

@@ -213,7 +213,7 @@ fn last_written(dir: &Path) -> Option<SystemTime> {
 }
 
 /// The time of a file.
-pub fn wall(time: SystemTime) -> Wall {
+pub(crate) fn wall(time: SystemTime) -> Wall {
     Wall::from_millis(time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64))
 }
 

@@ -33,7 +33,7 @@ const CHANGED_BEFORE: Duration = Duration::from_secs(1);
 const ROOM: Duration = Duration::from_millis(10);
 
 /// A file, and how far it was read.
-pub struct Reading {
+pub(super) struct Reading {
     pub found: Found,
     /// The length and SHA-256 of the file's first bytes.
     pub head: (u64, String),
@@ -61,7 +61,7 @@ struct Backlog {
 
 impl Reading {
     /// Starts at this offset.
-    pub async fn new(found: Found, position: u64) -> Self {
+    pub(super) async fn new(found: Found, position: u64) -> Self {
         let head = head(&found.path).await;
         let lines = Lines::default();
         let again = VecDeque::new();
@@ -69,35 +69,35 @@ impl Reading {
     }
 
     /// Its lines were written after this time.
-    pub fn follow(&mut self, last: Wall) {
+    pub(super) fn follow(&mut self, last: Wall) {
         self.last = self.last.max(last);
     }
 
     /// The position to persist for a newly opened file.
-    pub fn place(&self) -> FilePosition {
+    pub(super) fn place(&self) -> FilePosition {
         let chunks = self.again.iter().copied().collect();
         FilePosition { id: self.found.id, head: self.head.clone(), offset: self.position, chunks }
     }
 
     /// Bytes of whole lines.
-    pub fn whole(&self) -> u64 {
+    pub(super) fn whole(&self) -> u64 {
         self.position - (self.lines.rest().len() as u64).min(self.position)
     }
 
     /// Whether there is more of what was written while the gateway was away.
-    pub fn is_behind(&self) -> bool {
+    pub(super) fn is_behind(&self) -> bool {
         self.past.is_some_and(|past| self.position < past.end)
     }
 
     /// Whether the file that is there by now is another, or has other content.
-    pub fn is_other(&self, found: &Found) -> bool {
+    pub(super) fn is_other(&self, found: &Found) -> bool {
         let is_latest = self.position == found.length && found.length <= LATEST_BYTES_MAX;
         let is_rewritten = is_latest && self.changed.is_some_and(|changed| changed != found.modified);
         self.found.id != found.id || self.position > found.length || is_rewritten
     }
 
     /// Whether another file begins as this one did.
-    pub async fn begins_like(&self, found: &Found) -> bool {
+    pub(crate) async fn begins_like(&self, found: &Found) -> bool {
         let path = found.path.clone();
         let length = self.head.0;
         let head = task::spawn_blocking(move || rotated::head(&path, length)).await;
@@ -105,7 +105,7 @@ impl Reading {
     }
 
     /// Records that the file has been unread since `since`. Returns its modification time.
-    pub fn was_alone(&mut self, since: Wall, now: Wall, interval: Duration) -> Wall {
+    pub(crate) fn was_alone(&mut self, since: Wall, now: Wall, interval: Duration) -> Wall {
         let to = wall(self.found.modified).min(now);
         let from = if since < to { since } else { to - interval };
         let start = self.again.back().map_or(self.position, |chunk| chunk.end);
@@ -114,7 +114,7 @@ impl Reading {
     }
 
     /// Sends the readings of the next piece. Returns how many bytes it had.
-    pub async fn read(
+    pub(super) async fn read(
         &mut self,
         feed: &Feed,
         positions: &Positions,

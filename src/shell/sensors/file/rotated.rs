@@ -11,7 +11,7 @@ use sensorctl_core::id::Hash;
 
 /// A file that is there.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub(super) struct Found {
     pub path: PathBuf,
     /// Device and inode.
     pub id: (u64, u64),
@@ -21,7 +21,7 @@ pub struct Found {
 
 impl Found {
     /// Looks for a file.
-    pub async fn inspect_path(path: &Path) -> io::Result<Self> {
+    pub(crate) async fn inspect_path(path: &Path) -> io::Result<Self> {
         Self::new(path, &tokio::fs::metadata(path).await?)
     }
 
@@ -43,7 +43,7 @@ impl Found {
 ///
 /// # Errors
 /// Why it cannot be read.
-pub fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
+pub(super) fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
     let mut bytes = Vec::new();
     File::open(path)?.take(length).read_to_end(&mut bytes)?;
     Ok((bytes.len() as u64, Hash::of(&bytes).to_string()))
@@ -51,7 +51,11 @@ pub fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
 
 /// The files to read in place of these, oldest first, each with its position if it has one. The last is the one at
 /// `path`, if it exists. With `is_other`, that one is known to match no position.
-pub fn files_since(path: &Path, positions: &[FilePosition], is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
+pub(crate) fn files_since(
+    path: &Path,
+    positions: &[FilePosition],
+    is_other: bool,
+) -> Vec<(Found, Option<FilePosition>)> {
     let inspect = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
     let current = inspect(path);
     let rotated = rotated(path);

@@ -17,7 +17,7 @@ use crate::sensors::file::rotated::{Found, files_since};
 use sensorctl_runtime::task;
 
 /// How far a source has read.
-pub struct Tail<'a> {
+pub(super) struct Tail<'a> {
     path: PathBuf,
     name: &'a str,
     interval: Duration,
@@ -45,7 +45,7 @@ struct SyncRequest {
 }
 
 impl<'a> Tail<'a> {
-    pub fn new(config: &'a FileSource, feed: &'a Feed, positions: Positions) -> Self {
+    pub(super) fn new(config: &'a FileSource, feed: &'a Feed, positions: Positions) -> Self {
         Self {
             path: PathBuf::from(&config.path),
             name: &config.path,
@@ -64,7 +64,7 @@ impl<'a> Tail<'a> {
     ///
     /// # Errors
     /// Why the file cannot be read.
-    pub async fn read(&mut self) -> io::Result<bool> {
+    pub(super) async fn read(&mut self) -> io::Result<bool> {
         let found = match Found::inspect_path(&self.path).await {
             Ok(found) => found,
             Err(error) => {

@@ -12,7 +12,7 @@ const SKIPPED_ROUNDS_MAX: u32 = 16;
 
 /// A range to read from a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ReadRange {
+pub(super) struct ReadRange {
     pub table: Table,
     pub first: u16,
     pub count: usize,
@@ -29,10 +29,10 @@ impl ReadRange {
 struct Request(Vec<(usize, ReadRange)>);
 
 /// The words of a range of registers, or why there are none.
-pub type Answer = Result<Vec<u16>, ReadError>;
+pub(super) type Answer = Result<Vec<u16>, ReadError>;
 
 /// The requests that cover all ranges. They are split if the device needs smaller ones.
-pub struct Plan {
+pub(super) struct Plan {
     wants: Vec<ReadRange>,
     requests: Vec<Request>,
     /// The last range that was answered. It distinguishes a silent register from a silent device.
@@ -46,7 +46,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    pub fn new(wants: &[ReadRange]) -> Self {
+    pub(super) fn new(wants: &[ReadRange]) -> Self {
         let mut sorted: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
         sorted.sort_by_key(|(_, want)| *want);
         let mut requests: Vec<Request> = Vec::new();
@@ -70,7 +70,7 @@ impl Plan {
     ///
     /// # Errors
     /// Why the device answers nothing.
-    pub async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, String> {
+    pub(super) async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, String> {
         // A device that is off takes one time-out a round from the others on its line.
         if self.is_silent {
             self.probe(device, None).await?;

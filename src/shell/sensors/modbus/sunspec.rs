@@ -20,7 +20,7 @@ const END: u16 = 0xFFFF;
 const MODELS_MAX: usize = 100;
 
 /// The models of one device.
-pub struct Models<'a> {
+pub(super) struct Models<'a> {
     prefix: &'a str,
     /// The device's identity if it has no serial number.
     address: &'a Identity,
@@ -40,7 +40,7 @@ struct Model {
 }
 
 impl<'a> Models<'a> {
-    pub fn new(prefix: &'a str, address: &'a Identity, profiles: &'a Profiles) -> Self {
+    pub(super) fn new(prefix: &'a str, address: &'a Identity, profiles: &'a Profiles) -> Self {
         Self { prefix, address, profiles, found: Vec::new() }
     }
 
@@ -48,7 +48,7 @@ impl<'a> Models<'a> {
     ///
     /// # Errors
     /// Why no model can be read.
-    pub async fn read(
+    pub(super) async fn read(
         &mut self,
         device: &Device,
         feed: &Feed,

@@ -12,7 +12,7 @@ const BRIDGE: u8 = 0x80;
 
 /// Why a connection cannot go on.
 #[derive(Debug, thiserror::Error)]
-pub enum CodecError {
+pub(super) enum CodecError {
     /// It has ended, and the client's will is due.
     #[error("the connection has ended")]
     Lost,
@@ -33,7 +33,7 @@ fn malformed(error: impl ToString) -> CodecError {
 }
 
 /// The packets of one connection.
-pub struct Codec {
+pub(super) struct Codec {
     pub packet_bytes_max: usize,
     /// Whether the client says that it is a broker.
     pub is_bridge: bool,
@@ -46,7 +46,7 @@ pub struct Codec {
 }
 
 impl Codec {
-    pub fn new(packet_bytes_max: usize) -> Self {
+    pub(super) fn new(packet_bytes_max: usize) -> Self {
         Self { packet_bytes_max, is_bridge: false, level: None, needs_id: false, unsubscribed: 0 }
     }
 

@@ -7,7 +7,7 @@ use crate::verbs::cluster::start::StartArgs;
 use sensorctl_shell::config::{ClusterConfig, ConfigError};
 
 /// The configuration to start with. A cluster that exists keeps the gateways that it has gained and lost since it was made.
-pub fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
+pub(super) fn configuration(cx: &Context, args: &StartArgs) -> Result<ClusterConfig, CliError> {
     let requested = requested_config(cx, args)?;
     if !cx.home.clusters().contains(&requested.name) {
         return Ok(requested);

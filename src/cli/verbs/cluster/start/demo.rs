@@ -28,7 +28,7 @@ const CALM_SHARE: f64 = 0.3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Greets again for a demo that is running, after starting those of its gateways that were killed.
-pub async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
+pub(super) async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
     print_note(&format!("cluster {} is running already", cluster.name));
     let running = process::running(cluster);
     for node in &cluster.nodes {
@@ -41,7 +41,7 @@ pub async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError
 }
 
 /// Writes a day of readings for each simulated source to its gateway.
-pub async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
+pub(crate) async fn add_history(cluster: &LocalCluster, config: &ClusterConfig) -> Result<(), CliError> {
     let client = client(cluster);
     let now = Clock::new(0).now().wall;
     for (node, settings) in cluster.nodes.iter().zip(&config.nodes) {

@@ -29,7 +29,7 @@ const FILES_BASE: u64 = 256;
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the gateways and shows the cluster until Ctrl-C stops it. `ready` is called when it is healthy.
-pub async fn run(
+pub(super) async fn run(
     cluster: &LocalCluster,
     config: &ClusterConfig,
     ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,

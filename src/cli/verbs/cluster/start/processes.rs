@@ -18,7 +18,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
 /// `ready` is called when it is healthy. Gateways of a fleet keep running whatever the rest of it does.
-pub async fn run(
+pub(super) async fn run(
     cluster: &LocalCluster,
     detach: bool,
     ready: impl AsyncFnOnce(&Status) -> Result<(), CliError>,

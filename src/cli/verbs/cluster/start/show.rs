@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LISTED: usize = 10;
 
 /// Prints where the gateways are, and commands to try next.
-pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result<(), CliError> {
+pub(super) fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result<(), CliError> {
     let mut out = anstream::stdout().lock();
     let leader = status.leader.as_deref().unwrap_or("nobody");
     let regions = match status.mode.as_str() {
@@ -74,7 +74,7 @@ pub fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) -> Result
 }
 
 /// Shows a status line until the program is terminated.
-pub async fn live(cluster: &LocalCluster) {
+pub(super) async fn live(cluster: &LocalCluster) {
     let client = client(cluster);
     let progress = Progress::new();
     let terminal = std::io::stderr().is_terminal();

@@ -24,7 +24,10 @@ const POLL_PER_GATEWAY: Duration = Duration::from_millis(1);
 ///
 /// # Errors
 /// If a gateway has ended, or the cluster is not healthy in time.
-pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
+pub(super) async fn healthy(
+    cluster: &LocalCluster,
+    mut ended: impl FnMut() -> Option<String>,
+) -> Result<Status, CliError> {
     let gateways = cluster.nodes.len() as u32;
     let all = u64::from(gateways);
     let progress = Progress::new();
@@ -71,7 +74,10 @@ pub async fn healthy(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<S
 ///
 /// # Errors
 /// If a gateway has ended, or none answers in time.
-pub async fn running(cluster: &LocalCluster, mut ended: impl FnMut() -> Option<String>) -> Result<Status, CliError> {
+pub(super) async fn running(
+    cluster: &LocalCluster,
+    mut ended: impl FnMut() -> Option<String>,
+) -> Result<Status, CliError> {
     let client = client(cluster);
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);

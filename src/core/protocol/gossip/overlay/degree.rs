@@ -29,7 +29,7 @@ impl Overlay {
     /// A peer with too many links asks us to give up this one (O4). We do, unless it is pinned or our last one within
     /// the region, or, for a voter, to other regions. A voter that cannot dial some gateways of other regions keeps as many
     /// links there as it wants.
-    pub fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(asking) = self.links.get(link) else { return };
         let everyone = !asking.foreign && self.is_small();
         if everyone || self.is_kept(&asking.node) || asking.is_closing {
@@ -49,7 +49,7 @@ impl Overlay {
     }
 
     /// Closes a link on purpose.
-    pub fn part(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn part(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.is_closing = true;
             cx.fx.push(Effect::Hangup { link });

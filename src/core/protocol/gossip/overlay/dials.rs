@@ -40,78 +40,78 @@ pub(super) struct Retry {
 
 impl Dials {
     /// No dials yet. `own` is our own address.
-    pub fn new(own: Addr) -> Self {
+    pub(super) fn new(own: Addr) -> Self {
         Self { all: VecMap::new(), own: BTreeSet::from([own]) }
     }
 
     /// Dials an address, at which `node` is thought to be.
-    pub fn dial(&mut self, cx: &mut Cx<'_>, addr: Addr, node: Option<NodeId>) {
+    pub(super) fn dial(&mut self, cx: &mut Cx<'_>, addr: Addr, node: Option<NodeId>) {
         self.all.insert(addr.clone(), Dial { node, since: cx.now.mono, link: None, lost: None });
         cx.fx.push(Effect::Dial { addr });
     }
 
     /// Dials a neighbour whose link broke, after `tries` earlier dials.
-    pub fn dial_lost(&mut self, cx: &mut Cx<'_>, addr: Addr, node: NodeId, tries: usize) {
+    pub(crate) fn dial_lost(&mut self, cx: &mut Cx<'_>, addr: Addr, node: NodeId, tries: usize) {
         let since = cx.now.mono;
         self.all.insert(addr.clone(), Dial { node: Some(node), since, link: None, lost: Some(tries) });
         cx.fx.push(Effect::Dial { addr });
     }
 
     /// A dial succeeded.
-    pub fn on_connected(&mut self, link: LinkId, addr: &Addr) {
+    pub(super) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         if let Some(dial) = self.all.get_mut(addr) {
             dial.link = Some(link);
         }
     }
 
     /// A connection is gone. If it was dialed to a lost neighbour, returns that one and the number of earlier dials.
-    pub fn on_disconnected(&mut self, link: LinkId) -> Option<(NodeId, usize)> {
+    pub(super) fn on_disconnected(&mut self, link: LinkId) -> Option<(NodeId, usize)> {
         let addr = self.all.iter().find(|(_, dial)| dial.link == Some(link)).map(|(addr, _)| addr.clone())?;
         let dial = self.all.remove(&addr)?;
         Some((dial.node?, dial.lost?))
     }
 
     /// A dial failed. Returns the node that was thought to be there, and when the dial began.
-    pub fn on_failed(&mut self, addr: &Addr) -> Option<(Option<NodeId>, Mono)> {
+    pub(crate) fn on_failed(&mut self, addr: &Addr) -> Option<(Option<NodeId>, Mono)> {
         self.all.remove(addr).map(|dial| (dial.node, dial.since))
     }
 
     /// This address is our own.
-    pub fn on_self_dialed(&mut self, addr: &Addr) {
+    pub(super) fn on_self_dialed(&mut self, addr: &Addr) {
         self.all.remove(addr);
         self.own.insert(addr.clone());
     }
 
     /// True for our own address, and for one that is dialed already.
-    pub fn is_busy(&self, addr: &Addr) -> bool {
+    pub(crate) fn is_busy(&self, addr: &Addr) -> bool {
         self.own.contains(addr) || self.all.contains_key(addr)
     }
 
     /// Number of recent dials that may still become neighbours.
-    pub fn fresh(&self, now: Mono, is_in_use: impl Fn(LinkId) -> bool) -> usize {
+    pub(super) fn fresh(&self, now: Mono, is_in_use: impl Fn(LinkId) -> bool) -> usize {
         let fresh = |dial: &&Dial| dial.since + COUNTS_AS_NEIGHBOUR_FOR > now && !dial.link.is_some_and(&is_in_use);
         self.all.values().filter(fresh).count()
     }
 
     /// Number of dials that have not become neighbours.
-    pub fn pending(&self, is_in_use: impl Fn(LinkId) -> bool) -> usize {
+    pub(super) fn pending(&self, is_in_use: impl Fn(LinkId) -> bool) -> usize {
         self.all.values().filter(|dial| !dial.link.is_some_and(&is_in_use)).count()
     }
 
     /// Number of dials.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.all.len()
     }
 }
 
 impl Retry {
     /// The next dial is due then.
-    pub fn at(due: Mono) -> Self {
+    pub(super) fn at(due: Mono) -> Self {
         Self { due, wait: Duration::ZERO }
     }
 
     /// Waits about twice as long as the last time, within `least` and `most`.
-    pub fn back_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
+    pub(crate) fn back_off(&mut self, now: Mono, rng: &mut Rng, least: Duration, most: Duration) {
         self.wait = (self.wait * 2).clamp(least, most);
         self.due = now + rng.between(self.wait / 2, self.wait * 3 / 2);
     }

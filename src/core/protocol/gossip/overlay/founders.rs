@@ -23,14 +23,14 @@ pub(super) struct Founders {
 
 impl Founders {
     /// The first voters that the configuration names.
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         let all = params.initial_voters.values().flatten().cloned().collect();
         Self { all, cross_links: params.gossip.cross_links }
     }
 
     /// True if the link between two founders of different regions stays. Both ends get the same answer, and it is
     /// random from pair to pair.
-    pub fn stays(&self, one: &NodeId, other: &NodeId) -> bool {
+    pub(super) fn stays(&self, one: &NodeId, other: &NodeId) -> bool {
         let all = self.all.len();
         if all <= self.cross_links * KEEP_ALL_FACTOR + 1 || !self.all.contains(one) || !self.all.contains(other) {
             return true;

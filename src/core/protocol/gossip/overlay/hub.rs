@@ -19,7 +19,7 @@ pub(super) struct Hubs {
 impl Overlay {
     /// Sets whether our region is metered. A change closes all cross-region links, since they are now of the wrong
     /// kind.
-    pub fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
+    pub(crate) fn set_metered(&mut self, cx: &mut Cx<'_>, metered: bool) {
         if self.hubs.is_some() != metered {
             self.hubs = metered.then(Hubs::default);
             self.due = Mono::ZERO;
@@ -29,18 +29,18 @@ impl Overlay {
     }
 
     /// True while our region is metered.
-    pub fn is_metered(&self) -> bool {
+    pub(crate) fn is_metered(&self) -> bool {
         self.hubs.is_some()
     }
 
     /// Sets whether a member's region is metered. Call before [`Overlay::on_member`].
-    pub fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
+    pub(crate) fn on_member_metered(&mut self, node: &NodeId, addr: &Addr, foreign: bool, metered: bool) {
         self.record_addr(node, addr, foreign);
         self.members.set_metered(node, metered);
     }
 
     /// Sets whether this gateway should maintain the uplink, and which nodes it may dial.
-    pub fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
+    pub(crate) fn want_uplink(&mut self, is_wanted: bool, nodes: Vec<NodeId>) {
         let Some(hubs) = &mut self.hubs else { return };
         if hubs.is_uplink_elsewhere == is_wanted || hubs.nodes != nodes {
             hubs.is_uplink_elsewhere = !is_wanted;
@@ -51,7 +51,7 @@ impl Overlay {
     }
 
     /// The link has become an uplink, ours or that of another region.
-    pub fn on_uplink(&mut self, link: LinkId) {
+    pub(crate) fn on_uplink(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.uplink = true;
             neighbour.temporary = false;
@@ -59,7 +59,7 @@ impl Overlay {
     }
 
     /// True if this gateway is to have the link of its metered region, and has none.
-    pub fn lacks_uplink(&self) -> bool {
+    pub(crate) fn lacks_uplink(&self) -> bool {
         self.hubs.as_ref().is_some_and(|hubs| !hubs.is_uplink_elsewhere)
             && !self.links.iter().any(|(_, n)| n.uplink && !n.is_closing)
     }

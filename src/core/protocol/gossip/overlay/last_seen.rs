@@ -27,17 +27,17 @@ pub(super) struct LastSeen {
 
 impl LastSeen {
     /// Starts with the addresses from disk.
-    pub fn recover(addrs: BTreeMap<NodeId, Addr>) -> Self {
+    pub(super) fn recover(addrs: BTreeMap<NodeId, Addr>) -> Self {
         Self { addrs, changed: false, write_due: Mono::NEVER }
     }
 
     /// True if there is something to write.
-    pub fn is_changed(&self) -> bool {
+    pub(super) fn is_changed(&self) -> bool {
         self.changed
     }
 
     /// A member was seen. It is kept if there is room, or if `gives_way` names one that it may replace.
-    pub fn note(&mut self, node: &NodeId, addr: &Addr, gives_way: impl Fn(&NodeId) -> bool) {
+    pub(super) fn note(&mut self, node: &NodeId, addr: &Addr, gives_way: impl Fn(&NodeId) -> bool) {
         if self.addrs.contains_key(node) {
             return self.on_moved(node, addr);
         }
@@ -50,7 +50,7 @@ impl LastSeen {
     }
 
     /// A member has another address.
-    pub fn on_moved(&mut self, node: &NodeId, addr: &Addr) {
+    pub(crate) fn on_moved(&mut self, node: &NodeId, addr: &Addr) {
         if let Some(existing) = self.addrs.get_mut(node)
             && existing != addr
         {
@@ -60,12 +60,12 @@ impl LastSeen {
     }
 
     /// A member was forgotten.
-    pub fn on_forgotten(&mut self, node: &NodeId) {
+    pub(super) fn on_forgotten(&mut self, node: &NodeId) {
         self.changed |= self.addrs.remove(node).is_some();
     }
 
     /// Takes the list if it is to be written now. Otherwise returns when to ask again.
-    pub fn take_due(&mut self, now: Mono) -> Result<BTreeMap<NodeId, Addr>, Mono> {
+    pub(crate) fn take_due(&mut self, now: Mono) -> Result<BTreeMap<NodeId, Addr>, Mono> {
         if !self.changed {
             return Err(Mono::NEVER);
         }

@@ -33,13 +33,13 @@ pub(super) struct Neighbour {
 
 impl Links {
     /// A link is in use.
-    pub fn insert(&mut self, link: LinkId, neighbour: Neighbour) {
+    pub(super) fn insert(&mut self, link: LinkId, neighbour: Neighbour) {
         self.by_node.insert(neighbour.node.clone(), link);
         self.all.insert(link, neighbour);
     }
 
     /// A link is no longer in use.
-    pub fn remove(&mut self, link: LinkId) -> Option<Neighbour> {
+    pub(super) fn remove(&mut self, link: LinkId) -> Option<Neighbour> {
         let gone = self.all.remove(&link)?;
         if self.by_node.get(&gone.node) == Some(&link) {
             self.by_node.remove(&gone.node);
@@ -48,37 +48,37 @@ impl Links {
     }
 
     /// The neighbour at the other end.
-    pub fn get(&self, link: LinkId) -> Option<&Neighbour> {
+    pub(super) fn get(&self, link: LinkId) -> Option<&Neighbour> {
         self.all.get(&link)
     }
 
     /// The neighbour at the other end, to change what is known of it.
-    pub fn get_mut(&mut self, link: LinkId) -> Option<&mut Neighbour> {
+    pub(super) fn get_mut(&mut self, link: LinkId) -> Option<&mut Neighbour> {
         self.all.get_mut(&link)
     }
 
     /// The link to a node.
-    pub fn to(&self, node: &NodeId) -> Option<LinkId> {
+    pub(super) fn to(&self, node: &NodeId) -> Option<LinkId> {
         self.by_node.get(node).copied()
     }
 
     /// True if there is a link to a node.
-    pub fn has(&self, node: &NodeId) -> bool {
+    pub(super) fn has(&self, node: &NodeId) -> bool {
         self.by_node.contains_key(node)
     }
 
     /// True if there is a link to this address.
-    pub fn has_addr(&self, addr: &Addr) -> bool {
+    pub(crate) fn has_addr(&self, addr: &Addr) -> bool {
         self.all.values().any(|neighbour| neighbour.addr == *addr)
     }
 
     /// True if there are no links.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
     /// All links, in the order of their numbers.
-    pub fn iter(&self) -> impl Iterator<Item = (LinkId, &Neighbour)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LinkId, &Neighbour)> {
         self.all.iter().map(|(link, neighbour)| (*link, neighbour))
     }
 }

@@ -58,32 +58,32 @@ struct Pool(Vec<NodeId>);
 
 impl Members {
     /// A member, if it is known.
-    pub fn get(&self, node: &NodeId) -> Option<&Candidate> {
+    pub(super) fn get(&self, node: &NodeId) -> Option<&Candidate> {
         self.all.get(node)
     }
 
     /// The address of a member.
-    pub fn addr(&self, node: &NodeId) -> Option<Addr> {
+    pub(super) fn addr(&self, node: &NodeId) -> Option<Addr> {
         self.all.get(node).map(|known| known.addr.clone())
     }
 
     /// Number of members.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.all.count()
     }
 
     /// The live members of our region.
-    pub fn near(&self) -> &[NodeId] {
+    pub(super) fn near(&self) -> &[NodeId] {
         &self.near.0
     }
 
     /// True if there is a dead member.
-    pub fn has_dead(&self) -> bool {
+    pub(crate) fn has_dead(&self) -> bool {
         !self.dead.is_empty()
     }
 
     /// Records a member's address. Returns true if it had another one.
-    pub fn record_addr(&mut self, node: &NodeId, addr: &Addr, foreign: bool) -> bool {
+    pub(crate) fn record_addr(&mut self, node: &NodeId, addr: &Addr, foreign: bool) -> bool {
         match self.all.get_mut(node) {
             Some(known) if known.foreign == foreign => {
                 let moved = known.addr != *addr;
@@ -103,20 +103,20 @@ impl Members {
     }
 
     /// Sets whether a member's region is metered.
-    pub fn set_metered(&mut self, node: &NodeId, metered: bool) {
+    pub(crate) fn set_metered(&mut self, node: &NodeId, metered: bool) {
         if let Some(known) = self.all.get_mut(node) {
             known.metered = metered;
         }
     }
 
     /// Removes a member.
-    pub fn forget(&mut self, node: &NodeId) {
+    pub(super) fn forget(&mut self, node: &NodeId) {
         self.move_to_pool(node, Membership::Nowhere);
         self.all.remove(node);
     }
 
     /// Moves a member to another pool.
-    pub fn move_to_pool(&mut self, node: &NodeId, membership: Membership) {
+    pub(crate) fn move_to_pool(&mut self, node: &NodeId, membership: Membership) {
         let Some((old, at)) = self.all.get(node).map(|known| (known.membership, known.at)) else { return };
         let moved = match old {
             Membership::Nowhere => None,
@@ -147,13 +147,13 @@ impl Members {
     }
 
     /// Draws a live member without a link, from other regions if `far`.
-    pub fn draw(&self, rng: &mut Rng, far: bool, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+    pub(super) fn draw(&self, rng: &mut Rng, far: bool, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let pool = if far { &self.far } else { &self.near };
         (0..DRAWS).find_map(|_| rng.pick(&pool.0).filter(|node| !is_linked(node))).cloned()
     }
 
     /// Draws a live member without a link, from any region.
-    pub fn draw_any(&self, rng: &mut Rng, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+    pub(crate) fn draw_any(&self, rng: &mut Rng, is_linked: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
         let near = self.near.0.len();
         let far = self.far.0.len();
         let is_far = near + far > 0 && rng.below(near + far) >= near;
@@ -161,7 +161,7 @@ impl Members {
     }
 
     /// Draws a dead member.
-    pub fn draw_dead(&self, rng: &mut Rng) -> Option<NodeId> {
+    pub(crate) fn draw_dead(&self, rng: &mut Rng) -> Option<NodeId> {
         if rng.chance(0.5) {
             let lately: Vec<&NodeId> = self.dead.values().rev().take(RECENTLY_DEAD).collect();
             return rng.pick(&lately).map(|node| (*node).clone());

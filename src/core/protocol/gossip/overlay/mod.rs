@@ -116,7 +116,7 @@ struct Contact {
 
 impl Overlay {
     /// Starts with the bootstrap addresses and those where members were last seen before this start.
-    pub fn new(params: &Params, last_seen: BTreeMap<NodeId, Addr>) -> Self {
+    pub(super) fn new(params: &Params, last_seen: BTreeMap<NodeId, Addr>) -> Self {
         let bootstrap = params.bootstrap.iter().filter(|addr| **addr != params.addr);
         Self {
             params: params.clone(),
@@ -151,7 +151,7 @@ impl Overlay {
 
     /// A link is ready for use. Returns false if both ends give it up at once, since it was needed only to found the
     /// cluster (O8).
-    pub fn on_link_up(&mut self, cx: &mut Cx<'_>, peer: &Peer) -> bool {
+    pub(super) fn on_link_up(&mut self, cx: &mut Cx<'_>, peer: &Peer) -> bool {
         if !self.met {
             self.met = true;
             self.unmentioned.on_met(cx.now.mono);
@@ -193,7 +193,7 @@ impl Overlay {
     }
 
     /// Marks a link as temporary: it does not count towards `overlay_degree`.
-    pub fn on_temporary(&mut self, link: LinkId) {
+    pub(crate) fn on_temporary(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.temporary = true;
             self.due = Mono::ZERO;
@@ -201,24 +201,24 @@ impl Overlay {
     }
 
     /// Marks a link as permanent.
-    pub fn on_permanent(&mut self, link: LinkId) {
+    pub(crate) fn on_permanent(&mut self, link: LinkId) {
         if let Some(neighbour) = self.links.get_mut(link) {
             neighbour.temporary = false;
         }
     }
 
     /// Takes the temporary links that have become permanent since the last call.
-    pub fn take_made_permanent(&mut self) -> Vec<LinkId> {
+    pub(crate) fn take_made_permanent(&mut self) -> Vec<LinkId> {
         std::mem::take(&mut self.made_permanent)
     }
 
     /// True if the link is temporary.
-    pub fn is_temporary(&self, link: LinkId) -> bool {
+    pub(crate) fn is_temporary(&self, link: LinkId) -> bool {
         self.links.get(link).is_some_and(|neighbour| neighbour.temporary)
     }
 
     /// A link is no longer in use. True if one of the two ends gave it up on purpose.
-    pub fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
+    pub(super) fn on_link_down(&mut self, cx: &mut Cx<'_>, link: LinkId) -> bool {
         let now = cx.now.mono;
         let Some(gone) = self.links.remove(link) else { return true };
         let parted = gone.requested_at > now || gone.is_closing;
@@ -243,13 +243,13 @@ impl Overlay {
     }
 
     /// A dial succeeded. The address is not redialed while that link is open, in use or not.
-    pub fn on_connected(&mut self, link: LinkId, addr: &Addr) {
+    pub(super) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.dials.on_connected(link, addr);
     }
 
     /// A connection is gone. If it was dialed to a lost neighbour and never got into use, the neighbour may be dead all
     /// the same, since the port of a dying process may be closed last. So it is dialed again.
-    pub fn on_disconnected(&mut self, now: Mono, link: LinkId) {
+    pub(super) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
         let used = self.links.get(link).is_some();
         if let Some((node, tries)) = self.dials.on_disconnected(link)
             && !used
@@ -261,7 +261,7 @@ impl Overlay {
     }
 
     /// A dial failed. Returns the member that was dialed, if it still has this address, and when the dial began.
-    pub fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr) -> Option<(NodeId, Mono)> {
+    pub(super) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr) -> Option<(NodeId, Mono)> {
         let (node, since) = self.dials.on_failed(addr)?;
         let wait = cx.rng.between(self.params.gossip.redial_min / 2, self.params.gossip.redial_min * 3 / 2);
         self.pick_due = self.pick_due.max(cx.now.mono + wait);
@@ -275,12 +275,12 @@ impl Overlay {
     }
 
     /// This address is our own.
-    pub fn on_self_dialed(&mut self, addr: &Addr) {
+    pub(super) fn on_self_dialed(&mut self, addr: &Addr) {
         self.dials.on_self_dialed(addr);
     }
 
     /// A member published its address. `liveness` says whether it is thought to be alive.
-    pub fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, liveness: Option<Life>) {
+    pub(super) fn on_member(&mut self, node: &NodeId, addr: &Addr, region: &RegionId, liveness: Option<Life>) {
         if *node == self.params.node {
             return;
         }
@@ -306,7 +306,7 @@ impl Overlay {
     }
 
     /// A member's liveness has changed.
-    pub fn on_life(&mut self, node: &NodeId, liveness: Life) {
+    pub(super) fn on_life(&mut self, node: &NodeId, liveness: Life) {
         let Some(known) = self.members.get(node) else { return };
         let membership = match liveness {
             _ if known.foreign && known.metered => Membership::Nowhere,
@@ -344,7 +344,7 @@ impl Overlay {
     }
 
     /// Takes the remembered addresses if it is time to write them to disk.
-    pub fn take_last_seen(&mut self, now: Mono) -> Option<BTreeMap<NodeId, Addr>> {
+    pub(crate) fn take_last_seen(&mut self, now: Mono) -> Option<BTreeMap<NodeId, Addr>> {
         match self.last_seen.take_due(now) {
             Ok(addrs) => Some(addrs),
             Err(due) => {
@@ -355,7 +355,7 @@ impl Overlay {
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
-    pub fn on_forgotten(&mut self, node: &NodeId) {
+    pub(super) fn on_forgotten(&mut self, node: &NodeId) {
         self.members.forget(node);
         self.retries.remove(node);
         self.unmentioned.on_mentioned(node);
@@ -366,7 +366,7 @@ impl Overlay {
     }
 
     /// Keeps direct links to these nodes (O6).
-    pub fn pin(&mut self, nodes: BTreeSet<NodeId>) {
+    pub(super) fn pin(&mut self, nodes: BTreeSet<NodeId>) {
         if self.pinned != nodes {
             self.retries.retain(|node, _| nodes.contains(node));
             self.pinned = nodes;
@@ -375,46 +375,46 @@ impl Overlay {
     }
 
     /// Makes a temporary link to a node, if there is none (O7).
-    pub fn want(&mut self, now: Mono, node: &NodeId) {
+    pub(super) fn want(&mut self, now: Mono, node: &NodeId) {
         if self.may_dial(node) && self.wanted.insert(node.clone(), now + WANTED_FOR).is_none() {
             self.due = Mono::ZERO;
         }
     }
 
     /// Sets whether this node votes. Voters maintain links to other regions (O6).
-    pub fn set_votes(&mut self, votes: bool) {
+    pub(super) fn set_votes(&mut self, votes: bool) {
         self.votes = votes;
     }
 
     /// Our store belongs to a cluster.
-    pub fn on_joined(&mut self) {
+    pub(super) fn on_joined(&mut self) {
         self.founding = false;
     }
 
     /// Draws a live member to which there is no link, for a repair (R1): of any region, or of ours if `at_home`.
-    pub fn draw_any(&self, rng: &mut Rng, at_home: bool) -> Option<NodeId> {
+    pub(crate) fn draw_any(&self, rng: &mut Rng, at_home: bool) -> Option<NodeId> {
         let is_linked = |node: &NodeId| self.links.has(node);
         if at_home { self.members.draw(rng, false, is_linked) } else { self.members.draw_any(rng, is_linked) }
     }
 
     /// True if the node is known to be of another region.
-    pub fn is_foreign(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_foreign(&self, node: &NodeId) -> bool {
         self.members.get(node).is_some_and(|known| known.foreign)
     }
 
     /// Number of known members, and of dials under way or planned.
-    pub fn count_stored(&self) -> (usize, usize) {
+    pub(crate) fn count_stored(&self) -> (usize, usize) {
         let waits = self.retries.len() + self.wanted.len() + self.lost.len() + self.unmentioned.len();
         (self.members.len(), self.dials.len() + waits)
     }
 
     /// The overlay's next deadline.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.due
     }
 
     /// Makes and gives up the links that are due.
-    pub fn on_deadline(&mut self, cx: &mut Cx<'_>) {
+    pub(super) fn on_deadline(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         if self.due > now {
             return;

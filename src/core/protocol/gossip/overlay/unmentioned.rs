@@ -29,28 +29,28 @@ pub(super) struct Unmentioned {
 
 impl Unmentioned {
     /// Starts with the addresses that were kept on disk.
-    pub fn new(last_seen: &BTreeMap<NodeId, Addr>) -> Self {
+    pub(super) fn new(last_seen: &BTreeMap<NodeId, Addr>) -> Self {
         let addrs = last_seen.iter().map(|(node, addr)| (node.clone(), (addr.clone(), Retry::default()))).collect();
         Self { addrs, due: Mono::ZERO, until: Mono::ZERO }
     }
 
     /// The first peer has been met.
-    pub fn on_met(&mut self, now: Mono) {
+    pub(crate) fn on_met(&mut self, now: Mono) {
         self.due = now + MENTION_TIMEOUT;
     }
 
     /// A peer has mentioned a member, or that it was forgotten.
-    pub fn on_mentioned(&mut self, node: &NodeId) {
+    pub(crate) fn on_mentioned(&mut self, node: &NodeId) {
         self.addrs.remove(node);
     }
 
     /// Number of remembered members that nobody has mentioned yet.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.addrs.len()
     }
 
     /// The members to dial now, and when to call this again.
-    pub fn take_due(
+    pub(crate) fn take_due(
         &mut self,
         now: Mono,
         rng: &mut Rng,

@@ -6,12 +6,12 @@ pub(super) struct Bits(Vec<u64>);
 
 impl Bits {
     /// True if `number` is in the set.
-    pub fn has(&self, number: u32) -> bool {
+    pub(super) fn has(&self, number: u32) -> bool {
         self.0.get(number as usize / 64).is_some_and(|word| word >> (number % 64) & 1 == 1)
     }
 
     /// Puts `number` in.
-    pub fn set(&mut self, number: u32) {
+    pub(super) fn set(&mut self, number: u32) {
         let at = number as usize / 64;
         if self.0.len() <= at {
             self.0.resize(at + 1, 0);
@@ -20,7 +20,7 @@ impl Bits {
     }
 
     /// Takes `number` out. Returns whether it was in.
-    pub fn clear(&mut self, number: u32) -> bool {
+    pub(super) fn clear(&mut self, number: u32) -> bool {
         let was = self.has(number);
         if was {
             self.0[number as usize / 64] &= !(1 << (number % 64));

@@ -9,14 +9,14 @@ use crate::id::LinkId;
 pub(super) struct Busy(SmallVec<[LinkId; 8]>);
 
 impl Busy {
-    pub fn insert(&mut self, link: LinkId) {
+    pub(super) fn insert(&mut self, link: LinkId) {
         if let Err(at) = self.0.binary_search(&link) {
             self.0.insert(at, link);
         }
     }
 
     /// Goes through the links in order, and keeps those for which `stays` holds.
-    pub fn retain(&mut self, mut stays: impl FnMut(&LinkId) -> bool) {
+    pub(super) fn retain(&mut self, mut stays: impl FnMut(&LinkId) -> bool) {
         self.0.retain(|link| stays(link));
     }
 }

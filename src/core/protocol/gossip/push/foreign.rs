@@ -16,23 +16,23 @@ use crate::time::Mono;
 
 impl Push {
     /// Sets the region's voters if the rule applies; otherwise empty.
-    pub fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
+    pub(crate) fn share_foreign(&mut self, voters: BTreeSet<NodeId>) {
         self.sharing_voters = voters;
     }
 
     /// True if this node leaves other regions to its voters.
-    pub fn is_served_by_voters(&self) -> bool {
+    pub(crate) fn is_served_by_voters(&self) -> bool {
         !self.sharing_voters.is_empty() && !self.sharing_voters.contains(&self.params.node)
     }
 
     /// True if this node puts a new system entry of another region on the shared tree. An observer leaves one that was pushed
     /// on its origin's tree: it may be the only way between the voters and that origin.
-    pub fn marks_foreign(&self, is_from_repair: bool) -> bool {
+    pub(crate) fn marks_foreign(&self, is_from_repair: bool) -> bool {
         !self.sharing_voters.is_empty() && (is_from_repair || !self.is_served_by_voters())
     }
 
     /// Passes such an entry on: to voters and other regions on its origin's tree, and to all others on the shared one.
-    pub fn offer_foreign(
+    pub(crate) fn offer_foreign(
         &mut self,
         now: Mono,
         passing: SharedEntry<'_>,

@@ -22,22 +22,22 @@ pub(super) struct Lag {
 
 impl Lag {
     /// No lag yet. `least` is the shortest timeout.
-    pub fn new(least: Duration) -> Self {
+    pub(super) fn new(least: Duration) -> Self {
         Self { least, mean: Duration::ZERO }
     }
 
     /// Push brought a new entry, `lag` after it was written.
-    pub fn on_pushed(&mut self, lag: Duration) {
+    pub(crate) fn on_pushed(&mut self, lag: Duration) {
         self.mean = (self.mean * (WEIGHT - 1) + lag.min(self.least * LONGEST)) / WEIGHT;
     }
 
     /// True if an entry that push has not brought within the shortest timeout will not come.
-    pub fn is_quick(&self) -> bool {
+    pub(crate) fn is_quick(&self) -> bool {
         self.mean * SPREAD <= self.least
     }
 
     /// How long a parent may bring nothing while something is missing.
-    pub fn timeout(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         (self.mean * SPREAD).clamp(self.least, self.least * LONGEST)
     }
 }

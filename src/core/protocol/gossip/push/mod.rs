@@ -117,7 +117,7 @@ pub(super) enum Offer {
 
 impl Push {
     /// Knows no origin and no neighbour.
-    pub fn new(params: &Params) -> Self {
+    pub(super) fn new(params: &Params) -> Self {
         Self {
             params: params.clone(),
             numbers: Positions::default(),
@@ -178,7 +178,7 @@ impl Push {
 
     /// A link is ready for use. It begins pruned for every origin that has a parent, except the peer's own (P11).
     /// Otherwise each new link would bring copies of everything.
-    pub fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
+    pub(super) fn on_link_up(&mut self, now: Mono, link: LinkId, node: &NodeId, foreign: bool) {
         let mut push_link = PushLink::new(now, node.clone(), foreign);
         let unwanted =
             |(number, origin): (u32, &Origin)| (origin.parent.is_some() && origin.node != *node).then_some(number);
@@ -192,7 +192,7 @@ impl Push {
     ///
     /// Own entries of its two ends do not flow over it unless they are asked for. Otherwise it would become the parent,
     /// as every direct link to an origin does, and be missed when it ends.
-    pub fn on_temporary(&mut self, link: LinkId, by_us: bool) {
+    pub(crate) fn on_temporary(&mut self, link: LinkId, by_us: bool) {
         let Some((own, number, push_link)) = self.ends(link) else { return };
         push_link.temporary = true;
         push_link.pruned.set(own);
@@ -213,7 +213,7 @@ impl Push {
     }
 
     /// A temporary link becomes permanent: it carries both ends' own entries.
-    pub fn on_permanent(&mut self, link: LinkId) {
+    pub(crate) fn on_permanent(&mut self, link: LinkId) {
         let Some((own, number, push_link)) = self.ends(link) else { return };
         push_link.temporary = false;
         push_link.pruned.clear(own);
@@ -233,7 +233,7 @@ impl Push {
 
     /// A link is no longer in use. Other neighbours are asked for the origins that came over it (P6). If there were
     /// any, returns the link on which a repair is to begin at once.
-    pub fn on_link_down(&mut self, now: Mono, link: LinkId) -> Option<LinkId> {
+    pub(super) fn on_link_down(&mut self, now: Mono, link: LinkId) -> Option<LinkId> {
         let gone = self.push_links.remove(&link)?;
         self.busy.retain(|busy| *busy != link);
         self.replace_lost_parents(now, link, gone.foreign)
@@ -249,7 +249,7 @@ impl Push {
     }
 
     /// A new entry of `origin` came on `link`, `lag` after it was written.
-    pub fn on_new_entry(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
+    pub(crate) fn on_new_entry(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
         self.lag.on_pushed(lag);
         let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
@@ -269,7 +269,7 @@ impl Push {
     }
 
     /// A new entry of `origin` came over an uplink: its tree begins here from now on (M4).
-    pub fn on_uplink_entry(&mut self, origin: &NodeId) {
+    pub(crate) fn on_uplink_entry(&mut self, origin: &NodeId) {
         let number = self.number(origin);
         if self.origins[number as usize].parent.take().is_some() {
             for push_link in self.push_links.values_mut() {
@@ -279,18 +279,18 @@ impl Push {
     }
 
     /// The link over which the entries of `origin` come.
-    pub fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
+    pub(crate) fn parent_of(&self, origin: &NodeId) -> Option<LinkId> {
         self.origins[self.known(origin)? as usize].parent
     }
 
     /// True if `link` is the parent of `origin`.
-    pub fn is_parent(&mut self, link: LinkId, origin: &NodeId) -> bool {
+    pub(crate) fn is_parent(&mut self, link: LinkId, origin: &NodeId) -> bool {
         let number = self.number(origin);
         self.origins[number as usize].parent == Some(link)
     }
 
     /// A copy of an entry that we hold came on `link`. With `repaired`, it has left its tree on the way (P14).
-    pub fn on_duplicate(&mut self, now: Mono, link: LinkId, origin: &NodeId, repaired: bool) {
+    pub(crate) fn on_duplicate(&mut self, now: Mono, link: LinkId, origin: &NodeId, repaired: bool) {
         let number = self.record_carried(now, link, origin);
         let origin = &mut self.origins[number as usize];
         let parent = origin.parent;
@@ -389,7 +389,7 @@ impl Push {
     }
 
     /// Records an origin's start time. After a restart its tree is relearned (P10).
-    pub fn on_start(&mut self, origin: &NodeId, start: Hlc) {
+    pub(crate) fn on_start(&mut self, origin: &NodeId, start: Hlc) {
         let number = self.number(origin);
         let known = std::mem::replace(&mut self.origins[number as usize].start, start);
         if known != Hlc::ZERO && known < start {
@@ -401,7 +401,7 @@ impl Push {
     }
 
     /// A peer has pruned these origins. Drops their entries from its outbox.
-    pub fn on_prune(&mut self, link: LinkId, prune: &Prune) {
+    pub(super) fn on_prune(&mut self, link: LinkId, prune: &Prune) {
         for origin in &prune.origins {
             let number = self.number(origin);
             let Some(push_link) = self.push_links.get_mut(&link) else { return };
@@ -420,7 +420,7 @@ impl Push {
     }
 
     /// A peer wants these origins from us: its link carries them again. If it was our parent, we look for another (P8).
-    pub fn on_graft(&mut self, now: Mono, link: LinkId, graft: &Graft) {
+    pub(super) fn on_graft(&mut self, now: Mono, link: LinkId, graft: &Graft) {
         for origin in &graft.origins {
             let number = self.number(origin);
             let Some(push_link) = self.push_links.get_mut(&link) else { return };
@@ -431,7 +431,7 @@ impl Push {
     }
 
     /// A node's entries were forgotten, or are too old to be kept.
-    pub fn on_forgotten(&mut self, origin: &NodeId) {
+    pub(super) fn on_forgotten(&mut self, origin: &NodeId) {
         let Some(number) = self.known(origin) else { return };
         self.numbers.remove(origin, number);
         let gone = &mut self.origins[number as usize];
@@ -449,7 +449,7 @@ impl Push {
 
     /// Puts an entry into the outboxes of all neighbours that want its origin, except the one that sent it and those
     /// that `skip` names (P1).
-    pub fn offer(&mut self, key: &Key, scope: Scope, offer: Offer, skip: impl Fn(LinkId) -> bool) {
+    pub(super) fn offer(&mut self, key: &Key, scope: Scope, offer: Offer, skip: impl Fn(LinkId) -> bool) {
         let number = self.number(&key.origin);
         let (from, mark) = match offer {
             Offer::Own { confirm } => (None, Mark { confirm, ..Mark::default() }),
@@ -485,12 +485,12 @@ impl Push {
 
     /// Records the node's scheduling lag. A message costs several times as much as an entry, so a lagging node sends
     /// fewer (P15).
-    pub fn on_behind(&mut self, by: Duration) {
+    pub(super) fn on_behind(&mut self, by: Duration) {
         self.pause = by.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
     }
 
     /// The last message on `link` has been handed to the network.
-    pub fn on_ready(&mut self, link: LinkId) {
+    pub(crate) fn on_ready(&mut self, link: LinkId) {
         if let Some(push_link) = self.push_links.get_mut(&link) {
             push_link.sending = false;
             self.due = self.due.min(push_link.due());
@@ -498,7 +498,7 @@ impl Push {
     }
 
     /// Sends what is due: at once on an idle link, every `push_delay` on a busy one, and one message at a time (P12).
-    pub fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
+    pub(super) fn flush(&mut self, cx: &mut Cx<'_>, replica: &Replica) {
         self.follow_shared_tree(cx.now.mono);
         if self.deadline() > cx.now.mono {
             return;
@@ -542,17 +542,17 @@ impl Push {
     }
 
     /// When to call [`Push::flush`] next. It may turn out that nothing is due.
-    pub fn deadline(&self) -> Mono {
+    pub(super) fn deadline(&self) -> Mono {
         self.due.min(self.parent_check_due)
     }
 
     /// Number of known origins.
-    pub fn origins(&self) -> usize {
+    pub(super) fn origins(&self) -> usize {
         self.numbers.count()
     }
 
     /// Number of keys in all outboxes.
-    pub fn waiting(&self) -> usize {
+    pub(super) fn waiting(&self) -> usize {
         self.push_links.values().map(|push_link| push_link.outbox.len()).sum()
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Mark {
 
 impl Mark {
     /// The flags of an entry on the shared tree.
-    pub const SHARED: Self = Self { confirm: false, repaired: false, shared: true };
+    pub(super) const SHARED: Self = Self { confirm: false, repaired: false, shared: true };
 }
 
 /// Keys whose newest entry a peer is to get. System channels go first.
@@ -55,23 +55,23 @@ impl Outbox {
     }
 
     /// Adds a key.
-    pub fn add(&mut self, key: &Key, mark: Mark) {
+    pub(super) fn add(&mut self, key: &Key, mark: Mark) {
         self.half(&key.channel).add(key, mark);
     }
 
     /// True if the key waits.
-    pub fn has(&self, key: &Key) -> bool {
+    pub(super) fn has(&self, key: &Key) -> bool {
         let half = if has_priority(&key.channel) { &self.system } else { &self.readings };
         half.index_of(key).map_or_else(|| half.next.contains_key(key), |at| half.round[at].1.is_some())
     }
 
     /// Removes a key.
-    pub fn remove(&mut self, key: &Key) {
+    pub(super) fn remove(&mut self, key: &Key) {
         self.half(&key.channel).remove(key);
     }
 
     /// Removes the keys of an origin that the peer has pruned.
-    pub fn drop_origin(&mut self, origin: &NodeId) {
+    pub(crate) fn drop_origin(&mut self, origin: &NodeId) {
         for half in [&mut self.system, &mut self.readings].into_iter().filter(|half| half.len > 0) {
             // Entries to be confirmed go to every neighbour, also to those that pruned the origin (P13).
             // Nor does a PRUNE concern the shared tree.
@@ -82,12 +82,12 @@ impl Outbox {
     }
 
     /// True if nothing waits.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
     /// Takes keys with their newest entries, until these have `bytes_max` bytes; at least one.
-    pub fn take(&mut self, replica: &Replica, bytes_max: usize) -> Vec<KeyedEntry> {
+    pub(super) fn take(&mut self, replica: &Replica, bytes_max: usize) -> Vec<KeyedEntry> {
         let mut entries = Vec::with_capacity(self.len().min(ENTRIES_EXPECTED));
         let mut bytes = 0;
         for half in [&mut self.system, &mut self.readings] {
@@ -113,7 +113,7 @@ impl Outbox {
     }
 
     /// Number of keys.
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.system.len + self.readings.len
     }
 }

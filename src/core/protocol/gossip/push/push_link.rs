@@ -54,7 +54,7 @@ pub(super) struct PushLink {
 
 impl PushLink {
     /// A new link to `node`: both ends want everything.
-    pub fn new(now: Mono, node: NodeId, foreign: bool) -> Self {
+    pub(super) fn new(now: Mono, node: NodeId, foreign: bool) -> Self {
         Self {
             node,
             foreign,
@@ -77,7 +77,7 @@ impl PushLink {
     }
 
     /// Asks the peer of a new link not to send the `unwanted` among `origins` origins, by `all_but` if that is shorter.
-    pub fn prune_at_first(&mut self, now: Mono, unwanted: &[u32], origins: usize) {
+    pub(crate) fn prune_at_first(&mut self, now: Mono, unwanted: &[u32], origins: usize) {
         if unwanted.len() >= ALL_BUT_MIN && origins - unwanted.len() <= unwanted.len() / ALL_BUT_RATIO {
             unwanted.iter().for_each(|number| self.prune_uncertain.set(*number));
             self.prune_all_at = Some(now);
@@ -88,21 +88,21 @@ impl PushLink {
     }
 
     /// A new origin has become known.
-    pub fn on_origin(&mut self, number: u32) {
+    pub(crate) fn on_origin(&mut self, number: u32) {
         if self.prune_all_at.is_some() {
             self.prune_uncertain.set(number);
         }
     }
 
     /// The peer sent something of an origin, so no PRUNE covers it, unless one is still on its way.
-    pub fn on_carried(&mut self, now: Mono, number: u32) {
+    pub(crate) fn on_carried(&mut self, now: Mono, number: u32) {
         if self.prune_all_at.is_none_or(|at| at + DELIVERY_TIME_MAX <= now) {
             self.prune_uncertain.clear(number);
         }
     }
 
     /// An origin is forgotten, and another one may get its number.
-    pub fn on_forgotten(&mut self, number: u32) {
+    pub(super) fn on_forgotten(&mut self, number: u32) {
         for bits in [&mut self.pruned, &mut self.prune_sent, &mut self.prune_uncertain] {
             bits.clear(number);
         }
@@ -111,18 +111,18 @@ impl PushLink {
     }
 
     /// The peer wants nothing of an origin.
-    pub fn prune(&mut self, number: u32, origin: &NodeId) {
+    pub(super) fn prune(&mut self, number: u32, origin: &NodeId) {
         self.pruned.set(number);
         self.outbox.drop_origin(origin);
     }
 
     /// True if the peer does not send us an origin, or may not.
-    pub fn is_pruned_by_us(&self, number: u32) -> bool {
+    pub(crate) fn is_pruned_by_us(&self, number: u32) -> bool {
         self.prune_sent.has(number) || self.prune_uncertain.has(number)
     }
 
     /// Asks the peer not to send an origin, by the next PRUNE.
-    pub fn send_prune(&mut self, number: u32) {
+    pub(crate) fn send_prune(&mut self, number: u32) {
         self.prune_sent.set(number);
         self.prune_uncertain.clear(number);
         self.grafts.remove(&number);
@@ -130,7 +130,7 @@ impl PushLink {
     }
 
     /// Asks the peer to send an origin again, by the next GRAFT, if a PRUNE has stopped it or may have.
-    pub fn revoke_prune(&mut self, number: u32) {
+    pub(crate) fn revoke_prune(&mut self, number: u32) {
         let may_be_told = self.prune_uncertain.clear(number);
         if self.prune_sent.clear(number) || may_be_told {
             self.prunes.remove(&number);
@@ -139,14 +139,14 @@ impl PushLink {
     }
 
     /// Asks the peer to send an origin if a PRUNE may have covered it by mistake.
-    pub fn graft_if_uncertain(&mut self, number: u32) {
+    pub(crate) fn graft_if_uncertain(&mut self, number: u32) {
         if self.prune_uncertain.has(number) {
             self.revoke_prune(number);
         }
     }
 
     /// True if there is anything to send.
-    pub fn has_work(&self) -> bool {
+    pub(crate) fn has_work(&self) -> bool {
         !self.outbox.is_empty() || !self.grafts.is_empty() || self.has_prunes()
     }
 
@@ -155,7 +155,7 @@ impl PushLink {
     }
 
     /// When GRAFT and PRUNE are due. A GRAFT goes out at once, since the origin is cut off. PRUNEs are collected.
-    pub fn control_due(&self) -> Mono {
+    pub(crate) fn control_due(&self) -> Mono {
         match (self.grafts.is_empty(), self.has_prunes()) {
             (false, _) => Mono::ZERO,
             (true, true) => self.next_control,
@@ -164,7 +164,7 @@ impl PushLink {
     }
 
     /// When anything is due on this link.
-    pub fn due(&self) -> Mono {
+    pub(super) fn due(&self) -> Mono {
         if self.sending || self.outbox.is_empty() {
             self.control_due()
         } else {
@@ -173,19 +173,25 @@ impl PushLink {
     }
 
     /// True if entries may be sent now.
-    pub fn is_due(&self, now: Mono) -> bool {
+    pub(super) fn is_due(&self, now: Mono) -> bool {
         !self.sending && !self.outbox.is_empty() && self.next_flush.max(self.paused_until) <= now
     }
 
     /// Counts a message against a token bucket that holds `burst` messages and fills in `period`.
-    pub fn pace(&mut self, now: Mono, period: Duration, burst: u32) {
+    pub(super) fn pace(&mut self, now: Mono, period: Duration, burst: u32) {
         let cost = period / burst;
         let when_full = Mono::ZERO + now.since(Mono::ZERO + cost * (burst - 1));
         self.next_flush = self.next_flush.max(when_full) + cost;
     }
 
     /// Sends GRAFT and PRUNE. Origins have numbers below `numbers`, and `name` returns the node of a number.
-    pub fn send_control(&mut self, cx: &mut Cx<'_>, link: LinkId, numbers: u32, name: impl Fn(u32) -> Option<NodeId>) {
+    pub(crate) fn send_control(
+        &mut self,
+        cx: &mut Cx<'_>,
+        link: LinkId,
+        numbers: u32,
+        name: impl Fn(u32) -> Option<NodeId>,
+    ) {
         let names_of = |numbers: &mut dyn Iterator<Item = u32>| -> Vec<NodeId> { numbers.filter_map(&name).collect() };
         if std::mem::take(&mut self.prune_all_due) {
             // The peer still sends its own entries, whatever `all_but` says.

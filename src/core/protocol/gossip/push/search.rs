@@ -112,7 +112,7 @@ impl Push {
 
     /// A repair brought an entry of `origin`, `lag` after it was written. If the origin has no parent, sends GRAFT to
     /// those that an `all_but` PRUNE may have stopped, or to others if the ones that were asked do not send it.
-    pub fn on_repaired(&mut self, now: Mono, origin: &NodeId, lag: Duration) {
+    pub(crate) fn on_repaired(&mut self, now: Mono, origin: &NodeId, lag: Duration) {
         let number = self.number(origin);
         let origin = &self.origins[number as usize];
         if origin.parent.is_some() {
@@ -128,7 +128,7 @@ impl Push {
     }
 
     /// True while some neighbours are asked for an origin, and there are others left to ask.
-    pub fn is_looking_for(&self, origin: &NodeId) -> bool {
+    pub(crate) fn is_looking_for(&self, origin: &NodeId) -> bool {
         self.known(origin).is_some_and(|number| !self.origins[number as usize].requested.is_empty())
     }
 
@@ -136,7 +136,7 @@ impl Push {
     ///
     /// If push lag is low, the tree does not reach us, so all neighbours are grafted. If it is high, the tree may still
     /// work: only `link` is grafted, and the others if the parent stays silent.
-    pub fn on_missed(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
+    pub(crate) fn on_missed(&mut self, now: Mono, link: LinkId, origin: &NodeId, lag: Duration) {
         let number = self.number(origin);
         let is_quick = self.lag.is_quick();
         let origin = &mut self.origins[number as usize];

@@ -129,7 +129,7 @@ impl SharedTree {
     }
 
     /// An origin is forgotten, and another one may get its number.
-    pub fn on_forgotten(&mut self, number: u32) {
+    pub(super) fn on_forgotten(&mut self, number: u32) {
         if self.root == Some(number) {
             self.root = None;
             self.is_root = false;
@@ -140,7 +140,7 @@ impl SharedTree {
 
 impl Push {
     /// `root` announced at `stamp` whether to use its tree.
-    pub fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
+    pub(crate) fn on_shared_tree(&mut self, now: Mono, root: &NodeId, stamp: Hlc, used: bool) {
         let announced = Some((stamp, root.clone()));
         if announced <= self.shared.announced {
             return;
@@ -153,17 +153,17 @@ impl Push {
     }
 
     /// Sets the next hops towards the roots of other regions.
-    pub fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
+    pub(crate) fn set_backbone(&mut self, next_hops: BTreeSet<NodeId>) {
         self.shared.backbone = next_hops;
     }
 
     /// True if new entries are put on the shared tree.
-    pub fn uses_shared_tree(&self, now: Mono) -> bool {
+    pub(crate) fn uses_shared_tree(&self, now: Mono) -> bool {
         now < self.shared.used_until
     }
 
     /// What this node knows of the shared tree.
-    pub fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
+    pub(crate) fn shared_tree(&self, now: Mono) -> SharedTreeState<'_> {
         let root = self.shared.root.map(|root| &self.origins[root as usize].node);
         SharedTreeState {
             root,
@@ -175,18 +175,18 @@ impl Push {
     }
 
     /// A copy of a reading came on its origin's tree.
-    pub fn count_copy(&mut self) {
+    pub(crate) fn count_copy(&mut self) {
         self.shared.copies += 1;
     }
 
     /// True if no `@node` entry of this origin has come yet.
-    pub fn is_newcomer(&self, origin: &NodeId) -> bool {
+    pub(crate) fn is_newcomer(&self, origin: &NodeId) -> bool {
         self.known(origin).is_none_or(|number| self.origins[number as usize].start == Hlc::ZERO)
     }
 
     /// Passes a new entry on: along the shared tree if it came on it or the tree is in use, or else as [`Push::offer`] does.
     /// Other regions get it by the links that its origin's tree has.
-    pub fn offer_shared(
+    pub(crate) fn offer_shared(
         &mut self,
         now: Mono,
         passing: SharedEntry<'_>,
@@ -240,7 +240,7 @@ impl Push {
     }
 
     /// A marked copy came of an entry that we hold. It goes on, unless it has been passed on with the mark before.
-    pub fn on_marked_copy(&mut self, now: Mono, passing: SharedEntry<'_>) {
+    pub(crate) fn on_marked_copy(&mut self, now: Mono, passing: SharedEntry<'_>) {
         let is_same = |(key, stamp, _): &(Key, Hlc, Mono)| *stamp == passing.stamp && key == passing.key;
         if passing.stamp > self.shared.dropped && !self.shared.recent.iter().rev().any(is_same) {
             self.forward_shared(now, passing, |_| false);

@@ -1,6 +1,6 @@
 //! `--live`: measures a running cluster by probes that the gateway which is asked writes.
 
-pub mod show;
+pub(super) mod show;
 mod tally;
 
 use std::time::Duration;
@@ -31,7 +31,7 @@ const PROBES_MAX: u64 = 10_000;
 
 /// How many probes are sent, how fast, and how long each waits for answers.
 #[derive(Clone, Copy, Debug)]
-pub struct Plan {
+pub(super) struct Plan {
     probes: u64,
     rate: f64,
     timeout: Duration,
@@ -40,7 +40,7 @@ pub struct Plan {
 impl Plan {
     /// # Errors
     /// Names the option that is out of its range.
-    pub fn new(probes: u64, rates: &[f64], timeout_s: f64) -> Result<Self, CliError> {
+    pub(super) fn new(probes: u64, rates: &[f64], timeout_s: f64) -> Result<Self, CliError> {
         let &[rate] = rates else { return Err(CliError::usage("--live takes one --rate")) };
         let ranges = [
             ("rate", rate, 0.01, RATE_MAX),
@@ -62,7 +62,7 @@ impl Plan {
 ///
 /// # Errors
 /// If the gateway that is asked does not answer, or refuses. Other gateways that do not answer are part of the result.
-pub async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), CliError> {
+pub(super) async fn measure(cx: &Context, plan: Plan) -> Result<(Run, bool), CliError> {
     let (client, _) = cx.client()?.pinned().await?;
     let targets: ProbeTargets = client.get_if_known(PATH, ANSWER_TIMEOUT).await?.ok_or_else(|| {
         CliError::failed("the gateway that was asked runs a version without probes")

@@ -12,7 +12,7 @@ use sensorctl_shell::api::probes::TargetState;
 const NAMES_MAX: usize = 20;
 
 /// The time until the last gateway of each region.
-pub const REGIONS: &[Column<RegionTimes>] = &[
+pub(crate) const REGIONS: &[Column<RegionTimes>] = &[
     text("region", |row| row.region.clone()),
     number("answered", |row| format!("{} of {}", row.answered, row.gateways)),
     number("p50 to all", |row| time(row.to_all, |p| p.p50_us)),
@@ -28,7 +28,7 @@ fn time(times: Option<Percentiles>, pick: fn(Percentiles) -> u64) -> String {
 }
 
 /// The method, the slowest link, and who got probes by repair.
-pub fn notes(run: &Run, live: &Live) -> Vec<String> {
+pub(crate) fn notes(run: &Run, live: &Live) -> Vec<String> {
     let mut notes = vec![format!(
         "{} probes, written by {}. No clocks are compared: a time is the sum of the waits and of half of each round trip \
          on its path. The true time differs by at most ERROR, and by that much only if one direction takes all of each \
@@ -61,7 +61,7 @@ pub fn notes(run: &Run, live: &Live) -> Vec<String> {
 }
 
 /// A line for each reason why gateways are missing from the figures.
-pub fn missing(run: &Run, live: &Live) -> Vec<String> {
+pub(crate) fn missing(run: &Run, live: &Live) -> Vec<String> {
     let mut by_state: BTreeMap<TargetState, Vec<&Missing>> = BTreeMap::new();
     live.missing.iter().for_each(|it| by_state.entry(it.state).or_default().push(it));
     let line = |(state, gateways): (TargetState, Vec<&Missing>)| {
@@ -81,7 +81,7 @@ pub fn missing(run: &Run, live: &Live) -> Vec<String> {
 
 /// # Errors
 /// Exit code 4 if a gateway has left a probe unanswered.
-pub fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
+pub(crate) fn verdict(run: &Run, live: &Live) -> Result<(), CliError> {
     let lines = missing(run, live);
     if lines.is_empty() {
         return Ok(());

@@ -14,7 +14,7 @@ use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 /// Longer times are recorded as this: an hour, far beyond any timeout.
 const US_MAX: u64 = 3_600_000_000;
 
-pub struct Tally {
+pub(super) struct Tally {
     writer: String,
     regional: bool,
     metered: Vec<String>,
@@ -51,7 +51,7 @@ struct Bounded {
 }
 
 impl Tally {
-    pub fn new(targets: &ProbeTargets) -> Self {
+    pub(super) fn new(targets: &ProbeTargets) -> Self {
         let gateways = targets.gateways.iter().map(|target| {
             (
                 target.node.clone(),
@@ -73,7 +73,7 @@ impl Tally {
     }
 
     /// Adds the answers to one probe.
-    pub fn add(&mut self, arrivals: &[ProbeArrival]) {
+    pub(super) fn add(&mut self, arrivals: &[ProbeArrival]) {
         self.probes += 1;
         let by_name: BTreeMap<&str, &ProbeArrival> = arrivals.iter().map(|it| (it.node.as_str(), it)).collect();
         let mut by_region: BTreeMap<&str, Vec<&ProbeArrival>> = BTreeMap::new();
@@ -118,12 +118,12 @@ impl Tally {
     }
 
     /// True if a gateway has left a probe unanswered.
-    pub fn is_anybody_missing(&self) -> bool {
+    pub(crate) fn is_anybody_missing(&self) -> bool {
         self.gateways.values().any(|gateway| gateway.answered < self.probes)
     }
 
     /// Takes over what has since become of the gateways that were online.
-    pub fn update_states(&mut self, now: &ProbeTargets) {
+    pub(crate) fn update_states(&mut self, now: &ProbeTargets) {
         for target in &now.gateways {
             if let Some(gateway) = self.gateways.get_mut(&target.node).filter(|it| it.state == TargetState::Online) {
                 gateway.state = target.state;
@@ -131,7 +131,7 @@ impl Tally {
         }
     }
 
-    pub fn into_run(mut self, rate: f64, timeout: Duration) -> Run {
+    pub(crate) fn into_run(mut self, rate: f64, timeout: Duration) -> Run {
         let regions = self.region_times();
         let slowest_link = self.slowest_link();
         let missing = self.gateways.iter().filter(|(_, it)| it.answered < self.probes).map(|(node, it)| Missing {
@@ -252,7 +252,7 @@ pub(in crate::bench::convergence) mod tests {
     }
 
     /// Three probes from `a1`. `b2` gets one by repair and misses the last, and `c<1>` runs an older version.
-    pub fn example() -> Run {
+    pub(crate) fn example() -> Run {
         let target = |node: &str| {
             let state = if node == "c<1>" { TargetState::OlderVersion } else { TargetState::Online };
             ProbeTarget { node: node.into(), region: Some(node[..1].into()), state }

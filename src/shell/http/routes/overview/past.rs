@@ -46,7 +46,7 @@ pub(in crate::http) struct Window {
 
 impl Window {
     /// The intervals that cover `span` and end at `now`.
-    pub fn new(span: Duration, now: Wall) -> Self {
+    pub(crate) fn new(span: Duration, now: Wall) -> Self {
         let step = (span.as_millis() as u64 / POINTS).max(1000);
         let last = now.as_millis() / step;
         Self { step, first: last.saturating_sub(POINTS - 1), last }
@@ -59,7 +59,7 @@ impl Window {
 
 impl ChartCache {
     /// Computes the window's missing points for these rooms, or briefly waits for the task that does.
-    pub async fn prepare(&self, api: &Api, window: Window, rooms: &[&Subject], now: Wall) {
+    pub(crate) async fn prepare(&self, api: &Api, window: Window, rooms: &[&Subject], now: Wall) {
         let filled = async {
             let filling = self.filling.clone().lock_owned().await;
             let rooms: BTreeSet<Subject> = rooms.iter().map(|subject| (*subject).clone()).collect();
@@ -169,7 +169,7 @@ impl ChartCache {
     }
 
     /// The gateways and regions whose readings may be missing in the lines.
-    pub fn missing(&self, window: Window) -> BTreeSet<String> {
+    pub(crate) fn missing(&self, window: Window) -> BTreeSet<String> {
         self.lines
             .lock()
             .expect("the lock is not poisoned")
@@ -179,7 +179,7 @@ impl ChartCache {
     }
 
     /// The line of a room, which ends with what is known now.
-    pub fn line(&self, window: Window, room: &Estimate) -> Line {
+    pub(crate) fn line(&self, window: Window, room: &Estimate) -> Line {
         let all = self.lines.lock().expect("the lock is not poisoned");
         let known = all.get(&window.step).and_then(|lines| lines.rooms.get(&room.subject));
         let mut points: Vec<Option<Point>> =
