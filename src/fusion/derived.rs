@@ -74,7 +74,7 @@ impl Derived {
         }
         let glob = |text: &str| match text {
             "" => Err("an input has an empty part; write CHANNEL or GROUP:QUANTITY".to_owned()),
-            _ => Glob::new(text).map_err(|e| format!("{text:?} is no glob: {}", e.msg)),
+            _ => Glob::new(text).map_err(|e| format!("{text:?} is not a valid glob: {}", e.msg)),
         };
         let input = |text: &String| match text.rsplit_once(':') {
             Some((group, _)) if all.iter().any(|other| other.name == group) => {

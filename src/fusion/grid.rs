@@ -62,7 +62,7 @@ impl TryFrom<RawGrid> for Grid {
                 && floor_to(*edge, exponent) == *edge
         };
         if !cells.iter().all(sound) || cells.windows(2).any(|pair| (pair[0].0, pair[0].1) >= (pair[1].0, pair[1].1)) {
-            return Err(GridError("a cell that is none, or out of order"));
+            return Err(GridError("a cell is invalid or out of order"));
         }
         Ok(Self { exponent, cells })
     }

@@ -267,7 +267,7 @@ impl Rules {
         }
         let exclude = params.exclude.iter().map(|text| {
             let rule = "exclude".to_owned();
-            Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is no glob: {}", e.msg) })
+            Glob::new(text).map_err(|e| RuleError { rule, why: format!("{text:?} is not a valid glob: {}", e.msg) })
         });
         let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
         let mut sensors = Vec::new();
@@ -563,7 +563,7 @@ impl Compiled {
         if rule.channels.is_empty() {
             return Err("channels is empty; write for instance [\"**/temp\"]".into());
         }
-        let glob = |text: &String| Glob::new(text).map_err(|e| format!("{text:?} is no glob: {}", e.msg));
+        let glob = |text: &String| Glob::new(text).map_err(|e| format!("{text:?} is not a valid glob: {}", e.msg));
         let mut channels = Vec::new();
         let mut templates = Vec::new();
         for text in &rule.channels {
@@ -641,11 +641,14 @@ mod tests {
         };
         let hall = GroupRule { name: "hall".into(), channels: vec!["**/temp".into()], ..GroupRule::default() };
         assert!(refused(vec![hall.clone(), hall.clone()], vec![]).contains("a name of its own"));
-        assert!(refused(vec![GroupRule { channels: vec!["[".into()], ..hall.clone() }], vec![]).contains("is no glob"));
+        assert!(
+            refused(vec![GroupRule { channels: vec!["[".into()], ..hall.clone() }], vec![])
+                .contains("is not a valid glob")
+        );
         assert!(refused(vec![GroupRule { channels: vec![], ..hall }], vec![]).contains("channels is empty"));
         let exclude = vec!["load/[".to_owned()];
         let wrong = Rules::new(FusionParams { exclude, ..FusionParams::default() }).unwrap_err().to_string();
-        assert!(wrong.starts_with("exclude: \"load/[\" is no glob"), "{wrong}");
+        assert!(wrong.starts_with("exclude: \"load/[\" is not a valid glob"), "{wrong}");
         let sensor = SensorRule { sensors: "temp".into(), min: Some(2.0), max: Some(1.0), ..SensorRule::default() };
         assert_eq!(refused(vec![], vec![sensor]), "sensors \"temp\": min must be below max");
     }

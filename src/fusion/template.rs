@@ -56,7 +56,7 @@ impl Template {
                     let (name, after) = rest.split_once('}').ok_or("{ without }")?;
                     let plain = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '-';
                     if name.is_empty() || !name.chars().all(plain) {
-                        return Err(format!("{{{name}}} is no name; write for instance {{room}}"));
+                        return Err(format!("{{{name}}} is not a valid name; write for instance {{room}}"));
                     }
                     rest = after;
                     let at = names.iter().position(|known| known == name).unwrap_or(names.len());
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(Template::parse("lobby/*"), None);
         let why = |text: &str| Template::parse(text).unwrap().unwrap_err();
         assert!(why("{room/temp").contains("without }") && why("room}/temp").contains("without {"));
-        assert!(why("{}/temp").contains("is no name") && why("{a b}").contains("is no name"));
+        assert!(why("{}/temp").contains("is not a valid name") && why("{a b}").contains("is not a valid name"));
         assert!(why("{room}/[ab]").contains("[brackets]") && why("{room}/a**").contains("stand alone"));
     }
 

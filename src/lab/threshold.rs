@@ -21,7 +21,7 @@ pub(crate) struct Threshold {
 pub(crate) enum ThresholdError {
     #[error("{0:?} is not of the form METRIC<VALUE, for example p99<50ms")]
     Syntax(String),
-    #[error("unit {unit:?} in {text:?} is none of us, ms, s, %")]
+    #[error("unit {unit:?} in {text:?} is not one of us, ms, s, %")]
     Unit { unit: String, text: String },
 }
 
@@ -119,7 +119,7 @@ mod tests {
     fn an_invalid_threshold_is_refused_with_a_reason() {
         let error = |text: &str| text.parse::<Threshold>().unwrap_err().to_string();
         assert!(error("p99").contains("METRIC<VALUE") && error("<5").contains("METRIC<VALUE"));
-        assert!(error("p99<5h").contains("none of us, ms, s"));
+        assert!(error("p99<5h").contains("not one of us, ms, s"));
         assert!(
             "p98<1".parse::<Threshold>().unwrap().check(&["p50", "p99"]).unwrap_err().hint.unwrap().contains("p99")
         );

@@ -247,7 +247,9 @@ pub enum RefusedCommand {
     #[error("no gateway of region {0} is running that may vote")]
     NoCandidate(RegionId),
     /// Other gateways are restarting or missing, or there is no leader.
-    #[error("no gateway of this region got its turn to restart for five minutes: too few run, or nobody leads them")]
+    #[error(
+        "no gateway of this region got its turn to restart for five minutes: too few are running, or there is no leader"
+    )]
     NoTurn,
     /// The cluster is open.
     #[error(

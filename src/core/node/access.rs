@@ -199,7 +199,7 @@ impl Node {
     /// Records a token.
     pub(super) fn on_grant(&mut self, cx: &mut Cx<'_>, request: RequestId, token: Hash, grant: Grant) {
         let objection = match &grant {
-            Grant::Closed(_) | Grant::Outpost(_) => Some("this is no token".to_owned()),
+            Grant::Closed(_) | Grant::Outpost(_) => Some("this is not a token".to_owned()),
             // An admitted gateway may get a second key, to replace the first.
             Grant::Gateway(assignment) if self.access.roster().keys_of(&assignment.node).next().is_none() => {
                 Some("a gateway comes in by a token".to_owned())

@@ -19,7 +19,7 @@ fn rules(operation: Operation, of: &[&str]) -> Result<Rules, String> {
         .map_err(|e| e.to_string())
 }
 
-/// Of readings with channel, value, sigma and unit. One whose value is no number has failed.
+/// Of readings with channel, value, sigma and unit. One whose value is not a number has failed.
 fn derived(operation: Operation, of: &[&str], readings: &[(&str, f64, f64, &str)]) -> Estimate {
     let (mut groups, now) = (Groups::new(rules(operation, of).unwrap()), Wall::from_millis(1));
     let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw").unwrap());
@@ -98,7 +98,8 @@ fn a_rule_that_is_wrong_is_named() {
     assert!(why(Operation::Sum, &[]).starts_with("derived \"it\": `of` is empty"));
     assert!(why(Operation::Difference, &["a"]).contains("needs two inputs"));
     assert!(
-        why(Operation::Sum, &["["]).contains("is no glob") && why(Operation::Sum, &["room:"]).contains("empty part")
+        why(Operation::Sum, &["["]).contains("is not a valid glob")
+            && why(Operation::Sum, &["room:"]).contains("empty part")
     );
     assert!(why(Operation::Sum, &["it:power"]).contains("cannot be an input"));
     let mut params = rules(Operation::Sum, &["a"]).unwrap().params().clone();

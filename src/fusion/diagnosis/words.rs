@@ -38,7 +38,7 @@ impl fmt::Display for Words<'_> {
             Reason::TooHigh { value, max } => write!(f, "{} is above this sensor's maximum of {}", of(value), of(max)),
             Reason::OftenOutOfRange => write!(f, "too many of its last readings were impossible"),
             Reason::Jumped { from, to } => write!(f, "leapt from {} to {}", of(from), of(to)),
-            Reason::OftenJumps => write!(f, "leaps away and comes back, again and again"),
+            Reason::OftenJumps => write!(f, "has repeated spikes"),
             Reason::Held { value, for_ms, moved } => {
                 let direction = if moved > 0.0 { "rose" } else { "fell" };
                 let moved = of(rounded(moved.abs()));

@@ -33,7 +33,7 @@ impl TryFrom<String> for Retention {
         let size = UNITS.iter().find(|(_, names)| names.contains(&unit.trim()));
         match size.and_then(|(size, _)| size.checked_mul(number.trim().parse().ok()?)) {
             Some(days @ 1..=DAYS_MAX) => Ok(Self(days)),
-            _ => Err(format!("{text:?} is no period of 1d to 100y; write for instance \"90d\", \"18mo\" or \"5y\"")),
+            _ => Err(format!("{text:?} is not a period of 1d to 100y; write for instance \"90d\", \"18mo\" or \"5y\"")),
         }
     }
 }

@@ -29,7 +29,7 @@ impl TryFrom<String> for Ttl {
     fn try_from(text: String) -> Result<Self, String> {
         match millis(&text) {
             Some(ms) if (10.0..=365.0 * 86_400_000.0).contains(&ms) => Ok(Self(ms.round() as u64)),
-            Some(_) => Err(format!("ttl is {text}; it must lie between 10ms and 365d")),
+            Some(_) => Err(format!("ttl is {text}; it must be between 10ms and 365d")),
             None => Err(format!("{text:?} is not a duration; write for instance \"90s\", \"2h\" or \"7d\"")),
         }
     }

@@ -25,7 +25,7 @@ static DIMENSIONS: LazyLock<Vec<(&'static str, Vec<Named>)>> = LazyLock::new(|| 
         let names = columns.next().expect("a line has a first column");
         let mut number = || columns.next().map_or(0.0, |text| text.parse().expect("the table holds numbers"));
         let conversion = Conversion { scale: number(), offset: number() };
-        let (_, units) = dimensions.last_mut().expect("a dimension is above its units");
+        let (_, units) = dimensions.last_mut().expect("a dimension precedes its units");
         units.extend(names.split('|').map(|name| (name, conversion)));
     }
     // Of two units of the same name the first counts: the sort keeps their order.

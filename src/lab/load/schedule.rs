@@ -14,7 +14,7 @@ pub(super) enum ParseError {
     NotARange(String),
     #[error("{0:?}: {1}")]
     Number(String, ParseFloatError),
-    #[error("{0:?} is none of put, get, watch, read")]
+    #[error("{0:?} is not one of put, get, watch, read")]
     UnknownKind(String),
     #[error("{0:?} is not a share")]
     InvalidShare(String),
@@ -241,7 +241,7 @@ mod tests {
         assert!((200..300).contains(&gets), "{gets}");
         assert!(
             "put=0".parse::<Mix>().unwrap_err().to_string().contains("zero")
-                && "pull=1".parse::<Mix>().unwrap_err().to_string().contains("none of")
+                && "pull=1".parse::<Mix>().unwrap_err().to_string().contains("not one of")
         );
         assert!("5".parse::<Ramp>().unwrap_err().to_string().contains("FROM..TO"));
     }

@@ -165,7 +165,7 @@ fn unknown_group(group: &str, raw: &RawNode) -> Option<String> {
         group.contains(['*', '?', '[']) || is_region || known.contains(&group) || known.iter().any(is_templated);
     let hint = did_you_mean(group, &known);
     (!may_match)
-        .then(|| format!("is {group:?}, which is no group in this file: it must be among the agreed rules{hint}"))
+        .then(|| format!("is {group:?}, which is not a group in this file: it must be among the agreed rules{hint}"))
 }
 
 /// Reads a file's alarms, and its fusion rules if it has any. No other settings are required.

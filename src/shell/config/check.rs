@@ -60,14 +60,14 @@ impl Findings<'_, '_> {
 
     fn duration(&mut self, section: &str, key: &str, value: Span, min: Duration, max: Duration) -> Duration {
         if value.0 < min || value.0 > max {
-            self.add(section, key, format!("is {value}; it must lie between {} and {}", Span(min), Span(max)));
+            self.add(section, key, format!("is {value}; it must be between {} and {}", Span(min), Span(max)));
         }
         value.0
     }
 
     fn count(&mut self, section: &str, key: &str, value: u64, min: u64, max: u64) -> usize {
         if value < min || value > max {
-            self.add(section, key, format!("is {value}; it must lie between {min} and {max}"));
+            self.add(section, key, format!("is {value}; it must be between {min} and {max}"));
         }
         value as usize
     }
@@ -444,7 +444,7 @@ fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         f.add(s, "election_timeout", why);
     }
     if most.0 < least.0 + least.0 / 10 || most.0 > 4 * least.0 {
-        let why = format!("is {most}; it must lie between 1.1 and 4 times hierarchy.election_timeout ({least})");
+        let why = format!("is {most}; it must be between 1.1 and 4 times hierarchy.election_timeout ({least})");
         f.add(s, "election_timeout_max", why);
         return params;
     }

@@ -71,7 +71,7 @@ pub(super) fn check(output: &mut OutputConfig, has_history: bool, mut add: impl 
         add("s3_endpoint", "is not a valid address; write http://HOST:PORT or https://HOST:PORT".to_owned());
     }
     if !output.s3_region.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_')) {
-        add("s3_region", "is no region of S3; write for instance \"eu-central-1\"".to_owned());
+        add("s3_region", "is not a region of S3; write for instance \"eu-central-1\"".to_owned());
     }
     if !output.token_file.is_empty() {
         add("token_file", "does not apply to files; S3 takes user and password_file".to_owned());

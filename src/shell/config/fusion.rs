@@ -15,7 +15,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
         let least = Duration::from_millis(min);
         let most = Duration::from_secs(365 * 24 * 3600);
         if span.0 < least || span.0 > most {
-            add(&[key], format!("is {span}; it must lie between {} and {}", Span(least), Span(most)));
+            add(&[key], format!("is {span}; it must be between {} and {}", Span(least), Span(most)));
         }
     }
     for (key, value, max) in
@@ -23,7 +23,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     {
         let positive = key != "coverage" || value > 0.0;
         if !(0.0..=max).contains(&value) || !positive {
-            add(&[key], format!("is {value}; it must lie between 0 and {max}"));
+            add(&[key], format!("is {value}; it must be between 0 and {max}"));
         }
     }
     if !r.battery_min.is_finite() || r.battery_min < 0.0 {

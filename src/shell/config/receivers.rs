@@ -243,10 +243,10 @@ pub(super) fn check(sends: &[SendConfig], folder: &Path, mut add: impl FnMut(&[&
         if let Err((key, why)) = Hours::parse(&send.hours, &send.days, &send.time_zone) {
             add(key, &why);
         } else if !send.test_at.is_empty() && send.test_minute().is_none() {
-            add("test_at", "is no time of day; write one like \"09:00\"");
+            add("test_at", "is not a time of day; write one like \"09:00\"");
         }
         if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&send.attempt_timeout()) {
-            add("timeout", &format!("must lie between {} and {}", Span(TIMEOUT_MIN), Span(TIMEOUT_MAX)));
+            add("timeout", &format!("must be between {} and {}", Span(TIMEOUT_MIN), Span(TIMEOUT_MAX)));
         }
         find_files(send, folder, &mut add);
     }
@@ -303,7 +303,7 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         add("proxy", &why);
     }
     if send.heartbeat.is_some_and(|every| !(HEARTBEAT_MIN..=HEARTBEAT_MAX).contains(&every.0)) {
-        add("heartbeat", &format!("must lie between {} and {}", Span(HEARTBEAT_MIN), Span(HEARTBEAT_MAX)));
+        add("heartbeat", &format!("must be between {} and {}", Span(HEARTBEAT_MIN), Span(HEARTBEAT_MAX)));
     }
 }
 
@@ -408,7 +408,7 @@ pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
     (!known.contains(&name)).then(|| {
         let hint = did_you_mean(name, &known);
         format!(
-            "names {name:?}, which is no receiver in this file: nobody is notified unless another gateway has it{hint}"
+            "names {name:?}, which is not a receiver in this file: nobody is notified unless another gateway has it{hint}"
         )
     })
 }

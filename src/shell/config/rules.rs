@@ -95,7 +95,7 @@ type Scopes = Vec<(String, Vec<BTreeSet<RegionId>>)>;
 
 /// Takes `regions` out of all tables, and everything that is no rule out of the file.
 fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)) -> Scopes {
-    const LOCAL: &str = "is no rule that a cluster agrees on; leave it in the file of each gateway that needs it";
+    const LOCAL: &str = "is not a rule that a cluster agrees on; leave it in the file of each gateway that needs it";
     let mut scopes = Scopes::new();
     let mut take = |path: &[&str], list: &mut toml::Value| {
         let is_rule = path == [ALARM] || path.len() == 2;

@@ -319,7 +319,7 @@ pub type Finding = Option<Setting>;
 
 pub fn interval(interval: Span) -> Finding {
     let is_good = (Duration::from_millis(1)..=Duration::from_secs(24 * 3600)).contains(&interval.0);
-    (!is_good).then(|| ("interval", format!("is {interval}; it must lie between 1ms and 24h")))
+    (!is_good).then(|| ("interval", format!("is {interval}; it must be between 1ms and 24h")))
 }
 
 pub fn channel(name: &str) -> Finding {
@@ -349,7 +349,7 @@ fn listen(text: &str) -> Finding {
 /// How long a device may take to answer.
 fn timeout(timeout: Span) -> Finding {
     let is_good = (Duration::from_millis(10)..=Duration::from_secs(300)).contains(&timeout.0);
-    (!is_good).then(|| ("timeout", format!("is {timeout}; it must lie between 10ms and 5m")))
+    (!is_good).then(|| ("timeout", format!("is {timeout}; it must be between 10ms and 5m")))
 }
 
 /// What is wrong with the entries of `pick`.

@@ -53,7 +53,7 @@ fn values_out_of_range_and_contradictions_are_all_reported_at_once() {
     );
     let error = error(&text);
     assert!(error.contains("node.toml:7: consensus.election_timeout is 300ms; keep it at five"), "{error}");
-    assert!(error.contains("node.toml:8: consensus.voters_max is 99; it must lie between 1 and 15"), "{error}");
+    assert!(error.contains("node.toml:8: consensus.voters_max is 99; it must be between 1 and 15"), "{error}");
     assert!(error.contains("node.advertise must say where peers reach this node"), "{error}");
 }
 
@@ -197,7 +197,7 @@ fn a_mistake_in_any_source_or_dotted_key_is_reported_at_its_own_line() {
     let message = after("command = [\"a\"]\n[[sources]]\nkind = \"file\"\npath = \"a\"\nname = \"exec\"\n");
     assert_eq!(message, "node.toml:13: sources.name of exec is used by another source; give each a name of its own");
     let message = error(&format!("consensus.voters_max = 99\n{MINIMAL}"));
-    assert_eq!(message, "node.toml:1: consensus.voters_max is 99; it must lie between 1 and 15");
+    assert_eq!(message, "node.toml:1: consensus.voters_max is 99; it must be between 1 and 15");
     let groups = "[[fusion.group]]\nname = \"a\"\nchannels = [\"a\"]\n".repeat(2);
     assert!(error(&format!("{MINIMAL}{groups}")).starts_with("node.toml:8: fusion.group is refused"));
 }

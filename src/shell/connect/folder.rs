@@ -83,7 +83,7 @@ fn hint(dir: &Path, error: &io::Error) -> String {
         io::ErrorKind::NotFound => {
             format!("{dir} is not there; is its disk mounted? A new folder has to be made first")
         }
-        io::ErrorKind::NotADirectory => format!("{dir} is no folder"),
+        io::ErrorKind::NotADirectory => format!("{dir} is not a folder"),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             format!("the disk of {dir} is full; make room there")
         }
@@ -120,7 +120,7 @@ mod tests {
         }
         assert!(!dir.path().join("mounted").exists());
         fs::write(dir.path().join("mounted"), "").unwrap();
-        assert!(folder.find().await.unwrap_err().contains("is no folder"));
+        assert!(folder.find().await.unwrap_err().contains("is not a folder"));
     }
 
     #[test]

@@ -380,11 +380,11 @@ impl Link {
                 return Ok(Ok(bits.into_iter().take(count).map(u16::from).collect()));
             }
             Ok(Err(code)) => return Ok(Err(code.into())),
-            Ok(Ok(_)) => format!("device {unit} sends more or less than was asked for"),
+            Ok(Ok(_)) => format!("device {unit} sent a response of the wrong length"),
             Err(Error::Protocol(ProtocolError::HeaderMismatch { .. })) => {
                 format!("the answer is that of another device or request than the one to device {unit}")
             }
-            Err(Error::Protocol(_)) => format!("device {unit} answers something else than was asked"),
+            Err(Error::Protocol(_)) => format!("device {unit} sent a response that does not match the request"),
             Err(Error::Transport(error)) if error.kind() == std::io::ErrorKind::InvalidData => {
                 if self.endpoint.is_rtu() {
                     "the answer is not Modbus RTU; check baud, parity and framing".to_owned()

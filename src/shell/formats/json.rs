@@ -136,9 +136,9 @@ pub(crate) enum PushError {
     Channel(#[from] NameError),
     #[error(transparent)]
     Reading(#[from] ReadingError),
-    #[error("a reading without a value must be of quality bad, which says that its source gave none")]
+    #[error("a reading without a value must be of quality bad, which means that its source gave none")]
     MissingValue,
-    #[error("quality {word:?} is none of good, uncertain, bad")]
+    #[error("quality {word:?} is not one of good, uncertain, bad")]
     UnknownQuality { word: String },
     #[error("time {text:?}: {error}")]
     InvalidTime { text: String, error: jiff::Error },
@@ -494,7 +494,7 @@ mod tests {
         assert!(error(r#"{"channel":"b","value":"warm"}"#).contains("expected a number, or null"));
         assert!(error("{\"channel\":\"a\",\"value\":1}\n{\"channel\":\"b\"}").ends_with("/v1/readings/stream"));
         assert!(error(r#"{"channel":"a b","value":1}"#).contains("contains ' '"));
-        assert!(error(r#"{"channel":"a","value":1,"quality":"fine"}"#).contains("none of good"));
+        assert!(error(r#"{"channel":"a","value":1,"quality":"fine"}"#).contains("not one of good"));
         assert!(error(r#"{"channel":"a","value":1,"time":"noon"}"#).contains("noon"));
         assert!(error(r#"[{"channel":"a","value":1},{"value":1}]"#).starts_with("reading 2: missing field `channel`"));
         assert!(error("[]").contains("0 readings"));

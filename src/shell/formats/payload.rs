@@ -173,7 +173,7 @@ pub(crate) fn pick(
         match walk.pick(pick, &steps, channel.clone()) {
             Some(value) => decoded.values.push(value),
             None => {
-                decoded.refused.push(format!("{source}: {:?} is no number", pick.path));
+                decoded.refused.push(format!("{source}: {:?} is not a number", pick.path));
                 decoded.empty.push(channel);
             }
         }

@@ -382,7 +382,7 @@ impl Dates {
             _ if !self.is_needed => Ok(None),
             [] => {
                 let two: Vec<&str> = self.impossible[1..].iter().flatten().map(String::as_str).collect();
-                let advice = "correct them, or say which order counts with --date-order dmy, mdy or ymd";
+                let advice = "correct them, or choose the order with --date-order dmy, mdy or ymd";
                 Err(format!("its dates are not all written in one order: {}; {advice}", two.join(" and ")))
             }
             [only] => Ok(Some(ORDERS[only])),
@@ -433,7 +433,7 @@ impl Passes {
             }
             AmbiguousOffset::Gap { before, .. } => {
                 return Err(format!(
-                    "{} was skipped there, when clocks were set forward; if the logger's clock never is, say --timezone {before}",
+                    "{} was skipped there, when clocks were set forward; if the logger's clock never is, pass --timezone {before}",
                     local.strftime("%Y-%m-%d %H:%M")
                 ));
             }
@@ -481,7 +481,7 @@ pub fn zone_named(text: &str) -> Result<TimeZone, String> {
     {
         return Ok(TimeZone::fixed(offset));
     }
-    TimeZone::get(text).map_err(|_| format!("{text:?} is no time zone; write Europe/Berlin, UTC or +01:00"))
+    TimeZone::get(text).map_err(|_| format!("{text:?} is not a time zone; write Europe/Berlin, UTC or +01:00"))
 }
 
 #[cfg(test)]

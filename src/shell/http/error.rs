@@ -163,12 +163,12 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
         }
         RefusedCommand::IsFlat => Some("`sensorctl cluster grow` adds a top level".to_owned()),
         RefusedCommand::NoKey(_) => {
-            Some("restart them with this version, one after the other, and say it again".to_owned())
+            Some("restart them with this version, one after the other, and try again".to_owned())
         }
         RefusedCommand::NotAdmitted(NotAdmitted::Removed) => {
             Some("write to another gateway; `sensorctl token gateway` there lets this machine join again".to_owned())
         }
-        RefusedCommand::Unheard(_) => Some("start them, and say it again".to_owned()),
+        RefusedCommand::Unheard(_) => Some("start them, and try again".to_owned()),
         RefusedCommand::LinksOpen => Some("`sensorctl secure links` closes those, and comes first".to_owned()),
         _ => None,
     }

@@ -112,7 +112,7 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
         }
     };
     let recorded_ms =
-        millis(&time).ok_or_else(|| format!("timestamp {time:?} is no date and time: write 2026-01-09 06:05:00"))?;
+        millis(&time).ok_or_else(|| format!("timestamp {time:?} is not a date and time: write 2026-01-09 06:05:00"))?;
     let text = row.number(3)?;
     let unit = lookup(&config.units, &sensor).cloned();
     let at = Wall::from_millis(0);

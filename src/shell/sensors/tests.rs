@@ -465,7 +465,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     }
     for time in ["04/03/2024 00:00:00", "20240304000000"] {
         let (good, bad) = read(format!("timestamp,node,sensor,value\n{time},a,t,1\n").as_bytes());
-        let why = format!("line 2: timestamp {time:?} is no date and time: write 2026-01-09 06:05:00");
+        let why = format!("line 2: timestamp {time:?} is not a date and time: write 2026-01-09 06:05:00");
         assert_eq!((good, bad), (Vec::new(), vec![why]));
     }
     fs::write(&path, "timestamp,node,sensor,value\n1,mote-1,t,1\n1,mote-2,t,1\n").unwrap();

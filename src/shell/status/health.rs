@@ -135,7 +135,8 @@ impl Health {
         let storage = self.node.storage();
         if let Some((dir, _)) = storage.dir().zip(storage.free_bytes().filter(|free| *free < FREE_BYTES_MIN)) {
             let dir = dir.display();
-            reasons.push(format!("its disk is full, and it will stop at the next write: make room where {dir} lies"));
+            reasons
+                .push(format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}"));
         }
         if let Some(why) = &condition.history {
             reasons.push(format!("its history is paused, and goes on by itself once it can be written: {why}"));

@@ -127,7 +127,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
             let node = &member.node;
             let region = &member.region;
             reasons.push(format!(
-                "{node} is in region {region}, which is no region of this cluster: correct `region` in the configuration of \
+                "{node} is in region {region}, which is not a region of this cluster: correct `region` in the configuration of \
                  {node}, or add the region with `sensorctl cluster add-region {region}`"
             ));
         }

@@ -200,7 +200,7 @@ fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow]
 fn past_moment(text: &str) -> Result<Timestamp, String> {
     let time = time::moment(text)?;
     let is_past = (Timestamp::UNIX_EPOCH..=Timestamp::now()).contains(&time);
-    if is_past { Ok(time) } else { Err("it must lie between 1970 and now".to_owned()) }
+    if is_past { Ok(time) } else { Err("it must be between 1970 and now".to_owned()) }
 }
 
 /// What a fit has left out, for people.

@@ -61,7 +61,7 @@ async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let client = cx.client()?.pinned().await?.0;
     let response =
         client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
-    if response.await.is_err_and(|error| error.message.contains("is none of")) {
+    if response.await.is_err_and(|error| error.message.contains("is not one of")) {
         print_note("this gateway runs an older version: until the next full hour the rows are on its disk alone");
         return Ok("disk");
     }

@@ -31,7 +31,7 @@ struct Value {
     #[serde(rename = "type")]
     kind: Type,
     order: Order,
-    /// With scale and offset; null if it is no number.
+    /// With scale and offset; null if it is not a number.
     value: Option<f64>,
 }
 

@@ -171,7 +171,7 @@ fn tree(status: &Status, wide: bool) -> String {
     others.dedup();
     for region in others {
         let nodes = status.nodes.iter().filter(|node| node.region == region);
-        let _ = writeln!(text, "{region}  is no region of the cluster\n{}\n", table(status, nodes, wide));
+        let _ = writeln!(text, "{region}  is not a region of the cluster\n{}\n", table(status, nodes, wide));
     }
     text
 }
@@ -305,7 +305,7 @@ mod tests {
                 assert!(line.chars().count() <= 80, "{} columns: {line}", line.chars().count());
             }
         }
-        assert!(tree(&status("hierarchical"), false).contains("asia  is no region of the cluster\nNODE "));
+        assert!(tree(&status("hierarchical"), false).contains("asia  is not a region of the cluster\nNODE "));
     }
 
     #[test]

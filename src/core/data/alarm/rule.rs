@@ -181,7 +181,7 @@ pub(super) struct Names {
 impl Names {
     fn parse(key: &'static str, text: &str) -> Result<Self, RuleError> {
         let text = if text == "*" { "**" } else { text };
-        let glob = Glob::new(text).map_err(|error| refuse(key, format!("is no pattern: {}", error.msg)))?;
+        let glob = Glob::new(text).map_err(|error| refuse(key, format!("is not a valid pattern: {}", error.msg)))?;
         Ok(Self { glob, one: (!text.contains(['*', '?', '['])).then(|| text.to_owned()) })
     }
 
@@ -323,7 +323,7 @@ impl Rule {
             Some(When::Unhealthy) => Ok(Wrong::Unhealthy),
             Some(When::Unknown) => Err(refuse("when", "must be \"silent\", \"disagree\", \"lost\" or \"unhealthy\"")),
             None if above.is_none() && below.is_none() => {
-                Err(refuse("above", "is missing; say what is wrong by above, below or when"))
+                Err(refuse("above", "is missing; set the condition with above, below or when"))
             }
             None => Ok(Wrong::Beyond { above, below, until }),
         }
@@ -470,7 +470,7 @@ mod tests {
             (Rule { when: Some(When::Silent), unit: text("°C"), ..sensor() }, "unit needs above"),
             (Rule { above: Some(5.0), escalate_after_ms: Some(1), ..group() }, "escalate_after needs"),
             (Rule { above: Some(5.0), send: vec!["a".into()], escalate: vec!["a".into()], ..group() }, "escalate has"),
-            (Rule { above: Some(5.0), group: text("["), ..Rule::default() }, "group is no pattern"),
+            (Rule { above: Some(5.0), group: text("["), ..Rule::default() }, "group is not a valid pattern"),
         ];
         for (wrong, expected) in refused {
             let said = rule(wrong).unwrap_err();

@@ -61,7 +61,7 @@ pub enum SeriesError {
     #[error("history is in format {0}, which this version does not know; a newer one does")]
     Format(u8),
     /// Rows where samples were asked for, or the other way round: the caller is at fault.
-    #[error("history holds other records than were asked for")]
+    #[error("the history response has records that were not requested")]
     Kind,
     /// The bytes end too early.
     #[error("history is cut short")]

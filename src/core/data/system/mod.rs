@@ -403,7 +403,7 @@ pub fn is_forget(channel: &Channel) -> bool {
 
 /// A system channel by its name.
 pub fn channel(name: &str) -> Channel {
-    Channel::new(name).expect("system channel names keep to the alphabet")
+    Channel::new(name).expect("system channel names are valid")
 }
 
 /// A value, read as what its channel contains. Large ones are boxed, since one is passed along with every reading.

@@ -230,7 +230,7 @@ impl Repair {
     pub(crate) fn on_digest(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, digest: &StateDigest) {
         let Some(partner) = self.partners.get(&link) else { return };
         if scope_of(partner.share) != digest.scope {
-            return reject(cx, link, "a digest of another scope than the two nodes share");
+            return reject(cx, link, "a digest has a scope that the two nodes do not share");
         }
         if digest.symbols.is_empty() {
             self.on_opened(cx, replica, link, digest);
@@ -364,7 +364,7 @@ impl Repair {
     pub(super) fn on_request(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, asked: StateRequest) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         if scope_of(partner.share) != asked.scope {
-            return reject(cx, link, "a request of another scope than the two nodes share");
+            return reject(cx, link, "a request has a scope that the two nodes do not share");
         }
         let session = asked.session;
         let share = partner.share;
@@ -445,7 +445,7 @@ impl Repair {
     fn answer(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, answer: Answer) {
         let Some(partner) = self.partners.get_mut(&link) else { return };
         if partner.answers.len() >= ANSWERS_MAX {
-            return reject(cx, link, "more repairs are asked for than are served at a time");
+            return reject(cx, link, "too many concurrent repair requests");
         }
         partner.answers.push_back(answer);
         self.send(cx, replica, link);

@@ -71,7 +71,7 @@ impl Source for SimulatedSource {
         let rates =
             [("spike_rate", self.spike_rate), ("dropout_rate", self.dropout_rate), ("stuck_rate", self.stuck_rate)];
         let rate = |(key, rate): (&'static str, f64)| {
-            let why = || (key, format!("is {rate}; a probability lies between 0 and 1"));
+            let why = || (key, format!("is {rate}; a probability is between 0 and 1"));
             (!(0.0..=1.0).contains(&rate)).then(why)
         };
         let period = self.period;

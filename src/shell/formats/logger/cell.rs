@@ -18,7 +18,7 @@ pub(super) enum Content {
     Nothing(String),
     /// An ambiguous number, with a hint for resolving it.
     Ambiguous(String),
-    /// Anything else, and why it is no number.
+    /// Anything else, and why it is not a number.
     Text { why: String, is_word: bool },
 }
 

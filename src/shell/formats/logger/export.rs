@@ -53,7 +53,7 @@ impl Export {
         let text = |cell: &str| Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty());
         let word = cells.text(self.quality);
         let quality = parse_quality(&word.to_ascii_lowercase());
-        let quality = quality.ok_or_else(|| format!("quality {word:?} is none of good, uncertain, bad"))?;
+        let quality = quality.ok_or_else(|| format!("quality {word:?} is not one of good, uncertain, bad"))?;
         let value = number(self.value)?;
         let sigma = number(self.sigma)?;
         if value.is_none() && quality != Quality::Bad {

@@ -247,7 +247,7 @@ impl Logger {
 
     fn new(path: &Path, options: Options, detects_own_formats: bool) -> Result<Self, LoggerError> {
         let missing = match &options.settings.times[..] {
-            [] => "no row names a column of times: say which it is with --time COLUMN".to_owned(),
+            [] => "no row names a column of times: name it with --time COLUMN".to_owned(),
             requested => format!("no row names the column {}", requested.join(" and ")),
         };
         let locate = |rows: &[Vec<String>]| header::locate(rows, &options, detects_own_formats);

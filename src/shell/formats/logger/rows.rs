@@ -285,10 +285,12 @@ pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, 
 fn no_time(text: &str) -> String {
     match text.parse::<f64>() {
         Ok(_) if times::day_number(text).is_some() => format!(
-            "{text} is neither a date nor seconds since 1970: for a spreadsheet's day numbers, say --time COLUMN"
+            "{text} is neither a date nor seconds since 1970: for a spreadsheet's day numbers, pass --time COLUMN"
         ),
         Ok(_) => format!("{text} is neither a date nor seconds since 1970: write 2026-01-09 06:05:00"),
-        Err(_) if times::is_date(text) => format!("{text:?} is no date in the order of the others: see --date-order"),
-        Err(_) => format!("{text:?} is no date and time: write 2026-01-09 06:05:00"),
+        Err(_) if times::is_date(text) => {
+            format!("{text:?} is not a date in the order of the others: see --date-order")
+        }
+        Err(_) => format!("{text:?} is not a date and time: write 2026-01-09 06:05:00"),
     }
 }

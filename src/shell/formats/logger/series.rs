@@ -13,7 +13,7 @@ pub(super) struct Series {
     numbers: u64,
     switches: u64,
     words: u64,
-    /// Why the first text is no number.
+    /// Why the first text is not a number.
     odd: Option<String>,
     /// How many integers are rounded; the first as it is written, and its value.
     rounded: Option<(u64, String, f64)>,

@@ -7,7 +7,7 @@ use crate::formats::lines::LINE_BYTES_MAX;
 pub enum TableError {
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    #[error("it is no regular file, which can be read more than once: save the table as a file")]
+    #[error("it is not a regular file, which can be read more than once: save the table as a file")]
     NotRegularFile,
     #[error("it is {what}")]
     UnsupportedFormat { what: &'static str },

@@ -63,7 +63,7 @@ fn anything_in_json_can_be_picked() {
     let read = |path| render(pick(&[one(path)], &open, "t", br#"{"room":{"t":["21.5",3]}}"#, Wall::from_millis(1)));
     assert_eq!(read("room.t.0"), ["hall_1/temp 21.5°C"]);
     assert_eq!(read("room.x"), ["t has no \"room.x\""]);
-    assert_eq!(read("room"), ["t: \"room\" is no number"]);
+    assert_eq!(read("room"), ["t: \"room\" is not a number"]);
 }
 
 #[test]

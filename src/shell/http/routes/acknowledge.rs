@@ -108,7 +108,7 @@ fn unavailable() -> Response {
     page(
         StatusCode::SERVICE_UNAVAILABLE,
         "Not acknowledged",
-        "The alarm's region cannot be asked now. Try again in a minute.",
+        "The alarm's region cannot be reached now. Try again in a minute.",
         BUTTON,
     )
 }

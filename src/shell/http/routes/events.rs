@@ -41,7 +41,7 @@ pub(super) async fn events(
     api.audit.catch_up(&api.keyring.roster(), now);
     let time = |name: &str, text: Option<String>| -> Result<Option<Wall>, Failure> {
         let Some(text) = text else { return Ok(None) };
-        let wrong = || format!("{name}={text:?} is no time; write 1h, 7d or 2026-01-31T12:00:00Z");
+        let wrong = || format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z");
         moment(&text, now).map(Some).ok_or_else(|| Failure::bad_request(wrong()))
     };
     let from = time("from", query.from)?;

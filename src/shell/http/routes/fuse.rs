@@ -241,7 +241,7 @@ pub(super) async fn watch(
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let interval = query.interval_ms.unwrap_or(INTERVAL_MS);
     if !INTERVALS_MS.contains(&interval) {
-        return Err(Failure::bad_request(format!("interval_ms is {interval}; it must lie between 50 and 3600000")));
+        return Err(Failure::bad_request(format!("interval_ms is {interval}; it must be between 50 and 3600000")));
     }
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };
     let mut ticks = tokio::time::interval(Duration::from_millis(interval));

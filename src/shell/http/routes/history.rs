@@ -72,8 +72,9 @@ pub(super) async fn history(
 fn csv(api: Api, request: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
     let lines = |page: HistoryPage, spans: Option<&Spans>, mut text: Vec<u8>| {
         if !page.silent.is_empty() {
-            let why = format!("nobody who keeps them gives the readings of {}", page.silent.join(", "));
-            return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why).hint("format=json gives the others"));
+            let why = format!("no replica returns the readings of {}", page.silent.join(", "));
+            return Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", why)
+                .hint("format=json returns the remaining readings"));
         }
         history_csv::write_in(&page.rows, spans.map(Spans::zone).as_ref(), &mut text);
         Ok((text, page.next.and_then(|next| moment(&next, Wall::default()))))
@@ -109,7 +110,7 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
     let time = |name: &str, text: Option<String>, default: Wall| match text {
         None => Ok(default),
         Some(text) => moment(&text, now).ok_or_else(|| {
-            Failure::bad_request(format!("{name}={text:?} is no time; write 1h, 7d or 2026-01-31T12:00:00Z"))
+            Failure::bad_request(format!("{name}={text:?} is not a valid time; write 1h, 7d or 2026-01-31T12:00:00Z"))
         }),
     };
     let since = time("since", since, before(now, SINCE))?;

@@ -177,7 +177,7 @@ fn parse_ack(text: &str) -> Result<Ack, String> {
         "checkpoint" => Ok(Ack::Checkpoint),
         other => match other.strip_prefix("peers=").map(str::parse::<u32>) {
             Some(Ok(peers)) => Ok(Ack::Peers(peers)),
-            _ => Err(format!("ack {other:?} is none of memory, disk, mirrored, peers=K, checkpoint")),
+            _ => Err(format!("ack {other:?} is not one of memory, disk, mirrored, peers=K, checkpoint")),
         },
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     let me = &api.node.params().node;
     let roster = api.keyring.roster();
     if !api.keyring.is_closed() {
-        return Err(refused("this cluster is open: nobody asks for its gateways' keys".to_owned()));
+        return Err(refused("this cluster is open: its gateways' keys are not checked".to_owned()));
     }
     let Some(assignment) = roster.gateway(&api.keyring.key()) else {
         return Err(refused(format!("{me} was removed from this cluster")));
@@ -41,7 +41,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     let off = view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node);
     let off = off.filter(|node| roster.keys_of(node).next().is_some()).collect();
     if let Some(lost) = would_be_lost(&roster, me, &off, api.node.clock().now().wall) {
-        let why = format!("{lost} is off, and would know no gateway any more when it comes back");
+        let why = format!("{lost} is offline, and would recognize no gateway when it returns");
         return Err(refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}")));
     }
     let next = Identity::make_next(dir)

@@ -120,7 +120,7 @@ async fn a_request_ends_after_the_configured_timeout() {
 
 #[tokio::test]
 async fn an_answer_of_another_device_or_of_another_length_is_no_reading() {
-    for (unit, count, part) in [(3, 1, "another device"), (2, 10, "more or less")] {
+    for (unit, count, part) in [(3, 1, "another device"), (2, 10, "wrong length")] {
         let server = ModbusServer::start(move |_, _| ModbusAnswer::Words(unit, vec![333; count])).await;
         let words = first_words(vec![settings(server.port, 2, "{ holding = 0, channel = 'a' }")], &["a"]).await;
         assert!(words[0].contains(part), "{words:?}");

@@ -374,7 +374,7 @@ fn a_link_for_a_moment_stays_where_it_is_the_last_or_must_be() {
     assert_eq!(made_permanent(&mut |_, _| ()), []);
     assert_eq!(made_permanent(&mut |overlay, _| overlay.pin(BTreeSet::from([name("n1")]))), [links[1]]);
     let lost = made_permanent(&mut |overlay, cx| assert!(!overlay.on_link_down(cx, links[0])));
-    assert_eq!(lost, links[2..], "the pinned one is none of those that there are to be so many of");
+    assert_eq!(lost, links[2..], "the pinned one is not one of those that there are to be so many of");
     assert!(links.iter().all(|link| !world.overlay.is_temporary(*link)));
 }
 

@@ -183,11 +183,11 @@ async fn add_other_regions(
 /// Parses the requested past time, which requires a history.
 fn time(text: &str, now: Wall, has_history: bool) -> Result<Wall, Failure> {
     if !has_history {
-        let failure = Failure::not_found("this gateway keeps no history, and shows the present alone");
+        let failure = Failure::not_found("this gateway keeps no history, and shows only current readings");
         return Err(failure.hint("set history.keep = true"));
     }
     let wrong =
-        || Failure::bad_request(format!("at={text:?} is no time of the past; write 1h or 2026-01-31T12:00:00Z"));
+        || Failure::bad_request(format!("at={text:?} is not a time of the past; write 1h or 2026-01-31T12:00:00Z"));
     moment(text, now).filter(|at| *at <= now).ok_or_else(wrong)
 }
 
