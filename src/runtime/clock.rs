@@ -16,7 +16,7 @@ pub struct Clock {
 
 /// Clock readings this close together count as simultaneous.
 const SIMULTANEOUS_WITHIN: Duration = Duration::from_millis(1);
-/// Most attempts to read the clocks together.
+/// Maximum attempts to read both clocks simultaneously.
 const READINGS_MAX: usize = 10;
 
 impl Clock {

@@ -1,4 +1,4 @@
-//! Files that are replaced atomically, so that a power cut leaves the old one or the whole new one, and who may read them.
+//! File permissions and atomic replacement: a power cut leaves either the old file or the complete new one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
@@ -16,7 +16,7 @@ pub struct Options<'a> {
     pub temporary: Option<&'a Path>,
     /// Sets the owner, for instance.
     pub prepare: Option<Prepare<'a>>,
-    /// Without syncing, the replacement survives the process but not the machine.
+    /// Without syncing, the replacement survives a process crash but not a power failure.
     pub sync: bool,
 }
 
@@ -46,7 +46,7 @@ pub fn replace_with(path: &Path, bytes: &[u8], options: &Options<'_>) -> io::Res
         _ => {}
     }
     if let Err(error) = write_new(&temporary, bytes, options).and_then(|()| fs::rename(&temporary, path)) {
-        // On a full disk, half a file would keep the rest of the space.
+        // On a full disk, a partial file would occupy the remaining space.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
@@ -78,7 +78,7 @@ fn temporary_path(path: &Path) -> PathBuf {
     temporary.into()
 }
 
-/// Makes a directory for its owner alone. An empty one that is there already is closed to other users, if that is allowed.
+/// Creates an owner-only directory. An existing empty directory is restricted too, if permitted.
 ///
 /// # Errors
 /// If it cannot be made.

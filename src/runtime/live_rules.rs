@@ -34,7 +34,7 @@ impl LiveRules {
         *self.intervals.write().unwrap_or_else(PoisonError::into_inner) = intervals;
     }
 
-    /// The longest of them.
+    /// The longest interval that any sensor states.
     pub fn longest_interval_s(&self) -> Option<u32> {
         self.intervals.read().unwrap_or_else(PoisonError::into_inner).values().copied().max()
     }

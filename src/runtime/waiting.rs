@@ -21,13 +21,13 @@ pub struct IdleTimer {
 }
 
 impl IdleTimer {
-    /// Ends after `limit`.
+    /// A timer that expires after `limit`.
     pub fn new(limit: Duration) -> Self {
         let timer = Box::pin(sleep(limit));
         Self { end: timer.deadline(), timer, task: None }
     }
 
-    /// Ends after `limit` from now instead. The limit must not be shorter than the one before.
+    /// Restarts the timeout. `limit` must not be shorter than the previous limit.
     pub fn begin(&mut self, limit: Duration) {
         self.end = Instant::now() + limit;
     }

@@ -115,7 +115,7 @@ impl Fuser {
         self.chosen(|_, subjects| subjects.retain(takes), explained).await
     }
 
-    /// The estimates of what `choose` leaves of all subjects.
+    /// The estimates of the subjects that `choose` selects.
     ///
     /// # Errors
     /// [`AskError::Stopped`] if the node has stopped.
@@ -222,7 +222,7 @@ impl Fuser {
 
     /// Brings the groups up to date with all readings of the node, and subscribes to changes.
     async fn read_all(&self, following: &mut Following) -> Result<(), AskError> {
-        // Subscribe first: what changes between the two is read twice rather than not at all.
+        // Subscribe first, so that a concurrent change is read twice rather than missed.
         let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
             let stored = node.replica().iter().filter(|(key, _)| !key.channel.is_system());

@@ -86,7 +86,7 @@ impl StartError {
 
 /// What the gateways of one process have in common.
 pub struct SharedProcess {
-    /// Links those of its nodes that are on it; others are linked over TCP.
+    /// The in-process network. Nodes that are not on it are linked over TCP.
     pub net: MemoryNet,
     /// The durability of their stores' writes.
     pub depth: Depth,
@@ -95,11 +95,11 @@ pub struct SharedProcess {
 /// The process in which a gateway runs.
 #[derive(Clone, Copy)]
 pub enum Host<'a> {
-    /// One of its own, which clients may restart.
+    /// A dedicated process, which clients may restart.
     OwnProcess,
-    /// Another program's.
+    /// Another program's process.
     Embedded,
-    /// One with many gateways.
+    /// A process shared by many gateways.
     Shared(&'a SharedProcess),
 }
 
@@ -112,10 +112,10 @@ pub struct Gateway {
     intake: Intake,
     tasks: Arc<Tasks>,
     task: JoinHandle<Result<StopReason, StopError>>,
-    /// What that task has returned, so that [`Gateway::run`] may be cancelled and called again.
+    /// The node task's result, cached so that [`Gateway::run`] may be cancelled and called again.
     outcome: Option<Result<StopReason, StopError>>,
     stop: CancellationToken,
-    /// The port of its API, which is open as long as this.
+    /// The API's listening socket, kept open for the gateway's lifetime.
     port: Option<OwnedFd>,
     door: Shutdown,
     serving: Option<JoinHandle<()>>,
@@ -329,7 +329,7 @@ impl Gateway {
     /// Runs until the node stops by itself.
     ///
     /// # Errors
-    /// [`StopError`] if it had to.
+    /// [`StopError`] if the node stopped because of a failure.
     pub async fn run(&mut self) -> Result<StopReason, StopError> {
         if self.outcome.is_none() {
             self.outcome = Some((&mut self.task).await.unwrap_or(Ok(StopReason::Left)));

@@ -81,7 +81,7 @@ pub fn allow_large_pages(allowed: bool) {
 /// long goes to [`crate::offload`].
 ///
 /// # Errors
-/// If the system gives it no threads or files.
+/// If the system cannot provide threads or file descriptors.
 pub fn runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }

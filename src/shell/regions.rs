@@ -13,7 +13,7 @@ use sensorctl_core::system::SystemValue;
 pub struct Regions(BTreeMap<NodeId, RegionId>);
 
 impl Regions {
-    /// As a node knows them now.
+    /// The regions that a node currently knows.
     pub fn known_to(node: &Node) -> Self {
         let announced = node.replica().of_channel(system::NODE);
         Self(announced.filter_map(|(origin, entry)| Some((origin.clone(), region_in(entry)?))).collect())

@@ -20,7 +20,7 @@ use sensorctl_runtime::runner::NodeHandle;
 
 /// Interval for polling for a link.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the disk may take.
+/// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An old key that is to be removed, and where the new one is.
@@ -30,10 +30,10 @@ pub struct OldKey {
     dir: PathBuf,
 }
 
-/// The key that a gateway shows from now on, and the one that this replaces.
+/// The key that a gateway presents from now on, and the old key that it replaces.
 ///
 /// # Errors
-/// [`IdentityError`] if a key is not to be had.
+/// [`IdentityError`] if a key cannot be loaded or created.
 pub fn identity(dir: &Path, roster: &Roster) -> Result<(Identity, Option<OldKey>), IdentityError> {
     let own = Identity::open(dir)?;
     match Identity::next(dir)?.filter(|next| roster.gateway(&next.key()).is_some()) {
@@ -48,7 +48,7 @@ pub async fn finish(node: NodeHandle, keyring: Arc<Keyring>, old: OldKey) {
     let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
-        // It has stopped, and goes on at its next start.
+        // The node has stopped; the rotation resumes at its next start.
         let Ok(view) = node.view().await else { return };
         let roster = keyring.roster();
         let is_alone = !roster.lines().any(|(_, line)| line.holds() && line.place().is_some_and(|at| at.node != me));

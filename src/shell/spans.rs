@@ -37,7 +37,7 @@ impl Spans {
     /// Reads a length such as `5m`, `1d`, `1w`, `1mo` or `1y`, and the name of a time zone.
     ///
     /// # Errors
-    /// What to write instead.
+    /// A description of the accepted forms.
     pub fn parse(every: &str, zone: Option<&str>) -> Result<Self, String> {
         let (number, unit) = every.trim().split_at(every.trim().find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
         let count = number.parse::<u32>().ok().filter(|count| (1..=1200).contains(count));
@@ -114,7 +114,7 @@ impl Spans {
                 let length = millis as i64;
                 let origin = if millis.is_multiple_of(7 * DAY) { MONDAY } else { 0 };
                 let first = (at.as_millisecond() + offset - origin).div_euclid(length) * length + origin;
-                // The hour that comes twice is two spans.
+                // The hour that repeats when clocks are set back is two spans.
                 if millis <= HOUR {
                     return Some((wall(first - offset), wall(first - offset + length)));
                 }
@@ -123,7 +123,7 @@ impl Spans {
             }
         };
         let [start, end] = local.map(|local| Some(wall(zone.to_timestamp(local?).ok()?.as_millisecond())));
-        // A span that begins in the hour that is skipped, or ends in the one that comes twice.
+        // At a clock change, a span may begin in the skipped hour or end in the repeated hour.
         Some((start?.min(time), end?.max(Wall::from_millis(time.as_millis() + 1))))
     }
 

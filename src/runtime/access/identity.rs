@@ -24,7 +24,7 @@ use sensorctl_core::id::Hash;
 const IDENTITY_FILE: &str = "identity.pem";
 /// File of the next key during a rotation.
 const NEXT_FILE: &str = "identity.next.pem";
-/// Bytes of a key's file at most. Ours have 241.
+/// Maximum size of a key file. Generated files have 241 bytes.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Characters per line of a PEM file (RFC 7468, section 2).
 const PEM_LINE: usize = 64;
@@ -32,7 +32,7 @@ const PEM_LINE: usize = 64;
 /// Why the key could not be loaded or created. The file is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// It cannot be read or written.
+    /// The key file cannot be read or written.
     #[error("the key in {path} cannot be {done}: the user that runs sensorctl needs this file, readable and writable")]
     Io { path: PathBuf, done: &'static str, source: io::Error },
     /// The file holds no valid key.

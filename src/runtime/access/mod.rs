@@ -20,7 +20,7 @@ pub use identity::{Identity, IdentityError};
 pub(crate) use signer::KeySigner;
 pub use token::{Kind, Secret, Token, TokenError};
 
-/// A gateway's own key, and those that it knows.
+/// A gateway's own key, and the roster of known keys.
 #[derive(Debug)]
 pub struct Keyring {
     identity: Identity,

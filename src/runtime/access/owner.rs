@@ -30,7 +30,7 @@ pub fn prepare(dir: &Path) -> io::Result<()> {
     SystemRandom::new()
         .fill(&mut secret)
         .map_err(|_| io::Error::other("the operating system gives no random bytes"))?;
-    // One that a power cut has damaged is made anew.
+    // Regenerate a secret that a power cut has damaged.
     file::replace_with(&dir.join(FILE), &secret, &file::Options { mode: 0o600, sync: false, ..Default::default() })
 }
 

@@ -15,7 +15,7 @@ const POINT_BYTES: usize = 65;
 pub(crate) struct KeySigner {
     pair: EcdsaKeyPair,
     random: SystemRandom,
-    /// What every SubjectPublicKeyInfo of this curve has before its point.
+    /// The bytes that precede the point in every SubjectPublicKeyInfo of this curve.
     prefix: Vec<u8>,
 }
 

@@ -120,7 +120,7 @@ impl Token {
         &self.addrs
     }
 
-    /// True if the gateway with this key has made it.
+    /// True if the gateway with this key issued the token.
     pub fn is_of(&self, key: &Hash) -> bool {
         self.key == half(key)
     }
@@ -161,7 +161,7 @@ impl FromStr for Token {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        // A terminal that wraps lines may put ends of lines into what is copied.
+        // A terminal that wraps lines may insert line breaks into the copied text.
         let text: String = text.split_whitespace().collect();
         let begins = text.get(..PREFIX.len()).is_some_and(|start| start.eq_ignore_ascii_case(PREFIX));
         let letters = if begins { &text[PREFIX.len()..] } else { return Err(TokenError::Other) };

@@ -64,13 +64,13 @@ impl History {
     }
 }
 
-/// The files of payloads that were deleted on purpose; `None` if the history is of a version that did not note them.
+/// The pruned payload files; `None` if the version that wrote the history did not record them.
 pub(super) fn thinned(folder: &Folder) -> Option<BTreeSet<u32>> {
     let text = folder.read(PRUNED).ok()?;
     Some(String::from_utf8_lossy(&text).lines().filter_map(|line| line.parse().ok()).collect())
 }
 
-/// Notes that these files of payloads are deleted on purpose.
+/// Records these payload files as pruned.
 pub(super) fn record_pruned(folder: &Folder, numbers: impl IntoIterator<Item = u32>) -> io::Result<()> {
     let lines: String = numbers.into_iter().map(|number| format!("{number}\n")).collect();
     let end = folder.read(PRUNED).map_or(0, |text| text.len());

@@ -1,7 +1,7 @@
 //! The files of a history: on disk, or in memory for a gateway that writes nothing to disk.
 //!
-//! A file is opened for each use: that takes some microseconds, and many gateways in one process need no more files than
-//! one.
+//! Files are opened per use. That takes microseconds, and many gateways in one process then need no more file
+//! descriptors than one gateway.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};

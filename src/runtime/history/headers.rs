@@ -24,10 +24,10 @@ pub(super) struct Line {
     pub block: Block,
     /// Payload file number and offset; absent if the block was stored without a payload.
     pub payload: Option<(u32, u64)>,
-    /// True if it has rows with their details.
+    /// True if the block has rollup rows with details.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_details: bool,
-    /// True if those have tallies.
+    /// True if the rows' details include tallies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tallies: bool,
     /// True if its payload is in a file for blocks that a rule retains.

@@ -68,14 +68,14 @@ const SHARES: [(Kind, f64); 3] = [(Kind::Raw, 0.6), (Kind::Minute, 0.3), (Kind::
 
 #[derive(Debug, Default)]
 pub(super) struct Index {
-    /// Chains, numbered as they come: their names are long.
+    /// Chains, numbered in order of appearance because their names are long.
     chains: Vec<Voter>,
     /// The latest incarnation in each chain. Of two stores of one gateway, the newer has the later incarnation.
     incarnations: Vec<Hlc>,
     blocks: BTreeMap<(u32, u64), Entry>,
-    /// The blocks by their earliest time: those of a day at most, and longer ones.
+    /// Blocks by start time, in two sets: those that span at most a day, and longer ones.
     by_time: [BTreeSet<(Wall, (u32, u64))>; 2],
-    /// The longest time of a block in each of the two, in milliseconds.
+    /// The longest block duration in each set of `by_time`, in milliseconds.
     longest: [u64; 2],
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
@@ -238,13 +238,13 @@ impl Index {
         keys.map(|(_, key)| &self.blocks[key]).filter(move |entry| entry.to >= from)
     }
 
-    /// The first time from this one on that is within a block.
+    /// The first time at or after `from` that a block covers.
     pub(super) fn next_time(&self, from: Wall) -> Option<Wall> {
         let first = |class| self.in_order(class, from, Wall::from_millis(u64::MAX)).next();
         [0, 1].into_iter().filter_map(first).map(|entry| entry.from.max(from)).min()
     }
 
-    /// The blocks with samples from one time until before another, by their numbers.
+    /// The blocks with samples in `from..to`, ordered by number.
     pub(super) fn between(&self, from: Wall, to: Wall, owner: Option<&Voter>) -> Vec<Entry> {
         let raw = |entry: &Entry| entry.kind == Kind::Raw && entry.payload.is_some();
         let mut found: Vec<_> = self.overlapping(from, to, owner).filter(|(_, entry)| raw(entry)).collect();
@@ -275,7 +275,7 @@ impl Index {
         to
     }
 
-    /// The time from which on no samples were deleted, or no rows of this length.
+    /// The time since which no samples or rollups of this kind were deleted.
     pub(super) fn earliest(&self, kind: Kind) -> Option<Wall> {
         let deleted = self.blocks.values().filter(|entry| entry.is_gone(kind) && !self.damage.contains_key(&entry.key));
         let after =

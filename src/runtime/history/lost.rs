@@ -23,7 +23,7 @@ pub fn period(dir: &Path) -> Option<Range<Wall>> {
     }
 }
 
-/// Records what a gateway lacks that has joined with an empty disk. The hub keeps the history of a `metered` one.
+/// Records the period lost by a gateway that joined with an empty disk. The hub stores a `metered` gateway's history.
 ///
 /// # Errors
 /// If the directory cannot be written.
@@ -35,7 +35,7 @@ pub fn on_joined(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()>
     }
 }
 
-/// Shortens the period after a backup of this time was restored. One that was made after the loss has nothing of it.
+/// Shortens the lost period after a backup is restored. A backup made after the loss covers none of the period.
 ///
 /// # Errors
 /// If the directory cannot be written.

@@ -116,7 +116,7 @@ impl History {
         let mut has_released = false;
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
         self.write_blocks(&blocks.collect::<Vec<&Block>>())?;
-        // The blocks are durable whatever comes of this, and the next write tries again.
+        // The blocks are durable even if this fails, and the next write retries.
         if items.iter().any(|item| matches!(item, Keep::Block(_)))
             && let Err(error) = self.make_room()
         {
@@ -169,7 +169,7 @@ impl History {
         }
     }
 
-    /// Whether it is gone when the process ends.
+    /// Whether the history is lost when the process exits.
     pub fn is_in_memory(&self) -> bool {
         matches!(self.0.folder, Folder::Memory(_))
     }

@@ -18,7 +18,7 @@ use sensorctl_core::keeping::{Block, RecoveredHistory};
 
 /// The folder of a history in the data directory.
 const FOLDER: &str = "history";
-/// A history in memory is no longer than this.
+/// Maximum size of an in-memory history.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 impl History {
@@ -43,7 +43,7 @@ impl History {
         Self::new(me, folder, size_max, contents)
     }
 
-    /// One in memory, for a gateway that keeps no history.
+    /// An in-memory history, for a gateway that stores none.
     pub fn none(node: &NodeId) -> Self {
         let me = Voter { node: node.clone(), store: StoreId(0) };
         Self::open(None, &me, 0, Depth::System).0
@@ -51,7 +51,7 @@ impl History {
 
     fn new(me: &Voter, folder: Folder, size_max: u64, contents: Contents) -> (Self, RecoveredHistory) {
         let Contents { index, newest, mut tails } = contents;
-        // The store may be new, and the tail that of the one before.
+        // The store may be new, while the tail belongs to the previous store.
         newest.values().filter(|block| block.header.node == me.node).for_each(|block| tails.own.cover(block.covers));
         let heads = newest.into_iter().map(|(chain, block)| (chain, block.head())).collect();
         let tail = tails.own.pieces().map(|((), segment)| Arc::clone(segment)).collect();
@@ -130,7 +130,7 @@ impl Contents {
     fn verify(&mut self, folder: &Folder, size_max: u64, missing: &[(Entry, (u32, Extent))]) {
         let index = &mut self.index;
         let thinned = damage::thinned(folder).unwrap_or_else(|| {
-            // Of a released version, which deletes files only when the history is full.
+            // A released version wrote this history, and deletes files only when the history is full.
             let bytes = index.bytes() + missing.iter().map(|(_, (_, extent))| u64::from(extent.length)).sum::<u64>();
             let gone = missing.iter().map(|(_, (segment, _))| *segment).filter(|it| !index.has_segment(*it));
             let gone: BTreeSet<u32> = if bytes > size_max { gone.collect() } else { BTreeSet::new() };

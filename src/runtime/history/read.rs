@@ -18,7 +18,7 @@ use sensorctl_core::time::Wall;
 /// Selects the requested series.
 pub type SeriesFilter<'a> = &'a dyn Fn(&NodeId, &Channel) -> bool;
 
-/// Samples in the blocks of a part, if there are several.
+/// Maximum samples in a part that spans several blocks.
 const PART_SAMPLES: u64 = 200_000;
 
 /// The location of samples, ordered as written.
@@ -98,7 +98,7 @@ impl History {
         marks.into_iter().filter(|mark| mark.kind == Kind::Raw).map(|mark| mark.number).min()
     }
 
-    /// Where a part of this time ends that can be read at once: it takes some ten megabytes at most.
+    /// The end of a prefix of `from..to` that can be read at once, in about ten megabytes at most.
     pub fn part(&self, from: Wall, to: Wall) -> Wall {
         self.index().part(from, to, PART_SAMPLES)
     }
@@ -112,8 +112,8 @@ impl History {
         self.collect(blocks, &Unsealed::default(), (from, to), wanted, usize::MAX).0
     }
 
-    /// The first `count` samples or more from one time until before another, with those that are in no block yet. Returns
-    /// the time before which they are complete. Takes memory for twice that count, and for one channel of one block.
+    /// At least the first `count` samples of a time range, including unsealed ones. Returns the time before which they
+    /// are complete. Needs memory for twice that count, and for one channel of one block.
     #[doc(hidden)]
     pub fn read_some(
         &self,
@@ -127,7 +127,7 @@ impl History {
         self.collect(blocks, unsealed, (from, to), wanted, count)
     }
 
-    /// The same without the blocks.
+    /// Like `read_some`, for unsealed samples only.
     #[doc(hidden)]
     pub fn read_unsealed(
         &self,
@@ -147,7 +147,7 @@ impl History {
         sealed.into_iter().chain(unsealed.next_time(from)).min()
     }
 
-    /// The hours of the earliest block within this time whose samples are gone.
+    /// The hours covered by the earliest block in this range whose samples are gone.
     #[doc(hidden)]
     pub fn first_thinned(&self, from: Wall, to: Wall) -> Option<(Wall, Wall)> {
         let after = |time: Wall| Wall::from_millis(Span::Hour.start(time).as_millis() + 3_600_000);
@@ -155,7 +155,7 @@ impl History {
         gone.map(|entry| (Span::Hour.start(entry.from), after(entry.to))).filter(|(begin, _)| *begin < to)
     }
 
-    /// True if rows of minutes within this time are gone.
+    /// True if minute rollups in this range are gone.
     #[doc(hidden)]
     pub fn lacks_minutes(&self, from: Wall, to: Wall) -> bool {
         self.index().first_gone(Kind::Minute, from, to).is_some()
@@ -175,7 +175,7 @@ impl History {
             if entry.from >= found.to {
                 break;
             }
-            // It may have been deleted just now.
+            // The block may have just been deleted.
             let Some(Block { header, payload: Some(payload), .. }) = self.load(entry) else { continue };
             let position = Place::Block(self.index().incarnation_of(&entry), header.number);
             let within = from..found.to;

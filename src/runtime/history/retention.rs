@@ -13,7 +13,7 @@ use sensorctl_core::series::{self, Kind};
 
 /// The newest retained blocks, from which their growth is estimated.
 const SAMPLED_BLOCKS: usize = 200;
-/// Blocks of a shorter time than this tell nothing about growth.
+/// Minimum time that the sampled blocks must cover to estimate growth.
 const SAMPLED_MS_MIN: u64 = 30 * 60_000;
 
 impl History {
@@ -23,7 +23,7 @@ impl History {
             let Some(file) = self.next_to_delete()? else { break };
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
-            // A file that stays is found by the next start.
+            // A file that is not deleted is found at the next start.
             if let Err(error) = damage::record_pruned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
             {
                 warn!(file = payloads(file), err = %error, "cannot be deleted");
@@ -92,7 +92,7 @@ impl History {
         longest
     }
 
-    /// The bytes that retained readings will take if they go on as lately; `None` if there are none yet.
+    /// Projected size of the retained readings at the recent rate; `None` if there are none yet.
     #[doc(hidden)]
     pub fn retention_bytes(&self) -> Option<u64> {
         let bytes = |entry: &Entry| u64::from(entry.line.length + entry.payload.map_or(0, |(_, extent)| extent.length));

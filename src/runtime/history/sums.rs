@@ -90,7 +90,7 @@ impl History {
         let due = pending.pop()?;
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         let mut rows = self.rows_of(due, due.kind, Some(me), &all);
-        // Rows of a released version whose samples are gone cannot be made again.
+        // Rollups written by a released version cannot be recomputed once their samples are gone.
         for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
             detail.tally.get_or_insert_default();
         }
@@ -102,7 +102,7 @@ impl History {
         self.rows_of(time, time.kind, None, question)
     }
 
-    /// Hours of this time of which samples are gone.
+    /// The hours in this range whose samples were pruned.
     pub fn thinned(&self, time: Due) -> Vec<Due> {
         let time = Due { kind: Kind::Minute, ..time };
         let nothing = SummaryQuery { wanted: &|_, _| false, recent: &Series::new() };
@@ -251,7 +251,7 @@ impl History {
     }
 }
 
-/// Rows are large, so the first of a channel are not copied.
+/// Rows are large, so a channel's first rows are moved instead of copied.
 fn append(table: &mut Table, source: Source, mut rows: Vec<Row>) {
     let stored = table.entry(source).or_default();
     if stored.is_empty() { *stored = rows } else { stored.append(&mut rows) }
@@ -287,11 +287,11 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
                     known.newer.clear();
                     known.sums = Some(entry);
                 } else if entry.kind < time.kind {
-                    // Rows of hours lack newer samples and newer rows of minutes, those of minutes newer samples.
+                    // Hour rollups lack newer samples and minute rollups; minute rollups lack newer samples.
                     known.newer.push(entry)
                 }
             } else {
-                // Minutes are made of samples, and hours of minutes.
+                // Minute rollups are computed from samples, and hour rollups from minute rollups.
                 known.is_pruned |=
                     matches!((entry.kind, time.kind), (Kind::Raw, Kind::Minute) | (Kind::Minute, Kind::Hour))
             }

@@ -4,7 +4,7 @@
 //! in one. Two files alternate. When a block has covered most of one, the next record overwrites the other in place
 //! from its start, with all remaining segments. So one file is always complete, whenever the power fails.
 //!
-//! A file grows by many pages at a time, filled with zeros: each time it grows, the file system writes as much again.
+//! A file grows by many zero-filled pages at a time, since each extension doubles what the file system writes.
 //!
 //! ```text
 //! checksum of all that follows    8 bytes
@@ -29,7 +29,7 @@ pub(super) const PAGE_BYTES: usize = 4096;
 const HEAD_BYTES: usize = 20;
 /// Switch files beyond this length, even if no block has covered anything.
 const FILE_BYTES_MAX: usize = 4 << 20;
-/// The files grow by this.
+/// The increment by which the files grow.
 const GROWTH_BYTES: usize = 64 << 10;
 
 /// The owner of the segments in a pair of files.
@@ -42,7 +42,7 @@ pub(super) trait Owner: Clone + Ord + Sized {
     fn take(bytes: &[u8]) -> Option<(Self, &[u8])>;
 }
 
-/// This store.
+/// The local store, as owner of its own tail.
 impl Owner for () {
     const FILES: [&str; 2] = ["tail-0", "tail-1"];
     const READS_ALL_ROUNDS: bool = true;

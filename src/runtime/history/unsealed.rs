@@ -17,7 +17,7 @@ const UNPACKED_MAX: usize = 10_000;
 pub struct Unsealed(Vec<Part>);
 
 struct Part {
-    /// The gateway in whose tail it is.
+    /// The gateway whose tail contains the segment.
     of: NodeId,
     /// Its earliest and its latest time.
     from: Wall,
@@ -46,17 +46,17 @@ impl Unsealed {
         Self(parts)
     }
 
-    /// The first time from this one on at which there may be a sample.
+    /// The first time at or after `from` that may have a sample.
     pub(super) fn next_time(&self, from: Wall) -> Option<Wall> {
         self.0.iter().filter(|part| part.to >= from).map(|part| part.from.max(from)).min()
     }
 
-    /// Number of parts. Of two samples of one time, that in the later part counts.
+    /// Number of parts. At equal timestamps, the sample in the later part wins.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Gives the wanted samples of a part within a time to `take`, with the gateway in whose tail they are.
+    /// Passes a part's wanted samples in a time range to `take`, with the gateway that owns the tail.
     pub(super) fn each(
         &self,
         part: usize,
@@ -69,7 +69,7 @@ impl Unsealed {
             return;
         }
         let Some(unpacked) = &part.unpacked else {
-            // It was read before.
+            // The segment was already decoded successfully.
             let _ =
                 series::each_samples(&part.piece.samples, wanted, from..to, |source, all| take(&part.of, source, all));
             return;

@@ -1,4 +1,4 @@
-//! How much a history writes: flash cards wear out by it.
+//! Tracks the bytes that a history writes, since writes wear out flash cards.
 
 use std::collections::VecDeque;
 

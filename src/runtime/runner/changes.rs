@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 32 * 1024 * 1024;
 const COUNT_AFTER_BYTES: usize = 16 * 1024 * 1024;
 /// Overhead of a change besides its value.
 const CHANGE_BYTES: usize = 128;
-/// An empty queue keeps room for this many.
+/// Capacity that an empty queue retains.
 const IDLE_CAPACITY: usize = 64;
 
 /// An entry that changed.
@@ -29,7 +29,7 @@ pub struct Missed(pub u64);
 #[derive(Default)]
 pub(super) struct Watchers {
     queues: Mutex<Vec<Weak<Mutex<Queue>>>>,
-    /// By how many bytes the queues have grown at most since they were counted.
+    /// Upper bound on the bytes added to the queues since the last count.
     added: AtomicUsize,
 }
 
@@ -44,7 +44,7 @@ struct Queue {
 }
 
 impl Watchers {
-    /// Adds a watcher, until what is returned is dropped.
+    /// Registers a watcher until the returned handle is dropped.
     pub(super) fn add(&self, wants: Box<dyn Fn(&Key) -> bool + Send>) -> Changes {
         let queue = Arc::new(Mutex::new(Queue { wants, waiting: VecDeque::new(), missed: 0, task: None }));
         let mut all = lock(&self.queues);

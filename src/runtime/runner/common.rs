@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use sensorctl_core::state::entry::{KeyedEntry, Value};
 use sensorctl_core::work::{Done, Work};
 
-/// Fewer nodes share nothing: it would cost more than it saves.
+/// Minimum nodes for sharing. With fewer, it costs more than it saves.
 const NODES_MIN: usize = 10;
 /// Number of results that are kept. Nodes that have missed a checkpoint begin with another body than the rest.
 const RESULTS_CACHED: usize = 8;

@@ -1,4 +1,4 @@
-//! Feeds a node: with what waits in its two queues, with a wake-up at its deadline, and with short inputs as they come.
+//! Drives a node with queued inputs, timer wake-ups, and short inputs that bypass the two queues.
 //!
 //! A short input is handled on the task that brings it, since waking the node's task costs as much as handling it.
 //!
@@ -28,9 +28,9 @@ use sensorctl_core::time::{Mono, Now};
 
 /// A node whose store has failed goes on sending for this long.
 const DRAIN_TIME: Duration = Duration::from_millis(300);
-/// Most readings of a short input.
+/// Maximum readings in a short input.
 const SHORT_MAX: usize = 32;
-/// Between inputs there is room for this many effects.
+/// Capacity of the effect buffer between inputs.
 const EFFECTS_IDLE_CAPACITY: usize = 16;
 
 /// A node with everything that it needs to handle an input.
@@ -58,7 +58,7 @@ pub(super) async fn submit(
     queue: &mpsc::Sender<Input>,
     input: Input,
 ) -> Result<(), AskError> {
-    // A task that always has more to give lets others run now and then.
+    // Make a continuously producing task yield occasionally.
     tokio::task::coop::consume_budget().await;
     if is_short(&input)
         && queue.capacity() == queue.max_capacity()
@@ -191,7 +191,7 @@ impl Driver {
         self.handle(event);
     }
 
-    /// Handles an event, and those that its effects give at once.
+    /// Handles an event, and the events that its effects produce immediately.
     fn handle(&mut self, event: Event) {
         self.step(event, self.clock.now());
         if self.executor.has_more() {

@@ -56,7 +56,7 @@ pub struct NodeHandle {
 /// # Errors
 /// [`AskError`] if it has stopped or takes longer than `timeout`.
 pub async fn answer(mut answered: oneshot::Receiver<Reply>, timeout: Duration) -> Result<Reply, AskError> {
-    // Most answers are there already, and need no timer.
+    // Most replies are ready immediately, and need no timer.
     match answered.try_recv() {
         Ok(reply) => return Ok(reply),
         Err(TryRecvError::Closed) => return Err(AskError::Stopped),

@@ -81,7 +81,7 @@ pub struct Start {
     pub clock: Clock,
     /// Where peers connect.
     pub listener: Listener,
-    /// Its own key and those that it knows, if it has one.
+    /// The node's own key and the known keys, if it has a key.
     pub keyring: Option<Arc<Keyring>>,
     /// Its store and the recovered state.
     pub opened: Opened,
@@ -253,7 +253,7 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
         rules,
         leaving: Arc::default(),
     };
-    // These end the peer port and the links, also if the task is aborted.
+    // Dropping these guards closes the peer port and the links, even if the task is aborted.
     let accept = AbortOnDropHandle::new(task::spawn(transport::serve(listener, shared).instrument(span)));
     let stopped = stopped.drop_guard();
     let task = async move {

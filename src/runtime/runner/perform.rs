@@ -43,7 +43,7 @@ pub(super) struct Executor {
     storage: Storage,
     writer: Writer,
     history_worker: HistoryWorker,
-    /// The frame last sent, and what was written into it if that may go to several links.
+    /// The last frame sent, and its message if that may be sent on several links.
     frame: Vec<u8>,
     framed: Option<SensorUpdate>,
     /// Changes not yet delivered to watchers.
@@ -68,7 +68,7 @@ impl Executor {
     ) -> Self {
         let inputs = shared.inputs.clone();
         let writer = Writer::start(storage.clone(), move |done| {
-            // The queue is bounded, and its owner never waits for the writer: this ends.
+            // The send cannot deadlock: the owner of the bounded queue never waits for the writer.
             let inputs = inputs.clone();
             if let Err(error) = inputs.try_send(Input::Stored(done)) {
                 task::spawn(async move { inputs.send(error.into_inner()).await });
@@ -242,7 +242,7 @@ impl Executor {
 
     #[cold]
     fn refuse_to_send(&self, link: LinkId, message: &Message, bytes: usize) {
-        // The node cuts what it sends to size; a frame beyond it would be refused by the peer anyway.
+        // The node limits its message sizes; the peer would reject an oversized frame anyway.
         error!(parent: &self.shared.span, kind = message.type_name(), bytes, "a message is larger than frame_bytes_max and is not sent");
         let notice = Notice::Rejected { link, why: format!("our own {} is too large", message.type_name()) };
         self.shared.metrics.count_notice(&notice);

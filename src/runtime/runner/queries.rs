@@ -43,13 +43,13 @@ struct State {
 struct Open<'a>(&'a Queries, u64);
 
 impl Queries {
-    /// Takes what the node has received. Returns the answer to a query that the API cannot take.
+    /// Dispatches a received query message. Returns a response if the API cannot accept the query.
     pub(super) fn deliver(&self, me: &NodeId, message: QueryMessage) -> Option<Event> {
         let mut state = self.state();
         let query = match message {
             QueryMessage::Query(query) => query,
             QueryMessage::QueryAnswer(answer) => {
-                // An answer counts only from the gateway that was asked.
+                // Accept a response only from the queried gateway.
                 let (target, _) = state.open.get(&answer.id)?;
                 if answer.by == *target || matches!(answer.outcome, Outcome::Failed(_)) {
                     let _ = state.open.remove(&answer.id)?.1.send(answer.outcome);
@@ -121,7 +121,7 @@ impl NodeHandle {
         incoming
     }
 
-    /// Sends the answer to a query back on the way that the query came.
+    /// Sends a query's response back along the query's route.
     pub async fn answer_query(&self, query: &Query, outcome: Outcome) {
         let _ = self.inputs.send(Input::Event(answer(&self.params.node, query, outcome))).await;
     }

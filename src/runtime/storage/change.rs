@@ -32,7 +32,7 @@ impl TableId {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change<'a> {
     table: TableId,
-    /// The row; `None` is every row there is, which can only be removed.
+    /// The row's key; `None` means all rows, and is valid only for deletion.
     key: Option<Cow<'a, [u8]>>,
     /// The new value; `None` deletes the key.
     value: Option<Cow<'a, [u8]>>,
@@ -92,7 +92,7 @@ impl<'a> Change<'a> {
         all.push(change);
     }
 
-    /// Bytes that [`encode`] makes of it.
+    /// Size of the change as [`encode`] writes it.
     pub(crate) fn encoded_len(&self) -> usize {
         1 + [&self.key, &self.value]
             .into_iter()

@@ -10,9 +10,9 @@ use miniz_oxide::inflate::decompress_to_vec_zlib;
 use crate::storage::tables::Corrupt;
 
 const MAGIC: &[u8] = &[0xff; 8];
-/// Shorter values stay as they are.
+/// Shorter values are not compressed.
 const BYTES_MIN: usize = 1024;
-/// Longer ones get the fastest level, since a checkpoint waits for its write.
+/// Longer values use the fastest compression level, since a checkpoint waits for the write.
 const THOROUGH_BYTES_MAX: usize = 512 * 1024;
 
 pub(super) fn compress(value: &[u8]) -> Cow<'_, [u8]> {
@@ -23,7 +23,7 @@ pub(super) fn compress(value: &[u8]) -> Cow<'_, [u8]> {
     [MAGIC, &compress_to_vec_zlib(value, level)].concat().into()
 }
 
-/// The value of a store of any layout. `what` names it in an error.
+/// Decodes a stored value of any layout. `what` names it in errors.
 pub(super) fn decompress<'a>(what: &str, stored: &'a [u8]) -> Result<Cow<'a, [u8]>, Corrupt> {
     let Some(stream) = stored.strip_prefix(MAGIC) else { return Ok(stored.into()) };
     decompress_to_vec_zlib(stream)

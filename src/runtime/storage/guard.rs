@@ -28,7 +28,7 @@ pub fn abort_on_panic() {
 /// Runs the first read of a store, catching panics.
 ///
 /// # Errors
-/// The panic message. Nothing of what `read` made is left.
+/// The panic message. Everything that `read` created has been dropped.
 pub(super) fn guarded<T>(read: impl FnOnce() -> T) -> Result<T, String> {
     let before = TAKING_UP.replace(true);
     // Nothing outlives a panic: the database and all that was read of it are dropped on the way out.

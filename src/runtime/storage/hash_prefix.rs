@@ -4,9 +4,9 @@ use crate::storage::{ReadError, Storage};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Index};
 
-/// Fewest digits that name a checkpoint.
+/// Minimum length of a hash prefix.
 const DIGITS_MIN: usize = 4;
-/// Digits that tables print. So many are unique among all checkpoints that will ever be.
+/// Digits that tables print: enough to be unique among all checkpoints ever taken.
 const DIGITS_UNIQUE: usize = 12;
 /// Checkpoints read at a time.
 const PAGE: u64 = 10_000;

@@ -73,7 +73,7 @@ impl Storage {
         let file = Journal::path_of(&dir.join(STORE_FILE));
         let opened = Journal::open(&file, chain, false, depth == Depth::Disk);
         let (mut journal, batches) = opened.map_err(|error| match error.kind() {
-            // It contained the latest acknowledged writes.
+            // The missing journal contained the latest acknowledged writes.
             io::ErrorKind::NotFound => OpenFailure::Corrupt(format!("its journal {} is gone", file.display())),
             io::ErrorKind::InvalidData => OpenFailure::Corrupt(format!("its journal {} is damaged", file.display())),
             _ => OpenFailure::Fatal(io_error(dir, error)),

@@ -1,7 +1,7 @@
 //! The store of a gateway without a data directory.
 //!
-//! It keeps what is read while a node runs: documents, bodies and ledgers. All other records are for the next start, which a
-//! store in memory does not live to see.
+//! It stores only what a running node reads: documents, bodies and ledgers. Other records are needed only after a
+//! restart, which an in-memory store does not survive.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -39,7 +39,7 @@ pub struct Opened {
 /// Why a data directory was not opened. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process runs on it.
+    /// Another process is using the directory.
     #[error("{dir} is in use by another process (stop that node first, or give this one another data_dir)")]
     InUse { dir: PathBuf },
     /// An I/O error.
@@ -62,10 +62,10 @@ pub(super) enum OpenFailure {
 /// How far a write goes before it counts as durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// To the disk: it survives the machine.
+    /// Synced to disk: survives a power failure.
     Disk,
-    /// To the operating system: it survives the process. For hundreds of nodes that share one machine, whose one disk
-    /// would have to wait for each of them, and which lose their power together.
+    /// Handed to the operating system: survives a process crash. For hundreds of nodes on one machine, which would
+    /// contend for one disk and lose power together.
     System,
 }
 
@@ -316,7 +316,7 @@ pub(super) fn set_aside(dir: &Path, path: &Path, why: &str) -> io::Result<PathBu
     let aside = free.expect("an unused suffix exists");
     fs::rename(path, &aside)?;
     match fs::rename(Journal::path_of(path), Journal::path_of(&aside)) {
-        // Layout 1 has none.
+        // Layout 1 has no journal.
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }

@@ -16,7 +16,7 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::state::entry::KeyedEntry;
 
 const WHAT: &str = "own reading";
-/// A write replaces the snapshot if it has this many entries, and a quarter of the snapshot's.
+/// A write replaces the snapshot if it has at least this many entries, and a quarter as many as the snapshot.
 const SNAPSHOT_MIN: usize = 64;
 
 impl Storage {

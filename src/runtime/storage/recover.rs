@@ -26,7 +26,7 @@ pub struct Recovery<'a> {
     pub region: &'a RegionId,
     /// The old checkpoint that its genesis names as parent.
     pub from: &'a Document,
-    /// Who belongs to it, if it is closed.
+    /// The new cluster's members, if it is closed.
     pub roster: Roster,
 }
 

@@ -21,7 +21,7 @@ pub(crate) const LEDGER: TableDefinition<(&str, u64), &[u8]> = TableDefinition::
 pub(super) const HELD: TableDefinition<&[u8], &[u8]> = TableDefinition::new("held");
 /// Own entries by channel: see `own`.
 pub(crate) const OWN: TableDefinition<&str, &[u8]> = TableDefinition::new("own");
-/// The key of their snapshot in that table, which is no channel.
+/// The key of the snapshot in `OWN`. It is not a valid channel name.
 pub(crate) const OWN_SNAPSHOT: &str = "";
 
 /// Layout of the store; a newer one is refused.
@@ -32,7 +32,7 @@ pub(crate) const STORE_ID: &str = "store_id";
 pub(super) const CLUSTER: &str = "cluster";
 /// The hybrid clock's high-water mark, far ahead: see `marks`.
 pub(crate) const CLOCK_MARK: &str = "clock_mark";
-/// The exact one, and when it was written.
+/// The exact high-water mark, and when it was written.
 pub(crate) const CLOCK_NEAR: &str = "clock_near";
 /// The journal's checksum seed: see `journal`.
 pub(crate) const JOURNAL: &str = "journal";
@@ -56,7 +56,7 @@ pub(super) struct Corrupt {
     pub why: String,
 }
 
-/// JSON of `value` behind its checksum.
+/// The checksum, followed by the JSON of `value`.
 pub(super) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
     let json = serde_json::to_vec(value).expect("the type serializes to JSON");
     let mut sealed = xxh3_64(&json).to_le_bytes().to_vec();

@@ -39,12 +39,12 @@ impl Storage {
                 Some(done) => done + 1,
                 None => self.first_with_anchor(group, newest.index)?,
             };
-            // The ledger of a former epoch grows no more, and stays.
+            // The ledger of a former epoch no longer grows, and is not pruned.
             let from = from.max(newest.index.epoch_start().get());
             let mut end = (from + SCANNED_MAX).min(newest.index.get());
             for Position { index, hash } in self.positions(group, Index(from), Index(end.saturating_sub(1)))? {
                 if let Some(document) = self.document(&hash)? {
-                    // It was taken while the clocks were ahead, so its age is unknown.
+                    // The checkpoint was taken while the clocks were ahead, so its age is unknown.
                     if taken_ms(&document) > newest_taken {
                         continue;
                     }
@@ -71,7 +71,7 @@ impl Storage {
         Ok(changes)
     }
 
-    /// Where in a ledger the documents begin that name an anchor: those before it, of older versions, all stay.
+    /// The first ledger index whose document names an anchor. Earlier documents, from older versions, are never pruned.
     fn first_with_anchor(&self, group: &GroupId, newest: Index) -> Result<u64, ReadError> {
         let mut without = 0;
         let mut with = newest.get();

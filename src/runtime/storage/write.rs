@@ -31,7 +31,7 @@ pub struct Writer {
     jobs: mpsc::UnboundedSender<(PersistSeq, Vec<Record>)>,
 }
 
-/// Batches that one commit takes at most.
+/// Maximum batches per commit.
 const COMMIT_BATCHES_MAX: usize = 256;
 
 impl Writer {
@@ -144,8 +144,8 @@ impl Storage {
         Ok(())
     }
 
-    /// Changes the store's own file. Without durability, the change is seen at once, and lasts once a later one is
-    /// durable.
+    /// Applies changes to the main file. A non-durable change is visible at once, and is persisted by the next durable
+    /// one.
     fn apply(&self, changes: &[Change<'_>], durability: Durability) -> Result<(), redb::Error> {
         let mut write = self.db().begin_write()?;
         write.set_durability(durability)?;

@@ -72,7 +72,7 @@ fn with_crate_targets(filter: &str) -> String {
 #[derive(Default)]
 struct Log(Mutex<Repeats>);
 
-/// Takes one line.
+/// Writer for one log line.
 struct Line<'a> {
     log: &'a Log,
     /// Whether the line is exempt from repeat suppression: verbose logging shows every line.

@@ -1,4 +1,4 @@
-//! Log lines that come again and again: the first few are written, the others counted.
+//! Suppresses repeated log lines: the first few are written, the others counted.
 //!
 //! A gateway that is out of file descriptors logs that ten times a second, which would fill a disk.
 
@@ -11,7 +11,7 @@ use sensorctl_core::time::Mono;
 const WRITTEN: u64 = 3;
 /// How long a line is remembered after it was first written.
 const WINDOW: Duration = Duration::from_secs(60);
-/// Most lines that are remembered. While there are so many, others are written each time.
+/// Maximum tracked lines. At the limit, untracked lines are always written.
 const LINES_MAX: usize = 256;
 
 /// The lines of the last minute.
@@ -25,8 +25,8 @@ struct Occurrences {
 }
 
 impl Repeats {
-    /// Takes a line and returns what is to be written: lines that were counted and whose minute is over, each with its
-    /// number, and this one unless it has come too often.
+    /// Returns the output for a new line: the suppressed lines whose window has ended, with their counts, and the new
+    /// line unless it is suppressed.
     pub(super) fn take(&mut self, now: Mono, line: &str) -> String {
         let (time, text) = split(line);
         let mut written = String::new();
@@ -54,7 +54,7 @@ fn split(line: &str) -> (&str, &str) {
     line.split_at(line.find([' ', ',']).unwrap_or_default())
 }
 
-/// A line that says how often it was left out.
+/// Formats a line with its number of suppressed repeats.
 fn with_count(time: &str, text: &str, count: u64) -> String {
     let text = text.trim_end();
     if time.starts_with('{')

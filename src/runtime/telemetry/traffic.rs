@@ -10,7 +10,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
 use sensorctl_core::message::Message;
 
-/// Arrivals that the shown lag is the median of.
+/// Number of recent arrivals used for the median lag.
 const LAGS_RETAINED: usize = 512;
 
 /// Frames and their bytes, by type and direction (`in` or `out`).
@@ -61,7 +61,7 @@ pub(super) struct Lags {
 /// The last arrivals, in milliseconds.
 struct Ring {
     millis: [u32; LAGS_RETAINED],
-    /// Number of arrivals so far, and of those that the histogram has.
+    /// Total arrivals, and the number already added to the histogram.
     noted: u64,
     observed: u64,
 }
@@ -85,7 +85,7 @@ impl Lags {
         }
     }
 
-    /// Gives the histogram what it lacks.
+    /// Adds the pending arrivals to the histogram.
     pub(super) fn catch_up(&self) {
         self.last.lock().expect("the lock is not poisoned").flush(&self.histogram);
     }

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const HEAD: usize = 4;
 /// Size of the buffer of a quiet link.
 const ROOM_MIN: usize = 1024;
-/// Most bytes read at once, unless a frame is longer.
+/// Maximum bytes per read, unless a frame is longer.
 const ROOM_MAX: usize = 64 * 1024;
 /// Bytes that longer frames may take on all links of this process together. Beyond it a link waits before it reads on.
 const LONG_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -62,7 +62,7 @@ impl<R: AsyncRead + Unpin> Frames<R> {
         }
     }
 
-    /// Drops what was handed out, and makes room for a frame that has `needed` bytes.
+    /// Discards consumed bytes, and makes room for a frame of `needed` bytes.
     fn make_room(&mut self, needed: usize) {
         let buffered = self.buffer.len();
         let capacity = self.buffer.capacity();

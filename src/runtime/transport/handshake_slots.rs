@@ -112,7 +112,7 @@ impl WrongTokens {
         }
     }
 
-    /// True if there were too many of late.
+    /// True if this origin recently sent too many wrong tokens.
     pub(crate) fn is_too_many(&self, origin: Origin, now: Instant) -> bool {
         let seen = self.0.lock().expect("the lock is not poisoned");
         seen.get(&origin).is_some_and(|(since, count)| *count >= WRONG_MAX && now < *since + WRONG_WINDOW)

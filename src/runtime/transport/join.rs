@@ -24,7 +24,7 @@ use sensorctl_core::system::Addr;
 const REQUEST_BYTES_MAX: usize = 4 * 1024;
 /// Maximum response size: the largest possible roster, with room to spare.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// How long an answer may take, of which a large roster on a slow network needs most.
+/// The response timeout, sized for a large roster on a slow network.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a gateway has not joined. It may try again with the same token.

@@ -269,7 +269,7 @@ enum Writing {
     Memory(WriteHalf<DuplexStream>),
 }
 
-/// Bytes of one write at most: what a peer has to take in [`WRITE_TIMEOUT`].
+/// Maximum bytes per write. A peer must accept them within [`WRITE_TIMEOUT`].
 const WRITE_BYTES: usize = 256 * 1024;
 
 impl Writing {

@@ -24,7 +24,7 @@ pub enum ListenError {
     Refused { what: &'static str, addr: String, source: io::Error },
 }
 
-/// Where peers connect: at least one of the two.
+/// Where peers connect. At least one of the two listeners is set.
 pub struct Listener {
     /// A port of this machine.
     pub tcp: Option<TcpListener>,

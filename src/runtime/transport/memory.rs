@@ -36,7 +36,7 @@ pub struct MemoryListener {
 }
 
 impl MemoryNet {
-    /// A net whose nodes are on the network too: those of other processes reach them, and are reached, over TCP.
+    /// An in-process network whose nodes also connect to other processes' nodes over TCP, in both directions.
     pub fn beside_tcp() -> Self {
         Self { beside_tcp: true, ..Self::default() }
     }

@@ -41,13 +41,13 @@ pub use memory::{MemoryListener, MemoryNet};
 pub const HELLO_BYTES_MAX: usize = 64 * 1024;
 /// Timeout for a new peer's HELLO.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long any one frame may take to arrive; keepalives make silence this long a dead link.
+/// Timeout for receiving a frame. Since peers send keepalives, a link that is silent for this long is dead.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a host may take to answer a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a write may make no progress.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a link that is being hung up may take to send what was queued.
+/// How long a closing link may take to flush its queue.
 const HANGUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes waiting to be sent on one link before the peer is given up as too slow.
 pub const QUEUE_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -71,7 +71,7 @@ pub trait Sink: Send + Sync + 'static {
     fn frame_bytes_max(&self) -> usize;
     /// The in-process network, tried before or instead of TCP.
     fn memory(&self) -> Option<&MemoryNet>;
-    /// Its own key and those that it knows. Without one it speaks and understands only plain frames.
+    /// The node's own key and the known keys. Without a keyring, links carry only plaintext frames.
     fn keyring(&self) -> Option<&Arc<Keyring>>;
     /// Handles a join request with a token. Does not return if the node has stopped.
     fn knock(&self, newcomer: Newcomer) -> impl Future<Output = Result<Welcome, NotAdmitted>> + Send;

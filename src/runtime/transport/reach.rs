@@ -32,7 +32,7 @@ async fn first_of(addrs: Vec<SocketAddr>) -> io::Result<TcpStream> {
             tried = tries.next() => match tried {
                 Some(Ok(stream)) => return Ok(stream),
                 Some(Err(error)) => {
-                    // That one of them refuses says nothing about the others.
+                    // A refusal from one address says nothing about the other addresses.
                     let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
                     if failed.as_ref().is_none_or(is_refused) {
                         failed = Some(error);

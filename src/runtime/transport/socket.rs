@@ -27,18 +27,18 @@ pub(super) struct SocketWriter {
     session: Option<Session>,
 }
 
-/// How much of some bytes went out.
+/// The progress of a write.
 #[derive(Clone, Copy, Default)]
 pub(super) struct WriteProgress {
     /// Number of leading bytes consumed.
     pub bytes: usize,
-    /// Some of them are encrypted but still buffered: [`SocketWriter::write`] sends them, even with empty input.
+    /// Whether encrypted bytes are still buffered. [`SocketWriter::write`] sends them, even with empty input.
     pub rest: bool,
 }
 
 /// Divides a socket; `session` is that of its finished handshake, if there was one.
 pub(super) fn halves(stream: TcpStream, session: Option<Connection>) -> (SocketReader, SocketWriter) {
-    // Without it every short frame would wait for the acknowledgement of the one before.
+    // Without `TCP_NODELAY`, each short frame would wait for the previous frame's acknowledgement.
     let _ = stream.set_nodelay(true);
     let (read, write) = stream.into_split();
     let session = session.map(|session| Arc::new(Mutex::new(session)));
@@ -53,7 +53,7 @@ impl SocketWriter {
     /// Writes without blocking. With TLS, only the beginning of a long input is consumed.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if it takes nothing now, others if it never will.
+    /// [`io::ErrorKind::WouldBlock`] if the socket accepts nothing now; other errors are permanent.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<WriteProgress> {
         let Some(session) = &self.session else {
             return Ok(WriteProgress { bytes: self.socket.try_write(bytes)?, rest: false });
@@ -112,7 +112,7 @@ impl Write for Now<'_> {
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         match parts {
-            // The kernel takes a shorter way for `send` than for `writev`.
+            // `send` is cheaper in the kernel than `writev`.
             [bytes] => self.0.try_write(bytes),
             _ => self.0.try_write_vectored(parts),
         }

@@ -86,7 +86,7 @@ fn client(identity: &Identity, protocol: &[u8], accepts_key: KeyFilter) -> Arc<C
 /// Performs a mutually authenticated handshake on `stream`, accepting only a peer key that passes the predicate.
 ///
 /// # Errors
-/// [`why`] puts them into words.
+/// Any handshake error; [`why`] describes it.
 pub(super) async fn call(
     stream: TcpStream,
     identity: &Identity,

@@ -1,4 +1,4 @@
-//! What depends on the time of day: the hours of receivers, since the node knows no time zones, and regular test messages.
+//! Time-of-day schedules: periodic test messages, and receivers' active hours, since the node knows no time zones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -64,7 +64,7 @@ pub(super) fn alertmanager(message: &Message) -> Value {
         Kind::Single => now + SINGLE_FOR,
         Kind::Resolved => now,
     };
-    // It refuses an alert that ends before it starts, as one from a site with a fast clock could.
+    // Alertmanager rejects an alert that ends before it starts, which a site with a fast clock could cause.
     let since = fields["since"].as_str().and_then(|since| since.parse().ok()).unwrap_or(now);
     alert["startsAt"] = since.min(now).to_string().into();
     alert["endsAt"] = ends.to_string().into();

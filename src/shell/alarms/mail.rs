@@ -36,7 +36,7 @@ pub(super) struct Mailer {
 
 #[derive(Default)]
 struct Progress {
-    /// The messages that some addresses have and others lack: since when, and who has them.
+    /// Partly delivered messages: since when, and which addresses have received them.
     partial: BTreeMap<String, (Instant, BTreeSet<String>)>,
     /// The addresses whose last mail was refused, and why.
     refused: BTreeMap<String, String>,
@@ -102,7 +102,7 @@ impl Mailer {
         Ok(())
     }
 
-    /// Sends the backlog of each address in order, as far as it takes it. Returns true if any mail was sent.
+    /// Sends each address its backlog in order, until a mail is refused. Returns true if any mail was sent.
     pub(crate) async fn send_deferred(&self, send: &SendConfig) -> bool {
         let refused = &mut self.progress.lock().await.refused;
         let mut has_sent = false;
@@ -132,7 +132,7 @@ impl Mailer {
     /// Checks that all addresses got their last mail.
     ///
     /// # Errors
-    /// Those that did not, and why.
+    /// The addresses that did not get it, with the reasons.
     pub(crate) async fn check_addresses(&self, send: &SendConfig) -> Result<(), String> {
         let refused = &self.progress.lock().await.refused;
         let refusals = self.describe_refusals(send, refused).await;

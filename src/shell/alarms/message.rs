@@ -24,7 +24,7 @@ pub(super) struct Message {
     pub title: String,
     /// When it happened, for people.
     pub when: String,
-    /// Where people acknowledge it, or else the page, if that has a public address.
+    /// The acknowledgement link, or else the web page's public address, if any.
     pub link: Option<String>,
     /// The same for all messages about one rule and subject.
     pub key: String,
@@ -40,7 +40,7 @@ pub(super) enum Kind {
     Firing,
     /// The end of an alarm.
     Resolved,
-    /// No end follows: an excursion in the past, a gateway that stops, or a test.
+    /// A one-off message without a resolution: a past excursion, a stopping gateway, or a test.
     Single,
 }
 
@@ -48,7 +48,7 @@ pub(super) enum Kind {
 pub(super) struct Context<'a> {
     pub names: Names,
     pub page: Option<&'a str>,
-    /// The page, if people reach it from anywhere.
+    /// The web page's public URL, if any.
     pub public_page: Option<&'a str>,
     pub zone: TimeZone,
 }
@@ -216,7 +216,7 @@ impl Message {
         }
     }
 
-    /// The same for each attempt to send it, although its value may change.
+    /// A key that is stable across delivery attempts, although the message's value may change.
     pub(super) fn identity(&self) -> String {
         format!("{} {} {}", self.key, self.fields["rang"], self.fields["message"])
     }
@@ -262,7 +262,7 @@ fn because(observation: &Sight) -> Option<String> {
     value.into_iter().chain(cause).chain(detail).reduce(|first, next| format!("{first} {next}"))
 }
 
-/// A value with three decimals or three digits, and with more if it would not stay on its side of the limit.
+/// Formats a value with three decimals or three digits, or more if rounding would move it across the limit.
 fn number(value: f64, limit: Option<f64>) -> String {
     let magnitude = if value == 0.0 { 0 } else { value.abs().log10().floor() as i32 };
     let rounded = ((magnitude + 3).clamp(2, 16)..=16)
@@ -273,7 +273,7 @@ fn number(value: f64, limit: Option<f64>) -> String {
     if (-7..16).contains(&magnitude) { rounded_value.to_string() } else { format!("{rounded_value:e}") }
 }
 
-/// A text without line breaks, terminal codes, and marks that turn the direction of writing.
+/// Strips line breaks, terminal codes and bidirectional control characters.
 pub(super) fn one_line(text: &str) -> String {
     text.replace(|c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'), " ")
 }

@@ -44,7 +44,7 @@ use queue::Receiver;
 pub use message::sentence;
 pub use names::Names;
 
-/// The names of what a notifier reports begin with one of these.
+/// Prefixes of the names in a notifier's reports.
 const WATCHER: &str = "the heartbeat watcher";
 const RECEIVER: &str = "the receiver";
 /// The name of a report about single mail addresses ends with this.
@@ -86,7 +86,7 @@ struct Shared {
     report: OnceLock<Box<Report>>,
 }
 
-/// Takes the name of something that the node does not supervise, and whether it could be reached.
+/// Callback with the name of a target that the node does not supervise, and whether it was reached.
 type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {

@@ -21,11 +21,11 @@ use crate::config::receivers::Service;
 const BATCH_WINDOW: Duration = Duration::from_millis(100);
 /// Time between requests to a chat service or a rate-limited receiver.
 const PACE: Duration = Duration::from_secs(1);
-/// Messages wait for a rate limit this long, this often in a row. Otherwise they fail, so that `status` shows it and another
-/// gateway tries.
+/// Maximum duration and number of consecutive waits for a rate limit. Beyond that, messages fail, so that `status`
+/// shows it and another gateway tries.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const WAITS_MAX: u32 = 3;
-/// A longer `Retry-After` counts as this.
+/// Upper limit for `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// Refused messages that are remembered.
 const FAILURES_MAX: usize = 4096;
@@ -44,7 +44,7 @@ pub(super) struct Receiver {
 #[derive(Default)]
 struct Queue {
     messages: VecDeque<Waiting>,
-    /// Whether they are in the order in which they are sent.
+    /// Whether the queued messages are in sending order.
     is_sorted: bool,
 }
 

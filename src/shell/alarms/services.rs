@@ -1,6 +1,6 @@
 //! The body of a request in the format of each service.
 //!
-//! Invariant: names and units are plain text in each: no markup, mention or link is made of them.
+//! Invariant: names and units stay plain text in every format, and never become markup, mentions or links.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
@@ -38,7 +38,7 @@ pub(super) fn body(send: &SendConfig, messages: &[&Message], token: Option<&str>
         Some(Service::Discord) => {
             json!({ "content": text, "allowed_mentions": { "parse": [] }, "flags": SUPPRESS_EMBEDS })
         }
-        // Without `parse_mode` it reads no markup.
+        // Without `parse_mode`, Telegram interprets no markup.
         Some(Service::Telegram) => {
             json!({ "chat_id": send.chat, "text": text, "link_preview_options": { "is_disabled": true } })
         }

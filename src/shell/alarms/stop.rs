@@ -45,7 +45,7 @@ impl Notifier {
     }
 }
 
-/// Where the time is kept: in the data directory, or in the temporary one if that has become read-only.
+/// Paths of the marker file: in the data directory, or in the temporary directory if the former is read-only.
 fn markers(dir: &Path, receiver: &str) -> Vec<PathBuf> {
     let absolute = std::path::absolute(dir).unwrap_or_default();
     let name = format!("sensorctl-stop-{}", Hash::of(format!("{} {receiver}", absolute.display()).as_bytes()).short());

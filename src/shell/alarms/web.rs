@@ -23,12 +23,12 @@ const PAGERDUTY: &str = "https://events.pagerduty.com";
 /// Bytes of an error response that are read, and characters that are quoted.
 const READ_MAX: usize = 4096;
 const EXCERPT_MAX: usize = 200;
-/// The wait after a rate limit that names none.
+/// The delay after a rate limit response that specifies none.
 const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(10);
 /// Shorter parts of a URL are not treated as secrets.
 const SECRET_BYTES_MIN: usize = 6;
 
-/// The client of one receiver, and whether it speaks TLS. It is made for the first request: hardly any gateway makes one.
+/// A receiver's HTTP client, and whether it uses TLS. Built lazily, since few gateways ever send a request.
 #[derive(Default)]
 pub(super) struct WebClient(Mutex<Option<(bool, Client)>>);
 

@@ -10,7 +10,7 @@ pub struct Baselines {
     pub schema: String,
     /// The gateway that has the sensors.
     pub node: String,
-    /// Those that have a baseline or a mark.
+    /// The sensors that have a baseline or a fault mark.
     pub sensors: Vec<DiagnosisRow>,
 }
 

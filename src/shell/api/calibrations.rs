@@ -34,13 +34,13 @@ pub struct CalibrationRow {
     pub range: Option<[f64; 2]>,
     /// When the record takes effect.
     pub date: Option<String>,
-    /// What it was made against.
+    /// The reference that the sensor was calibrated against.
     pub origin: Option<String>,
     /// The latest value, corrected.
     pub corrected: Option<f64>,
     /// False if the sensor is marked as drifting, or contradicts a reference in its group.
     pub holds: bool,
-    /// Why it does not hold, or that the value is far outside `range`.
+    /// Why the record is no longer valid, or a warning that the value is far outside `range`.
     pub note: Option<String>,
 }
 

@@ -11,7 +11,7 @@ use crate::formats::json::PushReading;
 pub struct Correction {
     /// What is corrected and why, for the record.
     pub what: String,
-    /// Of a further part, the `id` in the answer to the first.
+    /// For a later part of a correction: the `id` from the response to the first part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// Readings to strike out: each channel with their times, in milliseconds since 1970.

@@ -45,7 +45,7 @@ pub struct Reloaded {
     pub applied: Vec<String>,
     /// The changed settings that take effect at the next restart.
     pub needs_restart: Vec<String>,
-    /// Settings that are probably not meant.
+    /// Settings that are probably unintended.
     pub warnings: Vec<String>,
 }
 

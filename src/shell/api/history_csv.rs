@@ -58,8 +58,7 @@ pub fn write_in(rows: &[HistoryRow], zone: Option<&TimeZone>, into: &mut Vec<u8>
     }
 }
 
-/// A text as a cell. Control characters are written out, and what a spreadsheet would take for a formula begins with an
-/// apostrophe.
+/// Escapes text for a cell. Control characters are spelled out, and formula-like text gets a leading apostrophe.
 fn cell(text: &str) -> Cow<'_, str> {
     let is_control = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}');
     let written = |c: char| if is_control(c) { c.escape_default().to_string() } else { c.to_string() };

@@ -10,16 +10,16 @@ use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::{FAST_MAX, Wall};
 
-/// Readings of a batch: as many as make one segment of the history.
+/// Maximum readings per batch: one segment of the history.
 const READINGS_MAX: usize = 8192;
-/// Templates of a batch. With the longest names and notes they still fit into a request.
+/// Maximum templates per batch. They fit into a request even with the longest names and notes.
 const TEMPLATES_MAX: usize = 2000;
 
 /// Body of `POST /v1/history/import`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ImportBatch {
-    /// Readings without a time, from which the others take all but time and value.
+    /// Readings without a time. Entries of `readings` inherit all their fields except time and value.
     templates: Vec<PushReading>,
     /// Each is the index of a template, milliseconds since 1970, and the value.
     #[schemars(with = "Vec<Vec<Option<f64>>>")]
@@ -60,7 +60,7 @@ impl ImportBatch {
         index
     }
 
-    /// True if it is to be sent before more is added.
+    /// True if the batch must be sent before more readings are added.
     pub fn is_full(&self) -> bool {
         self.readings.len() >= READINGS_MAX || self.templates.len() >= TEMPLATES_MAX
     }

@@ -72,7 +72,7 @@ pub struct OutputTest {
 pub struct ResendRequest {
     /// The beginning of the span, in milliseconds since 1970.
     pub from_ms: u64,
-    /// The first time after the span.
+    /// The end of the span, exclusive.
     pub to_ms: u64,
     /// Send the estimates too. One gateway of a region is enough for that.
     #[serde(default)]

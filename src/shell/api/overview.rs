@@ -36,7 +36,7 @@ pub struct Overview {
     /// Estimates beyond those in `rooms`.
     #[serde(default)]
     pub more_rooms: u64,
-    /// Gateways and regions whose readings may be missing in the lines, and in the estimates of the past.
+    /// Gateways and regions whose readings may be missing from the charts and from past estimates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub history_missing: Vec<String>,
     /// The 12 newest events, newest first.
@@ -100,7 +100,7 @@ pub struct RoomRow {
     pub kind: String,
     /// Unit of all numbers.
     pub unit: Option<String>,
-    /// The fused value; of states how many are on, of alarms the highest value. Null if there is none.
+    /// The fused value: for states the number that are on, for alarms the highest value. Null if there is none.
     pub value: Option<f64>,
     /// Standard uncertainty.
     pub sigma: Option<f64>,
@@ -110,7 +110,7 @@ pub struct RoomRow {
     pub status: String,
     /// Sensors with a fresh reading.
     pub n: u64,
-    /// Those that are part of `value`.
+    /// Number of sensors that contribute to `value`.
     pub used: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
@@ -120,7 +120,7 @@ pub struct RoomRow {
     pub newest_age_ms: Option<u64>,
     /// Sensors that are part of `value`: at most 12, those that count most.
     pub sensors: Vec<PartRow>,
-    /// Sensors with a fresh reading that are not: at most 12.
+    /// Rejected sensors with a fresh reading: at most 12.
     pub rejected: Vec<DoubtedRow>,
     /// The room's chart; null if the gateway keeps no history.
     pub past: Option<Line>,

@@ -18,7 +18,7 @@ pub struct ProbeTargets {
     pub gateways: Vec<ProbeTarget>,
     /// Metered regions, which get no readings of others and are left out.
     pub metered: Vec<String>,
-    /// Regions that alone know all their gateways and could not be asked, with the reason.
+    /// Unreachable regions whose gateways are not all known outside them, with the reason.
     pub silent: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ pub enum TargetState {
 pub struct ProbeRequest {
     /// The answer comes as soon as all these gateways have answered.
     pub wait_for: Vec<String>,
-    /// Or after this time, 1 to 180,000.
+    /// The maximum wait in milliseconds, 1 to 180,000.
     pub timeout_ms: u64,
 }
 
@@ -66,7 +66,7 @@ pub struct ProbeResult {
     pub schema: String,
     /// The gateways that have answered, the writer included.
     pub arrivals: Vec<ProbeArrival>,
-    /// Those of `wait_for` that have not.
+    /// The gateways in `wait_for` that have not responded.
     pub silent: Vec<String>,
 }
 

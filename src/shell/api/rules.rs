@@ -29,7 +29,7 @@ pub struct AgreedRules {
 /// One change of the agreed rules.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleChange {
-    /// The number of the rules that it made.
+    /// The rules' version number after this change.
     pub number: u64,
     pub time: String,
     /// Who made it, and on which gateway.
@@ -49,18 +49,18 @@ pub struct ReplaceRules {
     /// Check and compare, and change nothing.
     #[serde(default)]
     pub dry_run: bool,
-    /// Without it the text replaces all rules, as a file.
+    /// If absent, the text is treated as a file that replaces all rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<ReplaceMode>,
 }
 
-/// How a text of rules treats the saved ones, which a command or the page has made.
+/// How a replacement treats saved rules, which were created by a command or the web page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReplaceMode {
-    /// It is a file. Saved rules that it has never had are kept.
+    /// The text is a file. Saved rules that the file never contained are kept.
     Keep,
-    /// It has all rules, and those that it adds are saved rules.
+    /// The text contains all rules. Rules that it adds become saved rules.
     Edit,
 }
 

@@ -12,6 +12,6 @@ pub struct UplinkStatus {
     pub hub: Option<String>,
     /// Bytes a day in both directions, with estimated packet headers, at the rate of the last `counted_ms`.
     pub bytes_per_day: Option<u64>,
-    /// The time that was counted: since the gateway started, and a day at most.
+    /// The measurement period: since the gateway started, and at most a day.
     pub counted_ms: Option<u64>,
 }

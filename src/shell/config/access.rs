@@ -37,7 +37,7 @@ pub struct AccessConfig {
     pub token: Option<TokenSource>,
     /// Roles of programs on this machine.
     pub local: Vec<Role>,
-    /// Roles of all others.
+    /// Roles of remote clients.
     pub anyone: Vec<Role>,
     /// A file with a certificate and its key, instead of what the gateway makes itself.
     pub certificate: Option<PathBuf>,
@@ -49,7 +49,7 @@ pub struct AccessConfig {
     pub file_with_secrets: Option<PathBuf>,
 }
 
-/// Whether a text is an origin, such as `https://home.example.org:8123`, and nothing that could add to a header.
+/// Whether a text is only an origin, such as `https://home.example.org:8123`, and so is safe in a header.
 pub(super) fn is_origin(text: &str) -> bool {
     let authority = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
     !authority.is_empty() && authority.chars().all(|c| c.is_ascii_alphanumeric() || ".-:".contains(c))

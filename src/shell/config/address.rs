@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-/// An address without the scheme that a browser needs and without a slash at its end.
+/// Strips the web scheme and trailing slash from an address.
 ///
 /// # Errors
 /// If it has another scheme, or is a web address without a port.

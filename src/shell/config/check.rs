@@ -220,7 +220,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
     })
 }
 
-/// Where others reach the API. If it listens on all addresses, that is the host where they reach the node.
+/// The API's advertised address. A wildcard listen address is replaced by the node's advertised host.
 fn reached(api: &str, advertise: &str) -> String {
     let host_of = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
     let is_wildcard = |host: &str| host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());

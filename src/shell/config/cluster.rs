@@ -15,7 +15,7 @@ use crate::config::sources::{SimulatedSource, SourceConfig, SystemSource};
 use crate::config::{ConfigError, NodeConfig, Overrides, address, error, outputs, text};
 use sensorctl_core::params::{CROWD, ConsensusParams, LivenessParams, crowd_factor};
 
-/// A generated cluster of more nodes than this is many for one machine.
+/// Generated clusters with more nodes than this count as large for one machine.
 const MANY: usize = 30;
 /// Budget of readings per second that all nodes together store, replicas included.
 const STORED_PER_SECOND: u64 = 5_000;
@@ -23,7 +23,7 @@ const STORED_PER_SECOND: u64 = 5_000;
 const BOOTSTRAP_OWN: usize = 5;
 const BOOTSTRAP_REMOTE: usize = 5;
 
-/// Peers listen from one above this; APIs a hundred above peers.
+/// Peer ports start at this plus one; API ports are 100 above the peer ports.
 pub const BASE_PORT: u16 = 7400;
 const API_OFFSET: u16 = 100;
 
@@ -41,7 +41,7 @@ pub struct ClusterConfig {
     pub defaults: Table,
     /// Its nodes.
     pub nodes: Vec<ClusterNode>,
-    /// The folder of its file, where files of sources are that are not in the working directory.
+    /// The cluster file's directory: the fallback for source files that are not in the working directory.
     #[serde(skip)]
     pub folder: PathBuf,
 }
@@ -99,7 +99,7 @@ impl ClusterConfig {
     /// Like `load`, and also returns warnings.
     pub(super) fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>), ConfigError> {
         let folder = path.parent().unwrap_or(Path::new(""));
-        // The files of its nodes lie elsewhere.
+        // The nodes' configuration files are in other directories.
         let folder = std::path::absolute(folder.join(".")).unwrap_or_else(|_| folder.to_owned());
         Self::read(&text::read(path)?, &path.display().to_string(), &folder)
     }
@@ -132,7 +132,7 @@ impl ClusterConfig {
     /// Validates every node's configuration as it would be written, and returns the warnings.
     fn check(&self, at: &Locator<'_>) -> Result<Vec<String>, ConfigError> {
         let mut warnings = at.hidden();
-        // Files are looked for only where a file names them.
+        // Look up source files only if the configuration came from a file.
         let has_file = !self.folder.as_os_str().is_empty();
         let folders = Folders { data_dir: Path::new(""), sources: has_file.then_some(self.folder.as_path()) };
         let mut reported = BTreeSet::new();
@@ -239,7 +239,7 @@ impl ClusterConfig {
         for voter in self.nodes.iter().filter(|node| node.voter) {
             voters.entry(voter.region.clone()).or_default().push(voter.id.clone().into());
         }
-        // A cluster that began on other machines has first voters there, and gateways to contact.
+        // A cluster founded on other machines has its initial voters and bootstrap peers there.
         let elsewhere = table.get("cluster").and_then(|cluster| cluster.get("bootstrap")).and_then(Value::as_array);
         let elsewhere = elsewhere.cloned().unwrap_or_default().into_iter();
         let here = self.bootstrap(i).into_iter().map(|other| Value::from(self.listen(other)));

@@ -10,7 +10,7 @@ use crate::config::locator::{Locator, Path};
 use crate::config::token::masked;
 use crate::config::{sources, text};
 
-/// Characters of a finding that are kept: a value in it may be of any length.
+/// Maximum characters per finding, since it may quote a value of any length.
 const FINDING_MAX: usize = 500;
 
 /// What is wrong with a configuration; nothing was started.
@@ -85,12 +85,12 @@ fn is_missing(why: &str) -> bool {
     why.starts_with("missing field")
 }
 
-/// Everything in a file that cannot be read, in the order of its lines. `first` is the mistake that ended the reading.
+/// All deserialization errors in a file, in line order. `first` is the error that stopped deserialization.
 fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Path, String)) -> Vec<String> {
     let mut found = sources::mistakes(file);
     let mut check = |path: &Path, lone: Table| {
         let why = typed::<T>(lone).err().map(|(_, why)| why);
-        // Other settings that must be there are left out on purpose.
+        // Other required settings are omitted on purpose.
         let why = why.filter(|why| !is_missing(why));
         let is_wrong = why.is_some();
         found.extend(why.map(|why| (path.clone(), why)));
@@ -142,7 +142,7 @@ fn check_alone(
     }
 }
 
-/// Lines that are blanked to see whether the others can be read.
+/// Maximum broken lines that are blanked to check the rest of the file.
 const BROKEN_MAX: usize = 8;
 
 /// The errors in invalid TOML: its broken lines, and errors in the remaining lines. If blanking a few lines does not

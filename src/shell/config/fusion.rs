@@ -89,7 +89,7 @@ pub(super) fn warnings(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String
             found.push((at(&["sensor", &index.to_string(), "sensors"]), why));
         }
     }
-    // Rules that were refused have no groups to look for.
+    // Rejected rules have no groups to look up.
     for (index, rule) in r.derived.iter().enumerate().filter(|(_, rule)| rules.is_derived(&rule.name)) {
         let groups = rule.of.iter().filter_map(|input| Some(input.rsplit_once(':')?.0));
         for group in groups.filter(|group| !group.contains(['*', '?', '[']) && rules.rule_of(group).is_none()) {

@@ -49,13 +49,13 @@ impl Hours {
         })
     }
 
-    /// One minute of the same days. `None` if `time` is no time of day.
+    /// A one-minute window on the same weekdays. `None` if `time` is not a time of day.
     pub(crate) fn minute_at(self, time: &str) -> Option<Self> {
         let from = minutes(time).filter(|minute| *minute < DAY_MINUTES)?;
         Some(Self { from, until: from + 1, ..self })
     }
 
-    /// Whether a moment lies within them.
+    /// Whether the window contains this instant.
     pub(crate) fn contains(&self, moment: Timestamp) -> bool {
         let local = self.zone.to_datetime(moment);
         let minute = u32::from(local.hour().unsigned_abs()) * 60 + u32::from(local.minute().unsigned_abs());
@@ -68,7 +68,7 @@ impl Hours {
     }
 }
 
-/// A time of the week that none of these contains, as the first one's zone has it: `Sat 00:00`.
+/// A time of the week outside all these windows, in the first window's zone: `Sat 00:00`.
 pub(super) fn first_gap(all: &[Hours], from: Timestamp) -> Option<String> {
     let zone = all.first()?.zone.clone();
     let midnight = from.to_zoned(zone.clone()).start_of_day().ok()?.timestamp();

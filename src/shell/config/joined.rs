@@ -33,7 +33,7 @@ impl ExplicitSettings {
         Self(SETTINGS.into_iter().filter(|path| has(path) || overrides.sets(path)).collect())
     }
 
-    /// Whether the user has written this one.
+    /// Whether the user set this setting explicitly.
     pub(super) fn has(&self, path: &str) -> bool {
         self.0.contains(&path)
     }

@@ -12,13 +12,13 @@ const LEVELS: &[(&str, &[&str])] = &[
     ("trace", &["5"]),
 ];
 
-/// Crates of this program that log. A filter may name one, or how its name begins, without a level.
+/// Crates of this program that log. A filter may name a crate, or a prefix of its name, without a level.
 const CRATES: &[&str] = &["sensorctl", "hyper_util"];
 
 /// The tracing filter that `text` means.
 ///
 /// # Errors
-/// If it is none, or names neither a level nor anything that logs, which would silence everything.
+/// If the filter is invalid, or names neither a level nor a log target, which would silence everything.
 pub(super) fn filter(text: &str) -> Result<String, String> {
     let wrong = || {
         format!(
@@ -42,7 +42,7 @@ pub(super) fn filter(text: &str) -> Result<String, String> {
     EnvFilter::try_new(&filter).map(|_| filter).map_err(|_| wrong())
 }
 
-/// A part of a filter with its level as tracing calls it.
+/// Rewrites a filter directive to use tracing's name for its level.
 fn normalize(part: &str) -> String {
     match part.split_once('=') {
         Some((module, word)) => format!("{}={}", module.trim(), level(word).unwrap_or(word.trim())),

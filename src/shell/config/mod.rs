@@ -80,7 +80,7 @@ pub struct NodeConfig {
     pub access: AccessConfig,
     /// The data directory; `None` keeps everything in memory.
     pub data_dir: Option<PathBuf>,
-    /// Most bytes of the history on disk; `None` keeps none.
+    /// Maximum size of the history on disk; `None` disables the history.
     pub history_bytes_max: Option<u64>,
     /// Shifts the wall clock, for tests.
     pub clock_offset_ms: i64,
@@ -109,12 +109,12 @@ pub struct NodeConfig {
     pub(crate) raw: RawNode,
 }
 
-/// What a file turned out to be.
+/// The detected kind of a configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigKind {
-    /// One node's.
+    /// A single node's configuration.
     Node,
-    /// A local cluster's.
+    /// A local cluster's configuration.
     Cluster,
 }
 

@@ -53,13 +53,14 @@ pub struct OutputConfig {
     /// The file with the JWT and the key of a NATS user.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub credentials_file: String,
-    /// Whether a stream of JetStream acknowledges the messages. Without it, one is expected once one has answered.
+    /// Whether a JetStream stream acknowledges the messages. If unset, acknowledgements are expected after the first
+    /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stream: Option<bool>,
 }
 
 impl OutputConfig {
-    /// The same without the login of its proxy.
+    /// This configuration without the proxy's credentials.
     pub(super) fn without_secrets(self) -> Self {
         Self { proxy: proxy::without_login(&self.proxy), ..self }
     }
@@ -74,7 +75,7 @@ impl OutputConfig {
         Some(self.pattern()).filter(|text| !text.is_empty()).and_then(|text| Pattern::parse(text).ok())
     }
 
-    /// The same as a text, which is empty if none are.
+    /// The sensor pattern as text; empty if no sensors are selected.
     pub(crate) fn pattern(&self) -> &str {
         // Parquet outputs include all sensors by default.
         if self.sensors.is_empty() && self.kind == OutputKind::Parquet { "**" } else { &self.sensors }
@@ -135,7 +136,7 @@ impl OutputKind {
     }
 }
 
-/// Parts of an address that hold a password in InfluxDB and elsewhere.
+/// URL parameters that carry credentials in InfluxDB and elsewhere.
 const SECRETS: [&str; 6] = ["u", "p", "user", "password", "token", "access_token"];
 
 /// Validates all outputs, resolving file paths against `folder`. Errors go to `add` with the setting's path and name.

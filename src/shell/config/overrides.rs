@@ -25,7 +25,7 @@ impl Overrides {
     /// Settings named `SENSORCTL_<SECTION>_<KEY>` among `vars`, for instance `SENSORCTL_NODE_ID`.
     ///
     /// # Errors
-    /// If such a name begins with a section and ends in no setting of it.
+    /// If a variable names a known section but an unknown setting.
     pub fn from_env(vars: impl Iterator<Item = (String, String)>) -> Result<Self, ConfigError> {
         let known = known();
         let mut overrides = Self::default();
@@ -104,7 +104,7 @@ impl Overrides {
         for setting in &self.set {
             put(&mut table, &setting.path, value(&setting.value));
             read = typed(table.clone()).or_else(|(_, why)| {
-                // `2024` may be a number, and the name of a cluster.
+                // `2024` parses as a number, but may be a cluster name.
                 put(&mut table, &setting.path, setting.value.as_str().into());
                 typed(table.clone()).map_err(|_| ConfigError::new(format!("{}: {}", setting.from, words(&why))))
             })?;
@@ -138,7 +138,7 @@ fn value(text: &str) -> Value {
 /// Sections with the names of their settings, as the defaults have them.
 fn known() -> Vec<(String, Vec<String>)> {
     let mut all = RawNode::default();
-    // Files leave it out while it is empty, so that older versions can read them.
+    // An empty `public_url` is not serialized, so that older versions can read the files.
     all.node.public_url.push('/');
     let table: Table = all.to_toml().parse().expect("serialized settings parse again");
     let sections = table.into_iter().filter_map(|(section, value)| match value {

@@ -5,7 +5,7 @@ use reqwest::Url;
 /// Checks the address of a proxy. An empty one means none.
 ///
 /// # Errors
-/// What to write instead.
+/// A description of the accepted form.
 pub(crate) fn check(proxy: &str) -> Result<(), String> {
     let is_valid = |url: Url| url.scheme() == "http" && url.has_host() && url.path() == "/";
     if proxy.is_empty() || proxy.parse().is_ok_and(is_valid) {

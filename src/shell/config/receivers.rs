@@ -38,7 +38,7 @@ pub struct SendConfig {
     /// A message is posted to this address.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub webhook: String,
-    /// Or to the one in this file.
+    /// A file that contains the webhook's address, instead of `webhook`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub webhook_file: String,
     /// A PEM file of CAs for verifying the server. Default: the system's trust store.
@@ -50,7 +50,7 @@ pub struct SendConfig {
     /// How long one attempt may take.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Span>,
-    /// Or this program gets it on its standard input.
+    /// A program that gets each message on its standard input, instead of a webhook.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub command: Vec<String>,
     /// A file with a bearer token, or with the token of a Telegram bot.
@@ -84,14 +84,14 @@ pub struct SendConfig {
     pub user: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub password_file: String,
-    /// It gets new alarms only at this time of day, on these days, in this time zone.
+    /// The receiver gets new alarms only in these hours, on these days, in this time zone.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hours: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub days: Vec<String>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub time_zone: String,
-    /// It gets a test message at this time of day, on its days.
+    /// The time of day of the test message, sent on the receiver's days.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub test_at: String,
     /// Instead of alarms, it gets a request at this interval while alarms are being evaluated.
@@ -134,7 +134,7 @@ impl SendConfig {
         self.timeout.map_or(TIMEOUT_DEFAULT, |timeout| timeout.0)
     }
 
-    /// The same without what may be a secret: the values of headers, and all of an address but its server.
+    /// Redacts possible secrets: header values, and everything in a URL except the server.
     pub(super) fn without_secrets(mut self) -> Self {
         if let Ok(url) = self.webhook.parse::<Url>() {
             let server = url.origin().ascii_serialization();
@@ -148,13 +148,13 @@ impl SendConfig {
         self
     }
 
-    /// The settings that it has, beside those that every receiver may have.
+    /// The settings that are set, except those common to all receivers.
     fn given(&self) -> impl Iterator<Item = String> {
         let table = toml::Table::try_from(self).unwrap_or_default();
         table.into_iter().map(|(key, _)| key).filter(|key| !["name", "kind", "timeout"].contains(&key.as_str()))
     }
 
-    /// What kind of receiver it is, in words, and the settings that such a one may have.
+    /// The name of the receiver's kind, and the settings that this kind allows.
     fn allowed(&self) -> (&'static str, Vec<&'static str>) {
         const WEB: &[&str] = &[
             "webhook",
@@ -413,7 +413,7 @@ pub(super) fn unknown(name: &str, sends: &[SendConfig]) -> Option<String> {
     })
 }
 
-/// A time of the week at which none of the receivers with these names gets alarms. No names stand for all.
+/// A time of the week at which none of the named receivers gets alarms. An empty list means all receivers.
 pub(super) fn time_without(names: &[String], sends: &[SendConfig]) -> Option<String> {
     let matching =
         sends.iter().filter(|send| send.heartbeat.is_none() && (names.is_empty() || names.contains(&send.name)));

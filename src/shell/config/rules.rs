@@ -19,7 +19,7 @@ use sensorctl_core::time::Wall;
 
 /// Maximum size of the rules as `rules show` prints them. With quotes escaped, they must pass between gateways unsplit.
 pub(crate) const TEXT_BYTES_MAX: usize = 48 * 1024;
-/// Most bytes of a file, with comments.
+/// Maximum file size, including comments.
 const FILE_BYTES_MAX: usize = 1024 * 1024;
 const ALARMS_MAX: usize = 256;
 const REGIONS: &str = "regions";
@@ -30,7 +30,7 @@ pub struct RulesFile {
     pub tables: Vec<Table>,
     /// Warnings about valid but probably unintended rules.
     pub doubts: Vec<String>,
-    /// If it began as the output of `rules show`: up to when it had all saved rules.
+    /// For a file derived from `rules show`: the time up to which it contained all saved rules.
     pub complete_at: Option<Wall>,
 }
 
@@ -90,10 +90,10 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     Ok(RulesFile { tables, doubts: warnings.map(warning).collect(), complete_at: saved::complete_at(text) })
 }
 
-/// For each kind of table, where each one applies.
+/// For each kind of table, the regions to which each table applies.
 type Scopes = Vec<(String, Vec<BTreeSet<RegionId>>)>;
 
-/// Takes `regions` out of all tables, and everything that is no rule out of the file.
+/// Removes `regions` from all tables, and everything but rules from the file.
 fn take_regions(written: &mut toml::Table, add: &mut impl FnMut(&[&str], String)) -> Scopes {
     const LOCAL: &str = "is not a rule that a cluster agrees on; leave it in the file of each gateway that needs it";
     let mut scopes = Scopes::new();

@@ -52,7 +52,7 @@ pub trait Source {
     /// The mistakes in the settings.
     fn findings(&self) -> Vec<Finding>;
 
-    /// What its readings get if they bring no unit or no sigma.
+    /// Defaults for readings without a unit or sigma.
     #[doc(hidden)]
     fn defaults(&self) -> ReadingDefaults {
         ReadingDefaults::default()
@@ -92,7 +92,7 @@ pub struct ReadingDefaults {
 }
 
 impl ReadingDefaults {
-    /// Adds to a reading what it lacks.
+    /// Fills in a reading's missing unit and sigma.
     pub(crate) fn apply(&self, reading: &mut Reading) {
         if reading.unit.is_none() {
             reading.unit.clone_from(&self.unit);
@@ -109,7 +109,7 @@ impl ReadingDefaults {
     }
 }
 
-/// Makes one type of all kinds of sources.
+/// Defines one enum of all source kinds.
 macro_rules! kinds {
     ($($(#[$about:meta])* $kind:ident($settings:ty) = $name:literal,)*) => {
         /// One local source.
@@ -278,7 +278,7 @@ impl SourceConfig {
     /// A copy with its file expanded to the full path, if the file is in `folder` and not in the working directory.
     pub fn settled(&self, folder: &FsPath) -> Self {
         let mut settled = self.clone();
-        // What is wrong with it is found when its node's file is checked.
+        // Errors are reported when the node's file is validated.
         let _ = settled.settle(folder);
         let _ = settled.load_profiles(folder);
         settled
@@ -293,7 +293,7 @@ pub fn load(path: &FsPath) -> Result<(Vec<SourceConfig>, Vec<String>), ConfigErr
     parse(&text::read(path)?, path)
 }
 
-/// Does the same with the text that the file at `path` is to have.
+/// Like `load`, with `toml` as the future content of the file at `path`.
 ///
 /// # Errors
 /// See [`load`].

@@ -40,7 +40,7 @@ const BYTES_MAX: u64 = 2 << 20;
 /// The file's text.
 ///
 /// # Errors
-/// If it cannot be read, or is no UTF-8: then what it is, or the line where it stops being so.
+/// If the file is unreadable or not UTF-8. The error names the detected format or the first invalid line.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
     let file = path.display();
     let mut bytes = Vec::new();

@@ -15,7 +15,7 @@ const COMMAND: &str = "sensorctl join ";
 /// How a token begins.
 const START: &str = "sctl_";
 
-/// The setting as a file has it. It is read, and never written as it is.
+/// The raw setting. It is deserialized, but never serialized in clear.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(transparent)]
 pub struct RawToken(String);
@@ -52,7 +52,7 @@ impl TokenSource {
     /// Parses the setting, resolving relative paths with `folder`; `None` if it is empty.
     ///
     /// # Errors
-    /// If it is a path that leads nowhere.
+    /// If the path cannot be resolved.
     pub(super) fn of(raw: &RawToken, folder: &Path) -> Result<Option<Self>, String> {
         match raw.0.as_str() {
             "" => Ok(None),
@@ -64,7 +64,7 @@ impl TokenSource {
     /// The token.
     ///
     /// # Errors
-    /// Why there is none that lets a gateway in.
+    /// Why no usable join token is available.
     pub fn read(&self) -> Result<Token, String> {
         let text = match self {
             Self::Text(text) => text.clone(),
@@ -99,7 +99,7 @@ pub(super) fn is_token(text: &str) -> bool {
     text.get(..START.len()).is_some_and(|start| start.eq_ignore_ascii_case(START))
 }
 
-/// The text without the tokens in it, up to the next quote or blank. What follows a slash or a letter is part of a name.
+/// Masks each token in a text, up to the next quote or blank. A match after a slash or letter is part of a name.
 pub(super) fn masked(text: &str) -> String {
     let lower = text.to_ascii_lowercase();
     let mut masked_text = String::new();

@@ -46,8 +46,7 @@ impl UnitRules {
         ConfigError::from_findings(found).map(|()| rules)
     }
 
-    /// Gives each reading without a unit that of the first rule for its channel. One that has a unit keeps it, unless a rule
-    /// replaces it.
+    /// Gives unitless readings the unit of the first matching rule. An existing unit stays unless a rule replaces it.
     pub fn apply(&self, readings: &mut [(Channel, Reading)]) {
         if self.0.is_empty() {
             return;

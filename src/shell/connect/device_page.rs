@@ -27,7 +27,7 @@ pub(crate) struct Page<'a> {
     scheme: Option<Scheme>,
 }
 
-/// How the server wants a password.
+/// The authentication scheme that the server requires.
 enum Scheme {
     Basic,
     Digest(DigestClient),
@@ -67,7 +67,7 @@ impl<'a> Page<'a> {
     /// # Errors
     /// Why there is no page. The address is not repeated, since it may hold a key.
     pub(crate) async fn fetch(&mut self) -> Result<Vec<u8>, FetchError> {
-        // Made anew after a failure: another authority may have signed the server's certificate by then.
+        // Rebuild the client after a failure: the server's certificate may have a new CA by then.
         let new = || http::device_client(self.settings.url, self.settings.ca_file, self.timeout);
         let client = self.client.take().map_or_else(new, Ok)?;
         let mut response = self.send(&client).await?;

@@ -17,7 +17,7 @@ pub struct Folder {
     dir: PathBuf,
     /// Where a file is written first. No other gateway uses that name.
     fresh: PathBuf,
-    /// A disk that hangs holds one thread, and not one more each time.
+    /// Limits a hanging disk to blocking one thread, instead of one per attempt.
     free: Arc<Semaphore>,
 }
 
@@ -31,13 +31,13 @@ impl Folder {
     /// Writes a file or replaces it, in a folder below this one. It is durable when this returns.
     ///
     /// # Errors
-    /// The cause and the way out.
+    /// The cause and a remedy.
     pub async fn put(&self, below: &str, name: &str, bytes: Vec<u8>) -> Result<(), String> {
         let below = self.dir.join(below);
         let fresh = self.fresh.clone();
         let path = below.join(name);
         self.run(move || {
-            // The folder itself is not made: it may be on a disk that is not there now.
+            // Do not create the root folder: its disk may be unmounted.
             match fs::create_dir(&below) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
@@ -50,7 +50,7 @@ impl Folder {
     /// Asks whether files can be written.
     ///
     /// # Errors
-    /// The cause and the way out.
+    /// The cause and a remedy.
     pub async fn find(&self) -> Result<(), String> {
         let fresh = self.fresh.clone();
         self.run(move || {

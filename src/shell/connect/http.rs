@@ -30,12 +30,12 @@ pub enum ClientError {
 /// It follows no redirect and uses no proxy: readings and passwords go where the configuration says, and nowhere else.
 ///
 /// # Errors
-/// What is wrong with the authorities.
+/// If the CA certificates cannot be loaded.
 pub fn client(url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     client_through("", url, ca_file, timeout)
 }
 
-/// Like [`client`], through an HTTP proxy unless that is empty. Requests to this machine or its link never go there.
+/// Like [`client`], through an HTTP proxy unless `proxy` is empty. Loopback and link-local requests bypass the proxy.
 pub(crate) fn client_through(proxy: &str, url: &str, ca_file: &str, timeout: Duration) -> Result<Client, ClientError> {
     let tls = if url.trim_start().get(..SECURE.len()).is_some_and(|start| start.eq_ignore_ascii_case(SECURE)) {
         ca_file::client_config((!ca_file.is_empty()).then_some(Path::new(ca_file)))?
@@ -65,7 +65,7 @@ fn build(tls: rustls::ClientConfig, proxy: &str, timeout: Duration) -> Result<Cl
     client.build().map_err(ClientError::Build)
 }
 
-/// Whether an address would lead elsewhere from a proxy.
+/// Whether an address is local, so that a proxy would reach a different host.
 fn is_local(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']', '.']);
     match host.parse::<IpAddr>().map(|ip| ip.to_canonical()) {

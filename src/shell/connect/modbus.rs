@@ -81,7 +81,7 @@ impl fmt::Display for Refusal {
 pub(crate) enum ReadError {
     /// There is no connection.
     Unreachable(String),
-    /// This request has no answer that can be used. Another may have one.
+    /// This request got no usable response. Other requests may succeed.
     Unanswered(String),
     Refused(Refusal),
 }
@@ -137,7 +137,7 @@ struct Line {
     used: Option<Instant>,
     /// Until when each device may still send a late RTU response, which is indistinguishable from a current one.
     late: BTreeMap<u8, Instant>,
-    /// Answers that have come for another client, and until when those like them are not trusted.
+    /// Headers of responses to another client, and until when matching responses are distrusted.
     foreign: BTreeMap<Header, Instant>,
 }
 
@@ -243,10 +243,10 @@ impl Server {
 }
 
 impl Line {
-    /// Takes note of answers that were not requested, and fails if the `wanted` one could be confused with such.
+    /// Records unsolicited responses, and fails if the `wanted` response could be confused with them.
     fn check_alone(&mut self, unrequested: Vec<Header>, wanted: Header) -> Result<(), ReadError> {
         let now = Instant::now();
-        // A device that has timed out owes one answer.
+        // A device that timed out may still send one late response.
         for header in unrequested.into_iter().filter(|[unit, ..]| self.late.remove(unit).is_none()) {
             self.foreign
                 .insert(header, now + Duration::from_secs(OTHER_CLIENT_SECS + entropy::seed() % OTHER_CLIENT_SECS));
@@ -329,7 +329,7 @@ impl Link {
                 let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect((host.as_str(), *port))).await;
                 let stream = stream.map_err(|_| OpenError::Timeout)?;
                 let stream = stream?;
-                // Without it a request waits for the last one to be acknowledged.
+                // Without `TCP_NODELAY`, a request waits for the previous one to be acknowledged.
                 let _ = stream.set_nodelay(true);
                 let input = stream.as_fd().try_clone_to_owned()?;
                 (

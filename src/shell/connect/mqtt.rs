@@ -28,7 +28,7 @@ const KEEP_ALIVE_S: u16 = 5;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest message that is sent, or that a sensor may send, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 256 << 10;
-/// Largest message that is taken. A longer one ends the connection, and bridges list all their devices in one.
+/// Maximum incoming message size; a larger message ends the connection. Bridges list all devices in one message.
 const INCOMING_BYTES_MAX: usize = 8 << 20;
 /// Messages that may wait to be sent.
 const OUTBOX: usize = 64;

@@ -44,7 +44,7 @@ pub struct Server {
     pub port: u16,
     /// Whether it must speak TLS.
     pub is_secure: bool,
-    /// The authority that vouches for it, if this machine does not know it.
+    /// The server's CA certificate, if it is not in the system's trust store.
     pub ca_file: Option<PathBuf>,
 }
 
@@ -71,12 +71,12 @@ pub enum PublishError {
 /// What is known of the streams behind a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Streams {
-    /// None has answered yet.
+    /// No stream has responded yet.
     #[default]
     Unknown,
-    /// There is one, so JetStream is down if it does not answer.
+    /// A stream exists, so a missing response means that JetStream is down.
     Expected,
-    /// Nothing is waited for.
+    /// No acknowledgements are awaited.
     Ignored,
 }
 
@@ -203,7 +203,7 @@ impl Link {
     /// Checks that the connection is still open.
     ///
     /// # Errors
-    /// If it was broken. What was published before may be lost, also if there is a new one by now.
+    /// If the connection broke. Earlier messages may be lost, even if the client has reconnected.
     pub async fn ping(&mut self) -> Result<(), String> {
         self.check_connected().map_err(|error| error.to_string())
     }

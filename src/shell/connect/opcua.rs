@@ -42,7 +42,7 @@ pub struct DataChange {
     pub value: Option<f64>,
     /// The quality that the server reports.
     pub quality: Quality,
-    /// Why it is not good.
+    /// Why the quality is not good.
     pub note: Option<String>,
     /// When it was measured, if the server knows.
     pub time: Option<Wall>,
@@ -80,7 +80,7 @@ impl Link {
         // The library does not say in words why it cannot connect.
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await.map_err(late)?;
         drop(connected.map_err(|error| error.to_string())?);
-        // It complains that it has no certificate, and needs none.
+        // The library complains about a missing certificate, although it needs none.
         let entering = timeout(CONNECT_TIMEOUT, Self::enter(url, login)).with_subscriber(NoSubscriber::default());
         entering.await.map_err(late)?
     }

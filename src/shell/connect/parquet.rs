@@ -15,7 +15,7 @@ use sensorctl_core::reading::Quality;
 use sensorctl_core::series::{Sample, Series, Source};
 use sensorctl_core::time::Wall;
 
-/// Users have these names in their queries: they stay, and new ones come last.
+/// Users' queries depend on these column names: never rename them, and append new columns.
 const SCHEMA: &str = "message reading {
     required int64 time (TIMESTAMP(MILLIS, true));
     optional binary region (STRING);

@@ -17,7 +17,7 @@ use crate::connect::login::Login;
 use crate::tls::ca_file::explain;
 use sensorctl_core::time::Wall;
 
-/// The region that most services take which have none.
+/// The region that most services without regions accept.
 const REGION: &str = "us-east-1";
 /// How long a file may take on a slow line.
 const TIMEOUT: Duration = Duration::from_secs(300);
@@ -38,7 +38,7 @@ impl Bucket {
     /// Does not connect yet.
     ///
     /// # Errors
-    /// What is wrong with the address or the authorities.
+    /// If the address or the CA certificates are invalid.
     pub fn new(config: &OutputConfig, bucket: &str) -> Result<Self, String> {
         let endpoint = config.s3_endpoint.trim_end_matches('/');
         let scheme = if endpoint.is_empty() { "https:" } else { endpoint };

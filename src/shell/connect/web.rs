@@ -38,7 +38,7 @@ impl Target {
     /// Does not connect yet.
     ///
     /// # Errors
-    /// What is wrong with the authorities.
+    /// If the CA certificates cannot be loaded.
     pub fn new(config: OutputConfig) -> Result<Self, String> {
         let url: Url = config.url.parse().map_err(|_| "the url is invalid".to_owned())?;
         Ok(Self {
@@ -80,8 +80,7 @@ pub async fn ask(request: Result<RequestBuilder, String>) -> Answer {
     }
 }
 
-/// How long a server asks to be left alone: `Retry-After` in seconds or as a date (RFC 9110, section 10.2.3), an hour at
-/// most.
+/// The requested delay: `Retry-After` in seconds or as a date (RFC 9110, section 10.2.3), at most an hour.
 pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     let until = || Some(jiff::fmt::rfc2822::parse(text).ok()?.timestamp().duration_since(jiff::Timestamp::now()));

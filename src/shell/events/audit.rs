@@ -19,7 +19,7 @@ use sensorctl_core::time::Wall;
 
 /// How long to wait for the actor who closed or opened the cluster, which is recorded after the change itself.
 const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
-/// Stands between what happened and who did it.
+/// Separates an event's description from its actor.
 const ACTOR_SEPARATOR: &str = ", by ";
 
 /// Notes each change once.
@@ -76,7 +76,7 @@ impl Audit {
                 state.done = None;
                 continue;
             }
-            // A token's name must not look like the end of what happened.
+            // A token's name must not be mistaken for the end of the event's description.
             let time = rfc3339(at);
             let what = what.replace(ACTOR_SEPARATOR, " by ");
             if time < state.since || !state.noted.insert((time, what.clone())) {
@@ -109,7 +109,7 @@ impl Audit {
     }
 }
 
-/// The name under which a token is listed. One for gateways has none of its own.
+/// The name under which a token is listed. Join tokens have no name of their own.
 pub(crate) fn token_name(id: &Hash, line: &Line) -> Option<String> {
     match &line.grant {
         Grant::Client { name, .. } if line.note().is_none() => Some(name.clone()),

@@ -16,7 +16,7 @@ use sensorctl_runtime::file;
 const FILE: &str = "events.jsonl";
 /// Events that are kept.
 pub(super) const EVENTS_MAX: usize = 5000;
-/// The file is written anew once it has so many lines more.
+/// The file is compacted once it has this many excess lines.
 const SPARE_LINES: usize = 1000;
 
 /// The events of a gateway, in memory and in its file.
@@ -33,7 +33,7 @@ impl Log {
         let path = dir.join(FILE);
         let bytes = fs::read(&path).unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        // A line that was cut off is lost alone.
+        // A truncated line loses only its own event.
         let events: VecDeque<Event> = lines.clone().filter_map(|line| serde_json::from_slice(line).ok()).collect();
         let next = events.iter().map(|event| event.id + 1).max().unwrap_or_default();
         let mut log = Self { events, next, file: None, lines: lines.count() };

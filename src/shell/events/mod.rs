@@ -44,7 +44,7 @@ impl Events {
         log.events().filter(|event| wanted(event)).cloned().collect()
     }
 
-    /// The newest, newest first.
+    /// The latest matching events, newest first.
     pub fn newest(&self, most: usize, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
         let log = self.0.lock().expect("the lock is not poisoned");
         log.events().rev().filter(|event| wanted(event)).take(most).cloned().collect()

@@ -253,7 +253,7 @@ fn why(part: &Contribution, reason: &str, unit: Option<&str>) -> String {
     }
 }
 
-/// One cause for many silent sensors of a gateway.
+/// Merges many silent sensors of one gateway into one condition.
 fn together(node: &NodeId, all: Vec<Condition>) -> Condition {
     let covered = all.iter().all(|one| one.covered);
     let region = all.into_iter().find_map(|one| one.start_event.region);

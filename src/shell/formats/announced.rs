@@ -26,7 +26,7 @@ pub(crate) const MORE_TOPICS: [&str; 5] = [
     "homeassistant/device/+/config",
     "homeassistant/device/+/+/config",
 ];
-/// Deepest list of features that is looked into.
+/// Maximum nesting depth of feature lists.
 const DEPTH_MAX: usize = 4;
 /// Sensors and topics that are remembered.
 const ENTRIES_MAX: usize = 50_000;
@@ -46,7 +46,7 @@ pub struct Announced {
     availability_topics: BTreeSet<String>,
     /// The topic of each Zigbee device, by its address.
     addresses: BTreeMap<String, String>,
-    /// Topics that such devices have left, until they are taken.
+    /// Former topics of Zigbee devices, until the caller takes them.
     #[serde(skip)]
     pub(crate) abandoned: Vec<String>,
     #[serde(skip)]
@@ -56,7 +56,7 @@ pub struct Announced {
 /// One sensor.
 struct Announcement {
     topic: String,
-    /// A message with a number where the sensor's will be.
+    /// A sample message with a number at the position of the sensor's value.
     message: Value,
     details: Details,
 }
@@ -67,20 +67,20 @@ struct Details {
     quantity: Option<String>,
     interval: Option<Duration>,
     availability: Vec<AvailabilityTopic>,
-    /// Whether it is offline only if all those topics say so.
+    /// Whether the sensor is offline only if all its availability topics say so.
     needs_one_online: bool,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
 struct AvailabilityTopic {
     topic: String,
-    /// Where in its messages the state is.
+    /// The path of the state within the topic's messages.
     path: String,
     offline: String,
 }
 
 impl Announced {
-    /// What is to be stored, if it has changed since the last call.
+    /// The serialized state, if it has changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Option<Vec<u8>> {
         std::mem::take(&mut self.is_changed).then(|| serde_json::to_vec(self).expect("the value serializes to JSON"))
     }
@@ -118,7 +118,7 @@ impl Announced {
         reading.interval_s = details.interval.map_or(reading.interval_s, stated_interval);
     }
 
-    /// Takes the value from a reading whose sensor is offline: bridges repeat the last one.
+    /// Clears the value of an offline sensor's reading, since bridges repeat the last value.
     pub(crate) fn fail_if_offline(&self, channel: &Channel, reading: &mut Reading) {
         if self.is_offline(channel) {
             let Reading { value, quality, note, .. } = bad("it is offline", reading.time);
@@ -173,7 +173,7 @@ impl Announced {
         }
     }
 
-    /// Features of a device. `within` puts a value where the device does.
+    /// Records a device's features. `within` nests a value as the device's messages do.
     fn features(&mut self, topic: &str, features: &[Value], within: &dyn Fn(Value) -> Value, depth: usize) {
         if depth < DEPTH_MAX {
             for feature in features.iter() {
@@ -210,7 +210,7 @@ impl Announced {
         self.learn(Announcement { topic: topic.to_owned(), message, details });
     }
 
-    /// Finds the channel by reading a message as it will come.
+    /// Determines the channel by parsing a sample message.
     fn learn(&mut self, Announcement { topic, message, mut details }: Announcement) {
         if self.sensors.len().max(self.state_topics.len()).max(self.availability_topics.len()) >= ENTRIES_MAX {
             return;

@@ -24,10 +24,10 @@ fn parts(template: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     })
 }
 
-/// Checks that a template names only fields that there are.
+/// Checks that a template uses only known fields.
 ///
 /// # Errors
-/// The first that is none, and all that there are.
+/// The first unknown field, and the list of valid fields.
 pub(crate) fn check(template: &str) -> Result<(), String> {
     let unknown =
         parts(template).filter_map(|(_, field)| field).find(|field| !FIELDS.split(' ').any(|it| it == *field));
@@ -52,7 +52,7 @@ pub(crate) fn fill(template: &str, fields: &Value, content_type: &str) -> String
     filled.collect()
 }
 
-/// A text as it stands in a body of this content type.
+/// Escapes text for a body of this content type.
 pub(crate) fn escaped(text: &str, content_type: &str) -> String {
     if content_type.contains("json") {
         let quoted = Value::from(text).to_string();

@@ -1,6 +1,7 @@
 //! What the columns of a logger's table are, by its header: times, names of sensors, values and their units.
 //!
-//! A table is *wide* if each sensor has a column, and *long* if one column has all values and others say whose they are.
+//! A table is *wide* if each sensor has a column, and *long* if one column has all values and others identify the
+//! sensor.
 
 use std::borrow::Cow;
 
@@ -12,7 +13,7 @@ use sensorctl_core::fusion::units;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Quality;
 
-/// What a header says.
+/// The column roles derived from a header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Columns {
     /// The column of times, or those of date and time of day.
@@ -40,7 +41,7 @@ pub struct Columns {
 pub struct Key {
     /// The index of the column.
     pub column: usize,
-    /// What it would be if it had numbers after all.
+    /// The column's description as a value column, in case it turns out to hold numbers.
     pub value: Value,
 }
 
@@ -51,13 +52,13 @@ pub struct Value {
     pub column: usize,
     /// Its header.
     pub header: String,
-    /// What its channels end in, nothing in a long table.
+    /// The suffix of the column's channels; empty in a long table.
     pub name: String,
     /// Its unit, if the header names one.
     pub unit: Option<String>,
 }
 
-/// Words of which the header of a column of times consists, with at least one of the first kind.
+/// Words allowed in a time column's header. At least one must come from `TIME`.
 const TIME: &[&str] = &[
     "time",
     "times",
@@ -101,12 +102,12 @@ const TIME_QUALIFIERS: &[&str] = &[
 ];
 /// Parts of a pattern of times, as in `dd.MM.yyyy HH:mm`.
 const PATTERN: &[&str] = &["yyyy", "yy", "jjjj", "mm", "dd", "tt", "hh", "ss"];
-/// Headers of times that do not say so by a word of their own.
+/// Time column headers that contain no time keyword.
 const TIMES: &[&str] = &["created at", "recorded at", "measured at", "last changed", "last updated"];
-/// Times that are dates without a time of day, or the other way round.
+/// Headers of date-only and time-of-day-only columns.
 const DATE: &[&str] = &["date", "datum"];
 const CLOCK: &[&str] = &["time", "zeit", "uhrzeit"];
-/// Headers of the parts of a time that has a column for each.
+/// Headers of date and time components that have separate columns.
 const DATE_PARTS: [&[&str]; 6] = [
     &["year", "yyyy", "yr", "jahr"],
     &["month", "mm", "mo", "monat"],
@@ -159,7 +160,7 @@ const UNIT: &[&str] = &["unit", "units", "einheit", "unit of measurement"];
 const SUMMARY: &[&str] = &["mean", "min", "max", "sum"];
 /// Columns that count rows.
 const COUNTS: &[&str] = &["", "no", "nr", "index", "record", "id", "row", "entry id", "table"];
-/// Units that are known behind a name without anything between them. Others may be a part of it, as in `Temp min`.
+/// Units recognized after a name without a delimiter. Other units may be part of the name, as in `Temp min`.
 const BARE_UNITS: &[&str] =
     &["hPa", "kPa", "mbar", "mV", "mA", "kW", "kWh", "Wh", "ppm", "ppb", "lx", "dB", "km/h", "m/s", "l/min"];
 
@@ -167,7 +168,7 @@ const BARE_UNITS: &[&str] =
 const ELECTRIC: &[&str] = &["voltage", "current", "power", "energy", "factor", "frequency", "phase"];
 const ELECTRIC_UNITS: &[&str] = &["V", "W", "kW", "Wh", "kWh", "VA", "kVA", "var", "kvar", "Hz"];
 
-/// Reads a header. `requested` names the columns of times if the user has.
+/// Parses a header. `requested` lists the time columns that the user has named, if any.
 pub fn find(header: &[Cow<'_, str>], requested: &[String]) -> Option<Columns> {
     let header: Vec<String> = header.iter().map(|field| field.to_string()).collect();
     classify(&header, find_times(&header, requested, &[])?, &[], &[])
@@ -274,7 +275,7 @@ pub(crate) fn classify(header: &[String], times: Vec<usize>, sensors: &[usize], 
         columns.unit = if is_one_quantity || data.len() == 2 { unit } else { None };
         columns.values = data.into_iter().filter(|i| Some(*i) != columns.unit).map(value_of).collect();
     }
-    // The device stands before its sensor, whatever their order in the table.
+    // Device keys precede sensor keys, whatever their order in the table.
     let keys = keys.into_iter().filter(|i| columns.values.iter().all(|value| value.column != *i));
     let (devices, others): (Vec<usize>, Vec<usize>) = keys.partition(|i| is_any_of(i, DEVICE));
     let keys = [sensors, &devices, &others].concat();
@@ -362,7 +363,7 @@ pub fn unit_of(header: &str) -> (String, Option<String>) {
     }
 }
 
-/// Brackets of one kind in which a unit is looked for.
+/// Maximum bracket pairs of one kind that are searched for a unit.
 const BRACKETS_MAX: usize = 8;
 
 /// Splits a text at the matching closing bracket.
@@ -391,7 +392,7 @@ fn is_phase(before: &str, inner: &str) -> bool {
         && (has_unit || ELECTRIC.contains(&quantity) && (quantity, inner) != ("current", "A"))
 }
 
-/// A name and the unit at its end. Those in `bare` are known there too without anything before them.
+/// Splits a trailing unit off a name. Units in `bare` are recognized without a delimiter.
 fn trailing_unit<'a>(header: &'a str, bare: &[&str]) -> Option<(&'a str, String)> {
     let separated = [", ", " / ", " in "].into_iter().find_map(|between| {
         let (name, text) = header.rsplit_once(between)?;
@@ -409,13 +410,13 @@ fn trailing_unit<'a>(header: &'a str, bare: &[&str]) -> Option<(&'a str, String)
     })
 }
 
-/// Of `LGR S/N: 1, SEN S/N: 2, LBL: Lobby`, as HOBOware writes it, the last value; any other remark whole.
+/// The last value of a HOBOware remark such as `LGR S/N: 1, SEN S/N: 2, LBL: Lobby`; other remarks are unchanged.
 fn label(remark: &str) -> &str {
     let split = if remark.starts_with("LGR S/N") { remark.rsplit_once(": ") } else { None };
     split.map_or(remark, |(_, last)| last)
 }
 
-/// A name as a channel or a part of one: one that is a channel already stays as it is.
+/// Converts a name to a channel or channel component. A valid channel name is unchanged.
 pub fn named(text: &str) -> String {
     let text = text.trim();
     let is_channel = Channel::new(text).is_ok_and(|channel| !channel.is_system());

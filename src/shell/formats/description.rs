@@ -40,7 +40,7 @@ pub(crate) struct Description<'a> {
 }
 
 impl Description<'_> {
-    /// A sensor of which no more is known. An empty unit is none.
+    /// A description with only an identity and a unit. An empty unit means none.
     pub(crate) fn new(identity: Identity, unit: &str) -> Self {
         Self { identity: Some(identity), unit: (!unit.is_empty()).then(|| unit.to_owned()), ..Self::default() }
     }
@@ -90,7 +90,7 @@ pub(crate) fn bad(why: &str, time: Wall) -> Reading {
     Reading { value: None, quality: Quality::Bad, note: Some(clip(why)), ..Reading::new(0.0, time) }
 }
 
-/// A note as long as the state allows.
+/// Truncates a note to the maximum length in the replicated state.
 pub(crate) fn clip(text: &str) -> String {
     text[..text.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()
 }
@@ -136,7 +136,7 @@ impl Identity {
         Self(format!("{}{}{}", server.0, url.path(), url.query().map(digest).unwrap_or_default()))
     }
 
-    /// The name from the settings in its place, unless that is empty.
+    /// Replaces the identity with the configured name, unless that is empty.
     pub(crate) fn or_configured(self, name: &str) -> Self {
         if name.is_empty() { self } else { Self::worldwide(name) }
     }

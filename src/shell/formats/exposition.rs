@@ -3,7 +3,7 @@
 use crate::formats::value;
 use sensorctl_core::time::Wall;
 
-/// One line of it.
+/// One sample line of the exposition format.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
     /// The name of the metric.
@@ -16,7 +16,7 @@ pub struct Sample {
     pub time: Option<Wall>,
 }
 
-/// Ends of names that are units, as Prometheus recommends them.
+/// Unit suffixes of metric names, as Prometheus recommends them.
 const UNITS: &[(&str, &str)] = &[
     ("celsius", "°C"),
     ("fahrenheit", "°F"),
@@ -35,7 +35,7 @@ const UNITS: &[(&str, &str)] = &[
     ("percent", "%"),
     ("rpm", "rpm"),
 ];
-/// Ends of names that are units of several words.
+/// Unit suffixes that consist of several words.
 const COMPOUND_UNITS: &[(&str, &str)] = &[
     ("_cubic_meters", "m³"),
     ("_square_meters", "m²"),
@@ -45,7 +45,7 @@ const COMPOUND_UNITS: &[(&str, &str)] = &[
     ("_kilowatt_hours", "kWh"),
     ("_volt_amperes", "VA"),
 ];
-/// Words that make another unit of the one that follows them.
+/// Words that change the meaning of the unit that follows them.
 const QUALIFIERS: &[&str] = &[
     "per", "cubic", "square", "watt", "kilowatt", "volt", "amp", "ampere", "newton", "byte", "nano", "micro", "milli",
     "centi", "deci", "hecto", "kilo", "mega", "giga",

@@ -19,7 +19,7 @@ use sensorctl_core::reading::plain::read_plain;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading, ReadingError};
 use sensorctl_core::time::{FAST_MAX, Wall};
 
-/// Readings in one request.
+/// Maximum readings per request.
 pub const BATCH_MAX: usize = 10_000;
 /// Characters of the input that an error quotes.
 const EXCERPT_MAX: usize = 80;
@@ -44,16 +44,16 @@ pub struct PushReading {
     /// `good` (default), `uncertain` or `bad`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quality: Option<String>,
-    /// Why not good, or anything else that people should read beside the value.
+    /// Why the quality is not good, or any other remark about the value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// When the sensor was read, RFC 3339; now if absent, or if it cannot be.
+    /// When the sensor was read, RFC 3339; now if absent or implausible.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
     /// The measuring device, if several gateways may receive from it; estimates count it once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<String>,
-    /// The time is that of a recording and may be before 2020. Else such a time is that of a clock that was never set.
+    /// Whether the time is from a recording and may precede 2020. Otherwise such a time indicates an unset clock.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recorded: bool,
 }
@@ -183,8 +183,8 @@ fn quality(word: Option<&str>) -> Result<Quality, PushError> {
     parse_quality(word).ok_or_else(|| PushError::UnknownQuality { word: word.to_owned() })
 }
 
-/// When a reading was taken: now, with a note, if its sensor's clock is far ahead or was never set. A clock that is a little
-/// fast counts, so that a reading which is sent again has the same time.
+/// A reading's timestamp: now, with a note, if the sensor's clock is far ahead or unset. A slightly fast clock is
+/// accepted, so that a resent reading keeps its timestamp.
 fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>), PushError> {
     let time: jiff::Timestamp =
         text.parse().map_err(|error| PushError::InvalidTime { text: text.to_owned(), error })?;
@@ -195,10 +195,10 @@ fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>),
     Ok((now, Some(format!("time of arrival: the sensor's clock says {time:.0}"))))
 }
 
-/// A clock that shows an earlier time, 2020 in UTC, was never set: devices begin in 1970, 2000 or when they were made.
+/// The start of 2020 in UTC. Earlier times indicate an unset clock: devices start at 1970, 2000 or their build date.
 pub const CLOCKS_SET: Wall = Wall::from_millis(1_577_836_800_000);
 
-/// A note with one more, if there is room for both.
+/// Appends a second note, if both fit.
 fn with(note: Option<String>, more: Option<String>) -> Option<String> {
     match (note, more) {
         (Some(note), Some(more)) if note.len() + more.len() + 2 <= NOTE_BYTES_MAX => Some(format!("{note}; {more}")),
@@ -391,7 +391,7 @@ fn json(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
 /// What programs write for numbers that are not finite.
 const NOT_FINITE: [&str; 3] = ["NaN", "-Infinity", "Infinity"];
 
-/// Readings that are counted while they are read, so that too many take no memory.
+/// Readings that are counted during parsing, so that an oversized batch cannot exhaust memory.
 struct Batch(Vec<PushReading>);
 
 impl<'de> Deserialize<'de> for Batch {

@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 const EXCERPT_MAX: usize = 80;
 /// Maximum number of lines whose errors are reported.
 const LISTED_MAX: usize = 10;
-/// Numbers that are taken out of one line.
+/// Maximum numeric fields per line.
 const FIELDS_MAX: usize = 10_000;
 
 /// The unit of a body's timestamps.
@@ -153,7 +153,7 @@ impl<'a> Lines<'a> {
         for (key, value) in &tags {
             let _ = write!(name, "/{}/{}", part(key), part(value));
         }
-        // There may be thousands of fields to a long name.
+        // A long name may be repeated for thousands of fields.
         let name = short(&name, NAME_BYTES_MAX);
         let unit = tags.iter().find(|(key, unit)| key == "unit" && value::may_be_unit(unit));
         let unit = unit.map(|(_, unit)| unit.clone());
@@ -297,7 +297,7 @@ fn number(value: &str) -> Result<Option<f64>, LineError> {
     Ok(Some(number))
 }
 
-/// A name without the backslashes before characters that would end it.
+/// Removes the escaping backslashes from a name.
 fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text.chars().peekable();
@@ -308,7 +308,8 @@ fn plain(text: &str) -> String {
     plain
 }
 
-/// A name as one part of a channel. No two become the same: a space is `+`, and what a channel cannot have is written as in a URL.
+/// Encodes a name as a channel component, without collisions: a space becomes `+`, and invalid characters are
+/// percent-encoded.
 fn part(name: &str) -> String {
     let mut part = String::with_capacity(name.len());
     for c in composed(name).chars() {

@@ -1,4 +1,4 @@
-//! Lines out of bytes that come in pieces. Nothing takes more than one line of the longest length into memory.
+//! Splits a byte stream into lines, buffering at most one line of the maximum length.
 
 use std::io::{self, Read};
 
@@ -53,7 +53,7 @@ impl Lines {
         &self.bytes
     }
 
-    /// What is left when nothing more comes: a last line without its end.
+    /// At end of input, returns the unterminated last line, if any.
     pub fn end(&mut self) -> Option<Line> {
         match self.next() {
             Some(line) => Some(line),
@@ -82,7 +82,7 @@ impl Iterator for Lines {
     }
 }
 
-/// Reads on until a line is too long, for readers that take a line whole.
+/// A reader that fails on an overlong line, for consumers that buffer whole lines.
 pub struct LimitLines<R> {
     input: R,
     /// Bytes of the line so far.

@@ -50,7 +50,7 @@ pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channe
     Channel::new(&name).expect("the name was sanitized and shortened")
 }
 
-/// A channel for `owner`, who cannot have `taken`. It does not depend on the order in which owners come.
+/// An alternative channel for `owner` when `taken` is in use. It does not depend on the order of arrival.
 pub(crate) fn beside(taken: &Channel, owner: &str) -> Channel {
     let written = taken.written();
     let mark = digest(owner);
@@ -61,12 +61,13 @@ pub(crate) fn beside(taken: &Channel, owner: &str) -> Channel {
     channel_of(name.split('/'))
 }
 
-/// Eight digits that stand for a text.
+/// An eight-digit digest of a text.
 pub(crate) fn digest(text: &str) -> String {
     Hash::of(text.as_bytes()).to_string()[..8].to_owned()
 }
 
-/// A name of at most so many bytes. The end of a longer one is a digest, so that it stays apart from others that begin like it.
+/// Truncates a name to `bytes_max`. A truncated name ends in a digest, so that names with a common prefix stay
+/// distinct.
 pub(crate) fn short(name: &str, bytes_max: usize) -> String {
     let bytes = |text: &str| spelled(text).len();
     if bytes(name) <= bytes_max {

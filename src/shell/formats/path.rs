@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// What stands at a path.
+/// The value at a path.
 pub(super) fn find<'a>(within: &'a Value, path: &'a str) -> Option<&'a Value> {
     Some(steps(within, path)?.last().map_or(within, |(_, found)| found))
 }
@@ -33,7 +33,7 @@ pub(super) fn is_beyond_list(within: &Value, path: &str) -> bool {
     })
 }
 
-/// Two entries of the same name are as good as none.
+/// A name that matches two entries matches neither.
 fn entry<'a>(list: &'a [Value], key: &str) -> Option<&'a Value> {
     let Some((field, wanted)) = key.split_once('=') else { return list.get(key.parse::<usize>().ok()?) };
     let mut matching =

@@ -23,7 +23,7 @@ use walk::Walk;
 /// Default keys for a message's timestamp, if no profile names one.
 const TIME_KEYS: [&str; 4] = ["time", "Time", "timestamp", "ts"];
 
-/// A number somewhere in JSON, and what it is called here.
+/// A number to extract from JSON, and its channel.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Pick {
@@ -39,7 +39,7 @@ pub struct Pick {
 /// What a message holds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Decoded {
-    /// This and the next four are those of its [`Origin`].
+    /// This field and the next four are copied from the message's [`Origin`].
     pub device: String,
     pub bridge: Option<String>,
     pub topic: String,
@@ -58,7 +58,7 @@ pub(crate) struct Decoded {
     pub lists: Vec<Channel>,
     /// Lists whose entries have names.
     pub named_lists: Vec<Channel>,
-    /// What is no measurement, and why.
+    /// Fields that are not measurements, with the reasons.
     pub skipped: Vec<(String, String)>,
     /// Why measurements are lost.
     pub refused: Vec<String>,
@@ -71,9 +71,9 @@ pub(crate) struct Measured {
     pub reading: Reading,
     /// Identifies its sensor within the source.
     pub key: Arc<str>,
-    /// For each list in which only its position names it: the length, and a hash of each label that its entry has.
+    /// For each enclosing list addressed by position: its length, and a hash of each label of the entry.
     pub shape: Vec<u64>,
-    /// Whether the device lists all sensors of this kind in each message that has one, so that a missing one has gone.
+    /// Whether the device always lists all sensors of this kind together, so that a missing sensor is gone.
     pub is_listed: bool,
 }
 
@@ -93,7 +93,7 @@ impl Decoded {
 /// Reads JSON in which devices may have written `nan` and the like. A message that is no object and no list is one text.
 ///
 /// # Errors
-/// What the text is instead.
+/// Why the text is not valid JSON.
 pub(crate) fn parse(text: &str) -> Result<Value, String> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0' || c == '\u{FEFF}');
     // A line of a log may begin with `[INFO]`.
@@ -217,12 +217,12 @@ enum SkipReason {
 struct Number {
     /// The number, or why its sensor has none.
     value: Result<f64, String>,
-    /// The unit behind it.
+    /// The unit that follows the number.
     unit: Option<String>,
     is_switch: bool,
 }
 
-/// A number, a switch, or a text that is one. Unless the text `is_wanted`, its unit must be a known one: `12AB` is a code.
+/// Parses a number, a switch state, or either as text. Unless `is_wanted`, the unit must be known: `12AB` is a code.
 fn number(found: &Value, is_wanted: bool) -> Result<Number, SkipReason> {
     let of = |value, unit| Ok(Number { value, unit, is_switch: false });
     let switch = |state| Ok(Number { value: Ok(state), unit: None, is_switch: true });

@@ -59,7 +59,7 @@ impl Type {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
-    /// As the specification has it.
+    /// Big-endian, as in the specification.
     #[default]
     Abcd,
     /// The last register first.
@@ -110,7 +110,7 @@ pub fn number(words: &[u16], of: Type, order: Order) -> f64 {
     }
 }
 
-/// Whether these registers hold what a device writes if it has no value: `none`, with a sign or without.
+/// Whether these registers hold the missing-value sentinel `none`, signed or unsigned.
 pub fn is_none(words: &[u16], of: Type, order: Order, none: f64) -> bool {
     let number = number(words, of, order);
     match of {
@@ -147,13 +147,13 @@ fn bits(words: &[u16], order: Order) -> u64 {
 /// The four tables of a device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
-    /// Switches that can be set.
+    /// Writable bits.
     Coil,
-    /// Switches that can only be read.
+    /// Read-only bits.
     Discrete,
-    /// Numbers that can be set.
+    /// Writable registers.
     Holding,
-    /// Numbers that can only be read.
+    /// Read-only registers.
     Input,
 }
 
@@ -176,7 +176,7 @@ impl Table {
         matches!(self, Self::Coil | Self::Discrete)
     }
 
-    /// How much one request may ask for.
+    /// Maximum registers or bits per request.
     pub const fn count_max(self) -> usize {
         if self.has_bits() { 2000 } else { 125 }
     }

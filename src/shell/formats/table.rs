@@ -22,9 +22,9 @@ pub use error::TableError;
 use utf16::Utf16;
 use workbook::Workbook;
 
-/// Bytes of a file in which the header and the first row must stand.
+/// The header and the first row must lie within this many bytes.
 const HEAD_BYTES: usize = 4 * LINE_BYTES_MAX;
-/// Rows in which the header must stand, below a title or the settings of a logger.
+/// Maximum rows searched for the header, which may follow a title or a logger's settings.
 const HEAD_ROWS: usize = 100;
 /// Possible column delimiters.
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -91,7 +91,7 @@ impl Cells<'_> {
     /// A cell that holds a number, with a point before the decimals.
     ///
     /// # Errors
-    /// If the decimals may stand in a cell of their own.
+    /// If the decimals may have been split into the next cell.
     pub fn number(&self, column: usize) -> Result<String, String> {
         self.check_decimals(column)?;
         let content = self.text(column);
@@ -159,7 +159,7 @@ struct Layout {
     end: LineEnd,
 }
 
-/// How the lines of a table end, from which follows where a row stands.
+/// A table's line ending, needed to compute a row's line number.
 #[derive(Clone, Copy, PartialEq)]
 enum LineEnd {
     Lf,
@@ -283,7 +283,7 @@ impl Table {
             });
         }
         let input = open(&self.path)?;
-        // The last line may have no end.
+        // The last line may be unterminated.
         let end: &[u8] = if layout.end == LineEnd::Lf { b"\n" } else { b"" };
         let mut csv = reader(layout.delimiter, input.chain(end));
         let mut record = ByteRecord::new();
@@ -374,7 +374,7 @@ impl Table {
     }
 }
 
-/// The text of a file, unpacked and not in UTF-16.
+/// Opens a file as text, decompressing it and transcoding UTF-16.
 fn open(path: &Path) -> io::Result<impl Read> {
     let mut file = BufReader::with_capacity(64 * 1024, File::open(path)?);
     let mut bytes: Box<dyn BufRead> = if file.fill_buf()?.starts_with(&[0x1F, 0x8B]) {
@@ -408,7 +408,7 @@ fn text(field: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// What is no UTF-8 is taken for Latin-1, in which many loggers write.
+/// Invalid UTF-8 is decoded as Latin-1, which many loggers write.
 fn decoded(field: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(field) {
         Ok(text) => text.into(),

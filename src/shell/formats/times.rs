@@ -1,7 +1,7 @@
 //! Dates and times as loggers write them: `2024-03-04 12:00`, `04.03.2024 12:00`, `3/4/24 1:05 PM`, `1709553600`.
 //!
-//! Nothing is guessed. Whether the day or the month comes first is learned from a whole column, see [`Dates`], and of an
-//! hour that comes twice the order of the rows tells which one is meant, see [`Passes`].
+//! Nothing is guessed. The date order is inferred from a whole column, see [`Dates`]. Row order disambiguates the hour
+//! that repeats when clocks are set back, see [`Passes`].
 
 use std::str::FromStr;
 
@@ -9,7 +9,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
-/// What comes first in a date of numbers.
+/// The order of day, month and year in a numeric date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// Year, month, day.
@@ -22,13 +22,13 @@ pub enum Order {
 
 const ORDERS: [Order; 3] = [Order::Ymd, Order::Dmy, Order::Mdy];
 const ORDER_NAMES: [&str; 3] = ["ymd", "dmy", "mdy"];
-/// Numbers below this are no seconds since 1970 but since something else, such as a start.
+/// Smaller numbers are not Unix times, but count from another origin, such as a start.
 const SECONDS_MIN: u64 = 100_000_000;
 /// Numbers from here on are milliseconds; a thousand times as much are microseconds, and so on.
 const MILLIS_MIN: u64 = 100_000_000_000;
 /// The maximum UTC offset of any time zone.
 const AHEAD_MAX: SignedDuration = SignedDuration::from_hours(14);
-/// Rows that are further apart than this repeat their time if the clock was set back between them.
+/// With rows at least this far apart, a repeated local time means that the clock was set back between them.
 const FAR_APART_MS: i64 = 30 * 60 * 1000;
 
 impl FromStr for Order {
@@ -64,14 +64,14 @@ impl Moment {
         }
     }
 
-    /// Whether it has not come yet in any zone.
+    /// Whether the time is in the future in every zone.
     pub(crate) fn is_future(self) -> bool {
         self.civil() > Offset::UTC.to_datetime(Timestamp::now() + AHEAD_MAX)
     }
 }
 
-/// Reads a date, with or without a time of day and a zone. Without an order, dates such as `03/04/2024` and `21.04.08`
-/// are none.
+/// Parses a date with optional time of day and zone. Without an order, ambiguous dates such as `03/04/2024` and
+/// `21.04.08` are rejected.
 pub fn read(text: &str, order: Option<Order>) -> Option<Moment> {
     let text = text.trim();
     if text.bytes().all(|byte| byte.is_ascii_digit() || b".,".contains(&byte))
@@ -101,7 +101,7 @@ pub fn is_time_of_day(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_digit()) && text.find(':').is_some_and(|at| at <= 2)
 }
 
-/// Seconds, milliseconds, microseconds or nanoseconds since 1970, or a date without anything between its parts.
+/// Seconds, milliseconds, microseconds or nanoseconds since 1970, or a date without separators.
 fn number(text: &str) -> Option<Moment> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -176,7 +176,7 @@ pub(crate) fn is_zone(word: &str) -> bool {
         .any(|name| name.len() > 1 && name.eq_ignore_ascii_case(word))
 }
 
-/// Whether a header names a zone and leaves its distance from UTC open: `CST`, `PST/PDT`.
+/// Whether a header names a zone with an ambiguous UTC offset: `CST`, `PST/PDT`.
 pub(crate) fn has_unclear_zone(header: &str) -> bool {
     let mut names: Vec<&str> = header.split(|c: char| !c.is_alphabetic()).filter(|word| is_zone(word)).collect();
     names.dedup();
@@ -225,7 +225,7 @@ pub fn zone(text: &str) -> (&str, Option<Offset>) {
 /// Suffixes of 12-hour times, and whether each means the afternoon.
 const AM_PM: [(&str, bool); 4] = [("am", false), ("pm", true), ("a", false), ("p", true)];
 
-/// Puts a time of day that stands before its date behind it.
+/// Moves a leading time of day after the date.
 fn date_first(text: String) -> String {
     if !is_time_of_day(&text) {
         return text;
@@ -319,19 +319,19 @@ fn date(text: &str, order: Option<Order>) -> Option<Date> {
     Date::new(full, i8::try_from(month).ok()?, i8::try_from(number(day)?).ok()?).ok()
 }
 
-/// Learns from a column of dates what comes first in them.
+/// Infers the date order from a column of dates.
 #[derive(Debug, Default)]
 pub struct Dates {
-    /// Orders in which some text is no date.
+    /// For each order, a text that is not a valid date in it.
     impossible: [Option<String>; 3],
-    /// Texts that two of the orders read as different dates, for each two of them.
+    /// For each pair of orders, a text that they parse as different dates.
     differ: [Option<String>; 3],
-    /// Orders in which some date has not come yet.
+    /// For each order, whether it puts some date in the future.
     is_future: [bool; 3],
     is_needed: bool,
 }
 
-/// Two orders each.
+/// All pairs of orders, by index.
 const PAIRS: [(usize, usize); 3] = [(0, 1), (0, 2), (1, 2)];
 
 impl Dates {
@@ -411,7 +411,7 @@ pub struct Passes {
     last: Option<i64>,
     /// Time between the last two rows.
     step: i64,
-    /// Rows so far in the hour that comes twice.
+    /// Rows seen so far in the repeated hour.
     folded: u64,
     /// Whether that hour is listed in pairs: 02:00, 02:00, 02:15, 02:15.
     may_be_paired: bool,
@@ -423,7 +423,7 @@ impl Passes {
     /// Converts a local time in this zone to an instant. `newest_first` is the order of the rows.
     ///
     /// # Errors
-    /// If no clock there has shown it.
+    /// If the local time does not exist in this zone.
     pub fn moment(&mut self, local: DateTime, zone: &TimeZone, newest_first: bool) -> Result<i64, String> {
         let at = |offset: Offset| offset.to_timestamp(local).map(Timestamp::as_millisecond).map_err(|e| e.to_string());
         let time = match zone.to_ambiguous_timestamp(local).offset() {
@@ -474,7 +474,7 @@ impl Passes {
 /// A zone by its name, `Europe/Berlin`, or its distance from UTC, `+01:00`.
 ///
 /// # Errors
-/// What may be written.
+/// A description of the accepted forms.
 pub fn zone_named(text: &str) -> Result<TimeZone, String> {
     if let (at, Some(offset)) = zone(&format!("0:0 {text}"))
         && at == "0:0"

@@ -58,7 +58,7 @@ pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
 /// Extracts those picked values that a message contains.
 ///
 /// # Errors
-/// What is not there, or no number, if nothing else is.
+/// The missing or non-numeric picks, if no pick yields a value.
 pub fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
     message(payload::pick(picks, open, &Origin::named(topic), topic, &parse(topic, payload)?, now))
 }

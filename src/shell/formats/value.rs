@@ -94,7 +94,7 @@ pub(crate) fn switch(word: &str) -> Option<f64> {
     }
 }
 
-/// Whether a tag or label called `unit` may hold a unit of measurement. Others name a service or number a device by it.
+/// Whether a tag or label called `unit` may hold a unit of measurement, rather than a service name or device number.
 pub(crate) fn may_be_unit(text: &str) -> bool {
     let is_service = text.rsplit_once('.').is_some_and(|(_, kind)| kind.len() > 3);
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
@@ -138,7 +138,7 @@ fn number_end(text: &str) -> usize {
     end
 }
 
-/// The number, `None` if it is none.
+/// Parses a number; `None` if the text is not one.
 ///
 /// # Errors
 /// If its comma could be a decimal or a thousands separator.

@@ -25,7 +25,7 @@ const PART_RECORDS: usize = 20_000;
 const RETAINED_SAMPLES: usize = 200_000;
 /// Channels that the first part is assumed to have.
 const CHANNELS_ASSUMED: usize = 500;
-/// How far back the last value of a counter or a switch is looked for, one step after the other.
+/// Successive lookback periods for the last value of a counter or switch.
 const COUNTER_LOOKBACK: [u64; 4] = [HOUR, 2 * DAY, 32 * DAY, 400 * DAY];
 
 /// A parsed history query.
@@ -40,7 +40,7 @@ pub(crate) struct HistoryRequest {
 
 pub(crate) type Rows = Vec<(Wall, HistoryRow)>;
 
-/// Returns the rows of a page, and from when on there are more.
+/// Returns a page's rows, and the start time of the next page, if any.
 pub(crate) fn read(
     request: &HistoryRequest,
     region: &dyn Fn(&NodeId) -> String,
@@ -70,12 +70,12 @@ struct Reader<'a> {
 #[derive(Default)]
 struct Part {
     samples: Series,
-    /// Rows of other channels, and their length.
+    /// Rollups of the other channels, with their resolution.
     rows: Vec<(Table, Kind)>,
 }
 
 impl Reader<'_> {
-    /// About `count` samples from a time on, or the rows that are left of them; and the time at which they end.
+    /// About `count` samples starting at `from`, or their rollups if pruned, and the time at which they end.
     fn finest(&self, from: Wall, until: Wall, count: usize) -> (Part, Wall) {
         let pruned = self.store.first_thinned(from, until);
         let Some((_, end)) = pruned.filter(|(begin, _)| *begin <= from) else {
@@ -115,7 +115,7 @@ impl Reader<'_> {
         (Part { samples, rows: vec![(minutes, Kind::Minute), (hours, Kind::Hour)] }, to)
     }
 
-    /// At most so many rows of a kind from a time on, or finer records where no whole row fits.
+    /// A limited number of rollups of `kind` starting at `from`, or finer records where no whole rollup fits.
     fn coarsest(&self, kind: Kind, from: Wall, until: Wall, rows: u64) -> (Part, Wall) {
         let (row, slot) = match kind {
             Kind::Raw => return self.finest(from, until, PART_RECORDS),
@@ -151,7 +151,7 @@ fn later(time: Wall, millis: u64) -> Wall {
     Wall::from_millis(time.as_millis().saturating_add(millis))
 }
 
-/// More readings than a page has, or all that there are.
+/// Reads until a page overflows or no readings remain.
 fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader: Reader<'_>) -> (Rows, Option<Wall>) {
     let mut rows = Rows::new();
     let mut at = request.since;
@@ -194,7 +194,7 @@ struct Summaries<'a> {
     open: BTreeMap<Source, Open>,
 }
 
-/// The span of a channel that is not over yet.
+/// A channel's unfinished span.
 struct Open {
     summarizer: Summarizer,
     profile: Profile,
@@ -300,7 +300,7 @@ impl<'a> Summaries<'a> {
         }
     }
 
-    /// Everything before this time is read.
+    /// Closes finished spans, given that all data before `read` has been read.
     fn close(&mut self, read: Wall) {
         for (source, open) in self.open.iter_mut().filter(|(_, open)| open.end <= read) {
             self.rows.extend(open.close(source, self.region, self.until));
@@ -338,7 +338,8 @@ impl Part {
     }
 }
 
-/// Cuts rows to a page. All rows of one time stay together, on this page or, if that would be empty, beyond its limit.
+/// Truncates rows to a page. Rows with equal times stay together, exceeding the limit if the page would otherwise be
+/// empty.
 fn cut_off(mut rows: Rows, limit: usize, more: Option<Wall>) -> (Rows, Option<Wall>) {
     rows.sort_unstable_by_key(|(time, _)| *time);
     let next = rows[limit].0;

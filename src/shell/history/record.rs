@@ -30,7 +30,7 @@ pub struct Record {
 impl Record {
     /// `None` if its time or a name cannot be read.
     pub fn of(row: HistoryRow) -> Option<Self> {
-        // A summary is of usable readings, except where an older gateway has made it. It has the mark of most of them.
+        // A summary covers only usable readings, unless an older gateway made it. It is marked if most readings are.
         let is_marked = row.marked.zip(row.count).is_some_and(|(marked, count)| marked > count / 2);
         let quality = match parse_quality(&row.quality) {
             Some(Quality::Bad) => Quality::Bad,
@@ -51,7 +51,7 @@ impl Record {
         })
     }
 
-    /// Adds what a history does not store of a sensor, from its newest reading.
+    /// Adds the sensor metadata that the history omits, from the sensor's newest reading.
     pub fn complete(&mut self, newest: &BTreeMap<Sensor, Reading>) {
         let Some(newest) = newest.get(&self.sensor) else { return };
         let reading = &mut self.reading;

@@ -26,14 +26,14 @@ impl Replay {
         Self { rules, pending: VecDeque::new(), current: BTreeMap::new() }
     }
 
-    /// Adds records of spans that are still to come. `newest` has what a history does not store of a sensor.
+    /// Queues records of later spans. `newest` supplies the sensor metadata that the history omits.
     pub(crate) fn extend(&mut self, mut records: Vec<Record>, newest: &BTreeMap<Sensor, Reading>) {
         records.sort_by_key(|record| record.reading.time);
         records.iter_mut().for_each(|record| record.complete(newest));
         self.pending.extend(records);
     }
 
-    /// The first time from this one on at which a sensor may have a value.
+    /// The first time at or after `from` at which a sensor may have a value.
     pub(crate) fn next_time(&self, from: Wall) -> Option<Wall> {
         if self.current.values().any(|record| record.valid_until > Some(from)) {
             return Some(from);

@@ -9,7 +9,7 @@ use sensorctl_core::time::Wall;
 
 /// Directions whose mean vector is shorter than this cancel each other out, and have no mean.
 const RESULTANT_MIN: f64 = 0.001;
-/// A series is no counter if more than one value falls, and one of this many.
+/// A series is not a counter if it decreases more than once, and in at least one in this many values.
 const COUNTER_DECREASE_ONE_IN: u64 = 8;
 
 fn blank((node, channel): &Source, region: &str, time: Wall) -> HistoryRow {
@@ -114,7 +114,7 @@ fn summarize(row: &Row, values: &Summary, profile: Profile, notes: &mut Notes) -
     const SET_KIND: &str = "if each value is the amount of its interval, set kind = \"sum\"";
     let detail = row.detail.unwrap_or_default();
     let tally = detail.tally.unwrap_or_default();
-    // Sums and differences of decimal fractions end in noise.
+    // Sums and differences of decimal fractions have floating-point noise in their last digits.
     let clean = |number: f64| format!("{number:.9}").parse().ok();
     let is_switch = values.unit.is_none() && Quantity::by_values([values.min, values.max]) == Quantity::State;
     match profile.kind {

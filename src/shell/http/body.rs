@@ -17,7 +17,7 @@ use sensorctl_runtime::task;
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// How long a body may take to arrive.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the rest of a refused body is thrown away.
+/// How long the rest of a refused body is drained.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// All bytes of the body of a request for a route that needs `role`.

@@ -16,7 +16,7 @@ use sensorctl_runtime::task;
 
 /// A shorter answer fits into one packet anyway.
 const BYTES_MIN: u64 = 1024;
-/// What is longer is compressed on a thread of its own.
+/// Longer responses are compressed on another thread.
 const QUICK_BYTES_MAX: usize = 128 << 10;
 
 /// Compresses a response if worthwhile. One with an `ETag` is left unchanged, since clients verify its bytes.

@@ -1,4 +1,4 @@
-//! Answers that are not 2xx: a kind for programs, words for people, and what to do.
+//! Error responses: a machine-readable kind, a message, and a remedy.
 
 use axum::Json;
 use axum::http::{HeaderName, HeaderValue, StatusCode};

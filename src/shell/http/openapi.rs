@@ -1,6 +1,6 @@
 //! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for client generators.
 //!
-//! What a route takes and answers is read from the types of its handler, and what it does from the table in `http.md`.
+//! Request and response schemas come from each handler's types, and summaries from the table in `http.md`.
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ fn influx_error(path: &str) -> Option<Value> {
     Some(json!({ "type": "object", "required": fields, "properties": properties }))
 }
 
-/// What clients call an operation: `get_checkpoints_index_body`.
+/// The operation id: `get_checkpoints_index_body`.
 fn name(method: &Method, path: &str) -> String {
     let words = path.split(['/', '{', '}', '.']).filter(|word| !matches!(*word, "" | "v1" | "json"));
     [method.as_str().to_lowercase()].iter().map(String::as_str).chain(words).collect::<Vec<_>>().join("_")

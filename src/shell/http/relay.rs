@@ -15,11 +15,11 @@ use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
 
 const PREFIX: &str = "/via/";
-/// Names in one path: a gateway of another region, and one that is known only there.
+/// Maximum gateway names per path: one in another region, and one that is known only there.
 const NAMES_MAX: usize = 2;
 /// How long another gateway may take. Some commands wait for five minutes, and a client that leaves ends the wait.
 const TIMEOUT: Duration = Duration::from_secs(330);
-/// Leaders that are asked in turn, while each names the next.
+/// Maximum leader redirects to follow.
 const LEADERS_MAX: usize = 3;
 
 /// The gateway for which a request is meant, and the path to ask it for.
@@ -58,7 +58,7 @@ pub(super) fn take_prefixes<B>(me: &NodeId, request: &mut Request<B>) -> Result<
     Ok(())
 }
 
-/// The answer of the gateway that the path named, or of the leader to which that one refers.
+/// The response of the gateway named in the path, or of the leader that it redirects to.
 pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: Bytes, role: Role) -> Response {
     if body.len() > PART_BYTES_MAX {
         let why = format!("a request that is passed on to another gateway has at most {PART_BYTES_MAX} bytes");
@@ -72,7 +72,7 @@ pub(super) async fn via(api: &Api, Via { node, path }: Via, head: &Parts, body: 
     }
 }
 
-/// The leader's answer, if `response` refers to a leader. If that one cannot be asked, the client is told who it is.
+/// Follows a redirect to the leader. If the leader is unreachable, the client gets the redirect.
 pub(super) async fn to_leader(api: &Api, request: remote::Request, mut response: Response) -> Response {
     for _ in 0..LEADERS_MAX {
         let leader = response.headers().get(LEADER).and_then(|name| NodeId::new(name.to_str().ok()?).ok());

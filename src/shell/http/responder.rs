@@ -45,7 +45,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
                 let _ = parts.try_send(query);
                 continue;
             }
-            // A copy of a request is not carried out again.
+            // Ignore a duplicate request.
             (Ask::Start { .. }, Some(_)) => continue,
             (Ask::Start { .. }, None) if open.len() < OPEN_MAX => {
                 let (parts, requests) = mpsc::channel(1);
@@ -104,7 +104,7 @@ struct Parts {
 }
 
 impl Parts {
-    /// As much as is there, up to the limit of a part. Waits for the first bytes for at most `wait`.
+    /// The available bytes, up to the part size limit. Waits at most `wait` for the first bytes.
     async fn next(&mut self, wait: Duration) -> Result<Vec<u8>, axum::Error> {
         let mut part = Vec::new();
         loop {

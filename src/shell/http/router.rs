@@ -27,7 +27,7 @@ pub(super) const ACKNOWLEDGE: &str = "/v1/alarms/{id}/seen";
 #[derive(Default)]
 pub(super) struct Routes(Vec<(Route, Streaming, MethodRouter<Api>)>);
 
-/// Which side of an exchange may go on for days.
+/// Which side of an exchange is a long-lived stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Streaming {
     Neither,
@@ -138,7 +138,7 @@ async fn guard(
     let (mut head, body) = request.into_parts();
     let connection: Connection = head.extensions.get().copied().unwrap_or_default();
     let via = head.extensions.remove::<Via>();
-    // Only clients that may read get anything passed on.
+    // Forwarding requires at least the read role.
     let role = if via.is_some() { role.or(Some(Role::Read)) } else { role };
     let is_permitted =
         acknowledges && api.access.may_acknowledge(connection, &head.headers, api.node.clock().now().wall);

@@ -52,7 +52,7 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let tls = api.tls.clone();
     let node = api.node.clone();
     let api_service = Arc::new(ApiService::new(api));
-    // It outlasts this function: the answer to a restart that another gateway has passed on goes out after the shutdown.
+    // The task outlives this function: the response to a forwarded restart request is sent after the shutdown.
     task::spawn(stop.clone().run_until_cancelled_owned(responder::run(node, api_service.clone())).map(drop));
     loop {
         let permit = tokio::select! {

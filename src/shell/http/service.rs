@@ -69,7 +69,7 @@ impl ApiService {
             return Ok(failure.into_response());
         }
         request.extensions_mut().insert(connection);
-        // In a box, so that what is copied for each posted reading is short.
+        // Boxed, to shrink the future that is moved for each posted reading.
         Box::pin(offload(self.router.call(request))).await
     }
 

@@ -1,4 +1,4 @@
-//! What a handler takes and answers, read from its signature.
+//! A handler's request and response types, derived from its signature.
 
 use std::marker::PhantomData;
 
@@ -33,7 +33,7 @@ pub(super) trait Responder {
     fn describe(operation: &mut Operation<'_>);
 }
 
-/// A handler. `T` is made of what it takes, as in axum's own trait.
+/// A handler. `T` lists its extractors, as in axum's own trait.
 pub(super) trait Signature<T> {
     fn describe(operation: &mut Operation<'_>);
 }
@@ -73,7 +73,7 @@ where
 impl<S> Extractor for State<S> {}
 impl<S> Extractor for Extension<S> {}
 impl Extractor for HeaderMap {}
-/// The path itself names them.
+/// Path parameters are described by the route's path.
 impl<P> Extractor for Path<P> {}
 
 impl<Q: JsonSchema> Extractor for Query<Q> {

@@ -26,10 +26,10 @@ use sensorctl_runtime::access::Keyring;
 
 /// How a TLS connection begins: the type of a record with a handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 0x16;
-/// Addresses of this machine that its certificate names at most.
+/// Maximum local addresses in the certificate.
 const ADDRS_MAX: usize = 64;
-/// The name of an authority that has signed nothing: a DER name with the common name `sensorctl`. Browsers that have
-/// certificates of their users offer none of them.
+/// A dummy CA: a DER name with the common name `sensorctl`. It has signed nothing, so browsers offer no client
+/// certificates.
 const NO_AUTHORITY: &[u8] = b"\x31\x12\x30\x10\x06\x03\x55\x04\x03\x0c\x09sensorctl";
 
 /// A connection, with or without TLS.
@@ -61,10 +61,10 @@ impl Tls {
         Self { keyring, node: node.to_owned(), names, certificate, current: Mutex::new((addrs, config)) }
     }
 
-    /// Opens a connection as its client wants it.
+    /// Opens a connection with or without TLS, as the client chooses.
     ///
     /// # Errors
-    /// If the client goes away, or does not agree.
+    /// If the client disconnects or the handshake fails.
     pub(super) async fn open(&self, stream: TcpStream) -> io::Result<(Stream, Option<Secured>)> {
         let mut first = [0];
         stream.peek(&mut first).await?;

@@ -34,7 +34,7 @@ use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
-/// Time between two comparisons with the peers. It is shorter where `drift_after` would otherwise hold too few.
+/// Interval between peer comparisons. It is shortened if too few would fit into `drift_after`.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 const COMPARISONS_MIN: u32 = 24;
 /// After a start, the node may lack the channel of a stored sensor for this long: a crash has lost its last readings.
@@ -63,7 +63,7 @@ struct Sensors {
     awaited: BTreeMap<Channel, Mono>,
     /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.
     has_changes: bool,
-    /// Whether a task compares them with their peers.
+    /// Whether the peer comparison task is running.
     are_compared: bool,
     /// The rules by which the sensors were set up.
     rules: Option<Arc<Rules>>,
@@ -78,9 +78,9 @@ struct Sensor {
     read_at: Mono,
     /// The time of the last reading that was compared with its peers.
     compared: Option<Wall>,
-    /// Its group, and how many sensors had a value there at that time.
+    /// The sensor's group, and how many of its sensors had a value at the last comparison.
     group: Option<(u64, usize)>,
-    /// Its lasting fault at that time.
+    /// The sensor's lasting fault at the last comparison.
     fault: Option<Fault>,
 }
 
@@ -157,7 +157,8 @@ impl Diagnoser {
         for (at, verdict) in jumped {
             let (channel, reading) = &mut readings[at];
             let sensor = sensors.by_channel.get_mut(channel).expect("the sensor was just diagnosed");
-            // A sensor may have several readings here, and only its last one is known to be shared.
+            // A sensor may have several readings in this batch. Only the last one's jump is known to be shared by its
+            // group.
             let is_shared =
                 sensor.diagnosis.is_suspect(reading.value) && sensor.jump().is_some_and(|l| shared.contains(&l));
             if let Some(verdict) = if is_shared { sensor.diagnosis.share_jump() } else { Some(verdict) } {
@@ -193,7 +194,7 @@ impl Diagnoser {
 
     /// Drops the sensors whose channels the node has dropped.
     pub async fn drop_gone(&self) {
-        // A node that has stopped has dropped none.
+        // A stopped node has dropped no channels.
         let _ = self.0.drop_gone().await;
     }
 
@@ -396,7 +397,7 @@ impl Shared {
         store.write(Saved { sensors, levels }, self.node.clock().now().mono).await;
     }
 
-    /// The sensor of a reading that is its first, has another unit or interval than the last, or is of a battery.
+    /// Sets up a sensor for its first reading, a changed unit or interval, or a battery reading.
     fn set_up_sensor<'a>(
         &self,
         Sensors { by_channel: sensors, stored, .. }: &'a mut Sensors,

@@ -1,10 +1,11 @@
-//! Tells the history which sensors report rarely. It does not store that, and must know for how long a value holds.
+//! Tells the history which sensors report rarely. The history stores no intervals, but must know how long a value is
+//! valid.
 
 use std::time::Duration;
 
 use sensorctl_runtime::runner::NodeHandle;
 
-/// Well below the default `ttl`, for which the values of a new sensor hold until then.
+/// Well below the default `ttl`, which applies to a new sensor's values until the next refresh.
 const REFRESH: Duration = Duration::from_secs(60);
 
 /// Follows the intervals in the latest readings of all gateways, until the node stops.

@@ -21,16 +21,16 @@ use sensorctl_runtime::runner::{AskError, NodeHandle};
 use sensorctl_runtime::task;
 use sensorctl_runtime::telemetry::fusion::StandingFault;
 
-/// How long the delay of the last readings counts, if no more come.
+/// How long the last intake delay is reported if no more readings arrive.
 const DELAY_REPORTED_FOR: Duration = Duration::from_secs(60);
 
 /// A request gets its timestamps once those of earlier requests reach no further into the future than this.
 const RESERVED_MAX: Duration = Duration::from_secs(1);
 
-/// How long the disk may take.
+/// Timeout for the disk write.
 const DISK_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Writes of at least this many readings wait while the history is behind, for so many pauses at most.
+/// Writes of at least this many readings wait while the history is behind, for at most `THROTTLE_PAUSES` pauses.
 const BULK_READINGS: usize = 64;
 const THROTTLE_PAUSES: u32 = 400;
 const THROTTLE_PAUSE: Duration = Duration::from_millis(20);
@@ -174,7 +174,7 @@ impl Intake {
         self.diagnoser.save().await;
     }
 
-    /// What watches the own sensors.
+    /// The diagnoser of the local sensors.
     pub(crate) fn diagnoser(&self) -> &Diagnoser {
         &self.diagnoser
     }
@@ -185,7 +185,7 @@ impl Intake {
     }
 }
 
-/// Answers a source after all that the node was given before.
+/// Replies to a source once the node has handled all earlier input.
 async fn reply(node: NodeHandle, question: SourceQuery) {
     // Errors only mean that the source or the node has stopped.
     match question {

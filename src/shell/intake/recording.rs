@@ -21,11 +21,11 @@ use sensorctl_core::time::Wall;
 const COLUMNS: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 /// Numbers above this are milliseconds since 1970, others seconds.
 const SECONDS_MAX: f64 = 1e11;
-/// Numbers above this are no times, but dates without anything between their parts.
+/// Larger numbers are not Unix times, but dates without separators.
 const MILLIS_MAX: f64 = 1e13;
-/// Rows in which the first time must stand.
+/// Maximum rows searched for the first timestamp.
 const SCANNED_MAX: usize = 20;
-/// Nodes that a complaint names.
+/// Maximum nodes listed in an error.
 const LISTED_MAX: usize = 5;
 
 /// One row that this node plays.
@@ -35,7 +35,7 @@ pub struct Row {
     pub recorded_ms: i64,
     /// The channel it is played on.
     pub channel: Channel,
-    /// What was read, as of 1970.
+    /// The reading, with the Unix epoch as a placeholder time.
     pub reading: Reading,
     /// The node and its sensor, as the recording names them.
     pub node: String,
@@ -128,7 +128,7 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
     };
     reading.check().map_err(|error| error.to_string())?;
     let name = if prefix.is_empty() { part(&sensor) } else { format!("{prefix}/{}", part(&sensor)) };
-    // Nodes that the configuration gives one prefix are one.
+    // Nodes configured with the same prefix count as one node.
     let of = if config.nodes.is_empty() { &*node } else { &prefix };
     let name = names.apart(&format!("{of}\n{sensor}"), name);
     let channel = Channel::new(&name).map_err(|error| error.to_string())?;

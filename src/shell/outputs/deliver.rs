@@ -13,13 +13,13 @@ use crate::outputs::points::{Labels, Point, PointKind};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 
-/// A server error may be chance. It is blamed on a point only after this many failed deliveries in a row, and if that
-/// point fails this many times while other data is accepted in between.
+/// A server error may be transient. It is blamed on a point only after this many consecutive failed deliveries, and if
+/// the point fails this many times while other data is accepted in between.
 const FAILURES_MIN: u32 = 3;
 const REPEATS: u32 = 5;
 /// Points of different series that are tried alone, to learn whether a target accepts anything.
 const SAMPLES: usize = 4;
-/// Points in a request: at first, at most, at least on a slow link, and at least after timeouts.
+/// Points per request: initial, maximum, minimum on a slow link, and minimum after timeouts.
 const REQUEST_FIRST: usize = 1_000;
 const REQUEST_MAX: usize = 5_000;
 const REQUEST_SLOW: usize = 500;
@@ -36,7 +36,7 @@ pub(super) struct Deliverer {
     request_size: usize,
     /// The target refuses requests with more points.
     request_limit: usize,
-    /// A point that the target has accepted. Whether it accepts that again shows whether it accepts anything.
+    /// A previously accepted point, resent to test whether the target accepts anything.
     control: Option<Point>,
     /// Deliveries in a row that ended in a server error.
     failures: u32,
@@ -44,7 +44,7 @@ pub(super) struct Deliverer {
     newest: HashMap<Labels, Wall>,
 }
 
-/// One delivery, of the first of some points.
+/// One attempt to deliver a prefix of the points.
 pub(super) struct Attempt<'a> {
     points: &'a [Point],
     /// Points of these times may have been sent before, without a record of it.
@@ -56,7 +56,7 @@ pub(super) struct Attempt<'a> {
     settled: HashMap<usize, Option<String>>,
     is_up: bool,
     has_searched: bool,
-    /// The target was asked which points before this index it has, and whether it has answered.
+    /// The index up to which the target was queried for stored points, and whether it responded.
     queried: usize,
     knows_stored: bool,
 }
@@ -129,7 +129,7 @@ impl Deliverer {
     /// Sends about one request of points. A refused request is bisected until the refused points stand alone.
     ///
     /// # Errors
-    /// Why the target accepts nothing now. `attempt` says what it got before.
+    /// Why the target is unavailable. `attempt` records what was delivered before the failure.
     pub(super) async fn deliver(&mut self, attempt: &mut Attempt<'_>) -> Result<(), Down> {
         let points = attempt.points;
         let Some(end) = (self.request_size.min(points.len())..=points.len()).find(|at| attempt.is_boundary(*at)) else {
@@ -295,7 +295,7 @@ impl Deliverer {
         }
     }
 
-    /// Sends a refused point again, each time between two that the target accepts.
+    /// Resends a refused point, each time between two points that the target accepts.
     async fn confirm_invalid(
         &mut self,
         point: &[Point],
@@ -326,7 +326,7 @@ impl Deliverer {
         let later = later.filter(|point| !point.is_end_marker()).cloned();
         for sample in self.control.clone().into_iter().chain(samples(points)).chain(later) {
             match self.output.send(std::slice::from_ref(&sample)).await {
-                // For these refusals the target has to read the point.
+                // These refusals prove that the target has parsed the point.
                 Outcome::Accepted | Outcome::Refused(Refusal::TooOld | Refusal::OutOfOrder | Refusal::Conflict, _) => {
                     self.control = Some(sample);
                     return Ok(());

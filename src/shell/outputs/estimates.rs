@@ -126,7 +126,7 @@ impl Batch {
     }
 }
 
-/// The last of the first checkpoints whose readings are not stored.
+/// The end of the leading run of checkpoints whose readings are not stored.
 fn last_without_body(node: &NodeHandle, positions: &[Position]) -> Result<Option<Index>, ReadError> {
     let mut last = None;
     for position in positions.iter().take(CHECKPOINTS_MAX) {
@@ -139,7 +139,7 @@ fn last_without_body(node: &NodeHandle, positions: &[Position]) -> Result<Option
     Ok(last)
 }
 
-/// All estimates of a checkpoint, and the least number of those that cannot be computed.
+/// All estimates of a checkpoint, and a lower bound on the number that cannot be computed.
 fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, usize), ReadError> {
     let header = document.header();
     let Some(fused) = &header.fused else { return Ok((Vec::new(), 0)) };
@@ -155,7 +155,7 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
             None => lost = expected.max(1),
         }
     }
-    // Of two estimates of one subject the later counts.
+    // For duplicate subjects, the later estimate wins.
     all.extend(fused.estimates.iter().cloned());
     Ok((all, lost))
 }

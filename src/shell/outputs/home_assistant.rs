@@ -83,7 +83,7 @@ impl Device<'_> {
             fields.extend(value(entity))
         }
         if entity.is_unavailable {
-            // Any one topic of the list makes it available, so those of the gateways must go.
+            // Any listed topic can make the entity available, so remove the gateways' topics.
             fields
                 .insert("availability".into(), json!([{ "topic": entity.topic, "value_template": "{{ 'offline' }}" }]));
         }
@@ -130,8 +130,8 @@ fn value(entity: &Entity) -> Map<String, Value> {
     fields
 }
 
-/// The device class of a quantity. Home Assistant refuses a value whose unit does not belong to its class, and takes any unit
-/// without a class: so only sure ones are named.
+/// The device class of a quantity, if certain. Home Assistant rejects a unit that does not match the class, but accepts
+/// any unit without a class.
 fn class_of(unit: &str, name: &str, kind: Kind) -> Option<&'static str> {
     let name = name.to_lowercase();
     let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
@@ -153,7 +153,7 @@ fn class_of(unit: &str, name: &str, kind: Kind) -> Option<&'static str> {
     }
 }
 
-/// A few letters that stand for a name: Home Assistant allows no others in its topics.
+/// A short id for a name, since Home Assistant restricts the characters in its topics.
 fn short(name: &str) -> String {
     Hash::of(name.as_bytes()).to_string().chars().take(12).collect()
 }

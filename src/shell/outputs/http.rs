@@ -8,7 +8,7 @@ use crate::connect::web::retry_after;
 use crate::outputs::output::{Down, Outcome, Refusal};
 use crate::tls::ca_file::explain;
 
-/// Bytes of the answer to a write that are read, and characters of it that are shown.
+/// Maximum bytes read from a write's response, and maximum characters shown.
 pub(super) const ANSWER_BYTES_MAX: usize = 16 << 10;
 const EXCERPT_MAX: usize = 300;
 

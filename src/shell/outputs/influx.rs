@@ -26,11 +26,11 @@ const ESTIMATE: &str = "sensorctl_estimate";
 const READING: &str = "sensorctl_reading";
 /// The database, unless the address names one.
 const DATABASE: &str = "sensorctl";
-/// How it refuses points that it would delete at once.
+/// Error phrases for points that are older than the retention period.
 const TOO_OLD: [&str; 3] = ["beyond retention policy", "outside retention policy", "outside of the retention period"];
 /// How some versions refuse a write without points, after they have checked the credentials.
 const NO_POINTS: [&str; 2] = ["writing requires points", "write was empty"];
-/// Larger bodies are compressed: usually, and once a request has been slow.
+/// Body sizes above which requests are compressed: normally, and after a slow request.
 const PLAIN_BYTES_MAX: usize = 32 << 10;
 const PLAIN_BYTES_MAX_IF_SLOW: usize = 512;
 const SLOW: Duration = Duration::from_secs(3);

@@ -37,7 +37,7 @@ use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Interval for polling for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// First wait before the next connection, and the longest.
+/// Initial and maximum reconnect delay.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// A connection that lasts this long counts as stable.
@@ -101,7 +101,7 @@ impl<'a> Session<'a> {
         let me = node.params().node.as_str();
         let prefix = &config.prefix;
         let status = format!("{prefix}/status/{me}");
-        // The broker ends the last connection of the same name, and publishes its will before it takes this one.
+        // The broker closes any previous connection with this id, and publishes its will before accepting the new one.
         let id = format!("{prefix}/{me}");
         let link = Link::open(&config.broker, &id, Some((&status, "offline")), INBOX).await?;
         let subscribe = async {
@@ -435,7 +435,7 @@ fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
         let suspect_entity = (size > 1).then(|| entity(format!("{name} doubted"), true));
         let entities = [entity(name, false)].into_iter().chain(suspect_entity).collect();
         let entry = (size, (entities, publication(one, topic.clone())));
-        // Sensors without a unit, or with one of their own, are a group beside the others: the larger one is shown.
+        // Sensors with no unit or a different unit form a separate group; only the larger group is published.
         if all.get(&topic).is_none_or(|(other, _)| *other < size) {
             all.insert(topic, entry);
         }

@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// The messages of one connection that are expected back.
 #[derive(Debug, Default)]
 pub(super) struct Rights {
-    /// The topic that stands for each kind of topic.
+    /// The sample topic for each kind of topic.
     samples: BTreeMap<String, String>,
     /// When the first and the last unanswered message of each topic was sent.
     pending: BTreeMap<String, (Mono, Mono)>,

@@ -26,7 +26,7 @@ pub(super) struct Nats {
     servers: Vec<Server>,
     /// This gateway's client name.
     name: String,
-    /// The connection that was good last.
+    /// The last working connection.
     link: Mutex<Option<Link>>,
     /// Whether a stream has ever answered.
     has_stream: AtomicBool,

@@ -98,9 +98,9 @@ impl Outcome {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     pub accepted: usize,
-    /// The target had them already.
+    /// Values that the target already had.
     pub repeated: usize,
-    /// The target will lack them.
+    /// Values that the target will never get.
     pub skipped: usize,
     /// Why the last of them was skipped.
     pub why: Option<String>,

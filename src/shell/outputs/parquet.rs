@@ -18,10 +18,10 @@ use sensorctl_core::series::{Header, Sample, Series, Source};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::clock::Clock;
 
-/// Readers of the readings skip this folder for its underscore, and its files for their extension.
+/// Tools that load the readings skip this folder because of its underscore, and its files because of their extension.
 const ESTIMATES_FOLDER: &str = "_estimates";
 const ESTIMATES_EXTENSION: &str = "pq";
-/// Digits of a store's name in that of a file: enough for stores of one gateway.
+/// Digits of the store id in a file name: enough to distinguish one gateway's stores.
 const STORE_DIGITS: usize = 8;
 
 pub(super) struct Parquet {

@@ -20,7 +20,7 @@ use crate::outputs::points::{Field, Point, PointKind};
 const QUERY_BYTES_MAX: usize = 8 << 20;
 /// A query names the values of a label if there are no more than this.
 const LABEL_VALUES_MAX: usize = 20;
-/// Where it takes samples, unless the address has a path.
+/// The default remote write path, used if the URL has none.
 const PATH: &str = "/api/v1/write";
 
 /// A server that takes remote write.

@@ -21,7 +21,7 @@ use sensorctl_runtime::runner::NodeHandle;
 
 /// A damaged block is waited for this long.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(300);
-/// Readings up to this age overtake a backlog, and so do blocks up to that age.
+/// Maximum ages at which readings and blocks, respectively, are sent ahead of a backlog.
 const LIVE_AGE: Duration = Duration::from_secs(30);
 const LIVE_BLOCK_AGE: Duration = Duration::from_secs(2 * 3600);
 /// Prometheus needs order within this time before its newest sample. It takes earlier samples in any order, or not at all.

@@ -21,12 +21,12 @@ use sensorctl_runtime::runner::{AskError, NodeHandle};
 
 /// Time between two plans until the first progress is published: a restart before that would begin anew.
 const FIRST_INTERVAL: Duration = Duration::from_millis(10);
-/// First wait before a target is tried again, and the longest.
+/// Initial and maximum retry delay.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A target that has failed is tested after this time without anything to send.
 const TEST_INTERVAL: Duration = Duration::from_secs(15);
-/// Time between two comparisons with the other gateways, and how many of them a message names.
+/// Interval between comparisons with other gateways, and the maximum gateways named in a message.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(15);
 const NAMES_MAX: usize = 5;
 /// Readings pile up during a round that takes longer than this.

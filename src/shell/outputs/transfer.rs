@@ -44,7 +44,7 @@ impl Target {
 
 /// Receives the progress of a transfer after each request.
 pub(super) trait Recorder: Send {
-    /// The target has this much of a chain.
+    /// Records how much of a chain the target has accepted.
     fn on_readings(&mut self, progress: &ChainProgress, tally: Tally);
     /// The target has the estimates up to this checkpoint.
     fn on_estimates(&mut self, index: Index, tally: Tally);
@@ -97,7 +97,7 @@ impl Transfer {
         Self { node, sink, sensors, times, stop, chains: BTreeMap::new(), hole: None, oldest_estimate: None }
     }
 
-    /// Sends a part of what waits. Returns whether another round would send more at once.
+    /// Sends part of the pending data. Returns whether another round could send more immediately.
     ///
     /// # Errors
     /// Why the target accepts nothing now.
@@ -146,7 +146,7 @@ impl Transfer {
         self.oldest().is_some() || self.chains.values().any(|chain| chain.points.has_backlog())
     }
 
-    /// Whether a time span is sent again. The target is then not assumed to have what it refuses.
+    /// Whether this is a resend. Refused points are then not assumed to be stored at the target.
     fn is_resend(&self) -> bool {
         self.times != ChainProgress::ALL_TIMES
     }

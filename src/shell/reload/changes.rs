@@ -6,7 +6,7 @@ use toml::{Table, Value};
 
 use crate::config::RawNode;
 
-/// Their names: `section.key`, or that of a list such as `sources`.
+/// The names of the changed settings: `section.key`, or a list's name such as `sources`.
 pub(super) fn between(old: &RawNode, new: &RawNode) -> Vec<String> {
     let [old, new] = [old, new].map(|raw| Table::try_from(raw).expect("the value serializes to TOML"));
     let mut names = Vec::new();

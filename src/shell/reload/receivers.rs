@@ -8,7 +8,7 @@ use crate::alarms::Notifier;
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_runtime::runner::Notify;
 
-/// The notifier in use. Messages that are under way stay with the one before. Cheap to clone.
+/// The current notifier. In-flight messages stay with the previous notifier. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Receivers(Arc<Mutex<Notifier>>);
 

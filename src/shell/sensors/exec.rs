@@ -55,7 +55,7 @@ enum CommandError {
     TooMuchOutput { program: String },
 }
 
-/// What the command prints. It is killed with all that it started when it takes too long, and with the node.
+/// The command's output. Its process group is killed on timeout, and when the node stops.
 async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandError> {
     let program = command.first().ok_or(CommandError::Empty)?;
     let child = Command::new(program)
@@ -114,12 +114,12 @@ async fn keep(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
     }
 }
 
-/// A command and all that it starts: they end together unless the command has ended by itself.
+/// A command's process group, killed as a whole unless the command has exited by itself.
 struct Group(Child);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        // It has no id once its end was noticed.
+        // The child has no id once it has been reaped.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id as i32)) {
             // The child has not been waited for, so no other group has its id.
             let _ = kill_process_group(leader, Signal::KILL);
@@ -127,7 +127,7 @@ impl Drop for Group {
     }
 }
 
-/// The readings of an output, and what is wrong with others in it.
+/// Parses a command's output into readings and errors.
 fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<String>), String> {
     let text = std::str::from_utf8(output).map_err(|_| "it printed something that is not text")?;
     if !text.trim_start().starts_with(['{', '[']) {

@@ -21,7 +21,7 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
 
-/// Skipped inputs that status names. Further ones are counted together, under [`OTHERS`].
+/// Maximum skipped inputs listed in status. Further ones are counted together, under [`OTHERS`].
 const SKIPPED_MAX: usize = 100;
 const OTHERS: &str = "(others)";
 
@@ -37,7 +37,7 @@ pub struct Feed {
     state: Mutex<State>,
     tracker: Mutex<Tracker>,
     announced: Mutex<Announced>,
-    /// Notified when one of those two may have something to store.
+    /// Notified when the tracked channels or the announcements may need to be persisted.
     pub(super) state_changed: Notify,
 }
 
@@ -49,7 +49,7 @@ struct State {
     refused: Option<String>,
     /// How many items were refused.
     refusals: u64,
-    /// Whether nothing good has come since.
+    /// Whether no valid input has arrived since the last refusal.
     is_refusing: bool,
     readings: u64,
     failures: u64,
@@ -110,7 +110,7 @@ impl Feed {
         self.send_partial(readings, refused).await;
     }
 
-    /// Sends readings, and takes note of what was refused of the same input. The source works if nothing was.
+    /// Sends readings, and records the errors from the same input. The source is healthy if there are none.
     pub(crate) async fn send_partial(&self, readings: Readings, refused: Vec<String>) {
         self.send_with_query(readings, refused, None).await;
     }
@@ -131,7 +131,7 @@ impl Feed {
         stored
     }
 
-    /// Waits until the node has taken all that was sent before. False if it has not, since it stops.
+    /// Waits until the node has accepted all earlier readings. False if the node stops first.
     pub(super) async fn confirm(&self) -> bool {
         let (answer, taken) = oneshot::channel();
         let question = Some(SourceQuery::Past(answer));
@@ -161,7 +161,7 @@ impl Feed {
         let _ = self.out.send(Sensed { at, readings, question }).await;
     }
 
-    /// Adds what the settings say of all sensors of the source.
+    /// Applies the source-wide settings to the readings.
     fn complete(&self, readings: &mut Readings) {
         for (_, reading) in readings {
             self.defaults.apply(reading);
@@ -177,7 +177,7 @@ impl Feed {
         }
     }
 
-    /// Sends what a device's message holds, and takes note of what it does not. `now` is when it has arrived.
+    /// Sends a device message's readings, and records its skipped and refused fields. `now` is the arrival time.
     pub(super) async fn send_message(&self, mut message: Decoded, now: Wall) {
         message.skipped.iter().for_each(|(what, why)| self.skip(what, why));
         let readings = self.tracker().take(&mut message, now);
@@ -201,7 +201,7 @@ impl Feed {
         self.send_partial(readings, refused).await;
     }
 
-    /// The readings of lines, and what is wrong with the others.
+    /// Parses lines into readings and errors.
     pub fn read_lines(&self, lines: impl IntoIterator<Item = Line>) -> (Readings, Vec<String>) {
         let mut readings = Readings::new();
         let mut refused = Vec::new();

@@ -45,7 +45,7 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
 /// The numbers of a page.
 ///
 /// # Errors
-/// Why it has none.
+/// Why the page yields no numbers.
 fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall) -> Result<Decoded, String> {
     if page.len() > JSON_BYTES_MAX {
         return Err(format!("the device sends more than {} MiB; name a shorter page", JSON_BYTES_MAX >> 20));

@@ -19,7 +19,7 @@ use sensorctl_core::id::Channel;
 
 /// How long the drivers may take, all together.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often an input is asked: a DHT22 often misses a request.
+/// Read attempts per input: a DHT22 often misses a request.
 const TRIES: usize = 3;
 
 /// One input of a device.
@@ -29,7 +29,7 @@ struct Input {
     identity: Option<Identity>,
     chip: String,
     name: String,
-    /// Without a scale a raw number is a count of the converter.
+    /// Without a scale, a raw value is a unitless ADC count.
     has_unit: bool,
     value: Result<f64, String>,
 }

@@ -50,7 +50,7 @@ pub(crate) trait Admission: Send + Sync {
     fn is_still_allowed(&self, peer: Peer, headers: &HeaderMap) -> bool;
 }
 
-/// The admission of a gateway, which is there once its API is.
+/// A gateway's admission, available once its API has started.
 pub(crate) type PendingAdmission = watch::Receiver<Option<Arc<dyn Admission>>>;
 
 /// The admission of sources that run without a gateway.

@@ -25,7 +25,7 @@ use sensorctl_core::time::Wall;
 const CACHE_MS: i64 = 30_000;
 /// Base topics of zigbee2mqtt that are remembered.
 const BASES_MAX: usize = 100;
-/// Ids that are remembered of a topic. A counter of messages takes longer to wrap around.
+/// Recent ids remembered per topic: fewer than a message counter needs to wrap around.
 const RECENT_IDS: usize = 32;
 
 /// How a message has come.
@@ -50,7 +50,7 @@ pub(super) struct Messages {
     /// When each zigbee2mqtt was seen to start.
     started: BTreeMap<String, Wall>,
     zigbee: BTreeMap<String, ZigbeeDevice>,
-    /// By topic: the last changes of an id that may be that of a message.
+    /// By topic: recent values of an id that may identify messages rather than devices.
     recent_ids: BTreeMap<String, VecDeque<String>>,
 }
 
@@ -82,7 +82,7 @@ impl Messages {
         &self.availability_topics
     }
 
-    /// Whether announced units count. A pick has its own.
+    /// Whether announced units are used. Picks specify their own units.
     pub(crate) fn reads_units(&self) -> bool {
         self.picks.is_empty()
     }
@@ -211,7 +211,7 @@ impl Messages {
     fn add_announced(&mut self, origin: &Origin<'_>, decoded: &mut Decoded, feed: &Feed) {
         let announced = feed.announced();
         for value in &mut decoded.values {
-            // The user's own profile knows better.
+            // A user's profile takes precedence over announced units.
             let own_unit = if origin.profile.is_builtin { None } else { value.reading.unit.clone() };
             announced.complete_one(&value.channel, &mut value.reading);
             value.reading.unit = own_unit.or(value.reading.unit.take());
@@ -238,7 +238,7 @@ impl Messages {
             known.is_offline = !is_online;
         }
         if !is_online {
-            // A name of zigbee2mqtt may begin with that of another device.
+            // A zigbee2mqtt device name may begin with another device's name.
             let is_own =
                 |known: &Known| known.device == name || known.bridge.is_none() && is_within(&known.device, &name);
             let gets_value = |known: &Known| known.device == message.topic && !message.is_retained;
@@ -249,7 +249,7 @@ impl Messages {
     /// zigbee2mqtt sends the last state of every device again when it starts, word for word.
     ///
     /// # Errors
-    /// Why the message is such a one. If it only may be, its readings become uncertain.
+    /// Why the message is a cached repeat. If that is only suspected, its readings become uncertain.
     fn check_cache(
         &mut self,
         origin: &Origin<'_>,

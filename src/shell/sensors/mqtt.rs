@@ -20,10 +20,10 @@ use sensorctl_core::id::NodeId;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::entropy;
 
-/// First wait before the next connection, and the longest. That is also the wait before a refused subscription is asked again.
+/// Initial and maximum reconnect delay. The maximum is also the delay before retrying a refused subscription.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// A connection that has lasted so long has worked.
+/// A connection that lasts this long counts as stable.
 const STABLE: Duration = Duration::from_secs(10);
 /// After a longer disconnection, queued messages are not treated as current.
 const DISCONNECTED_MAX_MS: i64 = 60_000;
@@ -42,7 +42,7 @@ struct Session {
 }
 
 pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, positions: &Positions) {
-    // The configuration was checked: there is one.
+    // Validation guarantees a broker.
     let Some(broker) = config.broker.clone() else { return };
     let file = StateFile::of(positions, &config.name, "session");
     let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
@@ -88,19 +88,19 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
     }
 }
 
-/// What lasts from one connection to the next.
+/// State that persists across connections.
 struct Source<'a> {
     topics: &'a [String],
     feed: &'a Feed,
     messages: Messages,
-    /// Whether the topics are subscribed to on which devices announce their units.
+    /// Whether to subscribe to the topics on which devices announce their units.
     asks_for_units: bool,
 }
 
 impl Source<'_> {
     /// Subscribes, and reads until the connection ends. If `is_late`, the first messages have waited for long.
     async fn listen(&mut self, link: &mut Subscriber, mut is_late: bool) {
-        // What is announced comes first, so that the first readings have their units.
+        // Subscribe to announcements first, so that the first readings have their units.
         let is_extra = |filter: &&str| self.asks_for_units && !self.topics.iter().any(|own| own == filter);
         let mut unanswered: BTreeSet<&str> =
             announced::TOPICS.into_iter().chain(announced::MORE_TOPICS).filter(is_extra).collect();
@@ -162,7 +162,8 @@ impl Source<'_> {
                 receipts.into_iter().for_each(|receipt| link.acknowledge(receipt));
             }
         }
-        // Some brokers hang up where others refuse. So every other connection goes without, until one lasts.
+        // Some brokers disconnect instead of refusing a subscription. So alternate connections omit the announcement
+        // topics, until a connection lasts.
         unanswered.iter().for_each(|filter| self.feed.skip(filter, "the broker closed the connection on subscribing"));
         self.asks_for_units = unanswered.is_empty() && self.messages.reads_units();
     }

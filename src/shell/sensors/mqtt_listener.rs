@@ -33,14 +33,14 @@ use crate::sensors::messages::{Delivery, Messages};
 
 use codec::{Codec, CodecError};
 
-/// Largest packet of a client that has not been let in, and of one that has: bridges list all their devices in one.
+/// Maximum packet size before and after authorization. Bridges list all their devices in one packet.
 const CONNECT_BYTES_MAX: usize = 16 << 10;
 const PACKET_BYTES_MAX: usize = 4 << 20;
 /// Time between two checks whether a silent client still may write.
 const RECHECK: Duration = Duration::from_secs(1);
 /// How long a client without a keep-alive may be silent.
 const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// A bridging broker has sent what it retains when no new topic has come for so long.
+/// A bridging broker's replay of retained messages counts as finished after this long without a new topic.
 const REPLAY_GAP: Duration = Duration::from_secs(2);
 const REPLAY_TOPICS_MAX: usize = 100_000;
 
@@ -56,7 +56,7 @@ pub(super) async fn run(config: MqttListenerSource, feed: Arc<Feed>, admission: 
 struct Shared {
     feed: Arc<Feed>,
     messages: Mutex<Messages>,
-    /// By client id: the number of its connection, and what ends that.
+    /// By client id: the connection's number and cancellation token.
     clients: Mutex<BTreeMap<String, (u64, CancellationToken)>>,
     count: AtomicU64,
 }
@@ -67,7 +67,7 @@ enum End {
     Left,
     /// The client has vanished without disconnecting.
     Lost,
-    /// It is not served, for this reason.
+    /// The client was refused, for this reason.
     Refused(String),
 }
 
@@ -75,7 +75,7 @@ struct Client {
     link: Framed<Box<dyn Stream>, Codec>,
     peer: Peer,
     admission: Arc<dyn Admission>,
-    /// Its password, as the API takes a token.
+    /// The client's password, in the header where the API expects a token.
     headers: HeaderMap,
     /// Messages of QoS 2 that were read and not released yet.
     received: BTreeSet<u16>,
@@ -119,7 +119,7 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
         Client { link, peer, admission, headers: HeaderMap::new(), received: BTreeSet::new(), replay: None };
     let connect = match client.accept().await {
         Ok(connect) => connect,
-        // Anybody can connect, so a stranger does not make the source fail.
+        // Anybody can connect, so a refused client does not make the source fail.
         Err(End::Refused(why)) => return shared.feed.skip(&format!("the client at {}", peer.addr.ip()), &why),
         Err(End::Left | End::Lost) => return,
     };
@@ -135,7 +135,7 @@ async fn serve(shared: Arc<Shared>, connection: Connection) {
     if let End::Refused(why) = &end {
         shared.feed.complain(format!("the client {name}: {why}"));
     }
-    // The will of a device that is back already would call it offline.
+    // The will of a device that has already reconnected would wrongly mark it offline.
     if let Some(will) = connect.last_will
         && !matches!(end, End::Left)
         && !replaced.is_cancelled()

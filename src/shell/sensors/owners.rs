@@ -1,4 +1,4 @@
-//! Which source of a gateway has a channel that a device has named. Two brokers may each have a `fridge`.
+//! Which of a gateway's sources owns each device-named channel. Two brokers may each have a `fridge`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -10,7 +10,7 @@ use sensorctl_core::id::Channel;
 pub(super) struct Owners(Arc<Mutex<BTreeMap<Channel, Owner>>>);
 
 struct Owner {
-    /// Its name, while it runs.
+    /// The source's name, while the source runs.
     source: Weak<String>,
     /// The `device` of its readings.
     sensor: Option<Arc<str>>,
@@ -18,7 +18,7 @@ struct Owner {
     key: Option<Arc<str>>,
 }
 
-/// The claims of one source. They end with it.
+/// The channel claims of one source, released when it stops.
 #[derive(Default)]
 pub(super) struct Claims {
     owners: Owners,
@@ -45,7 +45,7 @@ impl Claims {
         }
     }
 
-    /// The sensor that had a channel in a source that has stopped, and may be this one under its former name.
+    /// The key of the sensor that had this channel in a stopped source, which may be this source under a former name.
     pub(crate) fn former_key(&self, channel: &Channel) -> Option<Arc<str>> {
         let owners = self.owners.0.lock().expect("the lock is not poisoned");
         owners.get(channel).filter(|owner| owner.source.strong_count() == 0)?.key.clone()

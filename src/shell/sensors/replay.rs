@@ -17,7 +17,7 @@ use sensorctl_runtime::task;
 
 /// Rows read ahead.
 const AHEAD: usize = 1024;
-/// Rows that are put in order, which takes memory. Recordings that are in order may have any number.
+/// Maximum rows sorted in memory. Recordings that are already sorted have no limit.
 const SORTED_MAX: usize = 200_000;
 /// Time before a recording that cannot be read is tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -110,7 +110,7 @@ fn is_in_order(path: &Path, config: &ReplaySource) -> bool {
     in_order || end.is_err()
 }
 
-/// Turns recorded time into waiting.
+/// Converts recorded times into playback delays.
 #[derive(Default)]
 struct Pace {
     began: Option<Mono>,

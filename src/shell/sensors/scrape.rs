@@ -58,7 +58,7 @@ struct Selection {
 
 impl Selection {
     fn new(config: &ScrapeSource) -> Self {
-        // The configuration was checked: each one can be read.
+        // Validation guarantees that each pattern parses.
         let metrics = config.metrics.iter().filter_map(|text| Pattern::new(text).ok()).collect();
         let prefix = config.prefix.clone();
         let address = Identity::of_url(&config.url);
@@ -133,7 +133,7 @@ impl Selection {
         }
     }
 
-    /// The metric, and then its labels. One that is the unit is left out, unless it is wanted `with_unit`.
+    /// The channel name: the metric, then its labels. The unit label is omitted unless `with_unit` is set.
     fn channel(&self, sample: &Sample, with_unit: bool) -> Channel {
         let is_left_out = |name: &str| name == "unit" && !with_unit && sample.unit_label().is_some();
         let labels = sample.labels.iter().filter(|(name, value)| !is_left_out(name) && !value.is_empty());

@@ -25,7 +25,7 @@ pub(super) async fn run(config: SimulatedSource, node: &NodeId, feed: &Feed) {
     }
 }
 
-/// The sensor without the waiting.
+/// The sensor's model, without timers.
 pub struct Simulated {
     config: SimulatedSource,
     rng: Rng,
@@ -55,7 +55,7 @@ impl Simulated {
         let drift_max = c.drift_max.unwrap_or(f64::INFINITY).abs();
         let drifted = (c.drift * hours).max(-drift_max).min(drift_max);
         let mut value = truth + c.bias + drifted + c.noise * gauss(&mut self.rng);
-        // Every chance is drawn every time: one fault's rate does not move another's.
+        // Draw all random numbers every time, so that one fault's rate does not affect the other faults.
         let spike = self.rng.chance(c.spike_rate);
         let dropout = self.rng.chance(c.dropout_rate);
         let stuck = self.rng.chance(c.stuck_rate);

@@ -15,7 +15,7 @@ use sensorctl_runtime::task;
 /// Asks devices by `read`, which blocks.
 pub(super) struct Reader<T> {
     read: fn(&Path) -> Vec<T>,
-    /// Devices that have not answered in time. They are waited for once, and asked again when they have answered.
+    /// Reads that timed out. Each device is awaited only once, and polled again after its read completes.
     late: BTreeMap<PathBuf, JoinHandle<Vec<T>>>,
 }
 

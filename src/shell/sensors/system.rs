@@ -23,8 +23,8 @@ pub(super) async fn run(config: SystemSource, feed: &Feed) {
     loop {
         ticks.tick().await;
         system.refresh_specifics(kinds);
-        // A list that is kept would keep the last temperatures of components that have gone. A machine without sensors of
-        // temperature is not at fault.
+        // A cached list would retain the last temperatures of removed components. A machine without temperature sensors
+        // is not an error.
         let components = Components::new_with_refreshed_list().ok();
         let readings = read(&system, components.as_deref().unwrap_or_default(), feed.now());
         if readings.is_empty() {

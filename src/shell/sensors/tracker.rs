@@ -18,9 +18,9 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
-/// Channels that a source feeds at most if its devices name them: a broker may carry everything that there is.
+/// Maximum device-named channels per source, since a broker may carry any number of topics.
 pub(super) const CHANNELS_MAX: usize = 1000;
-/// A channel that has been silent for so long, and for two of its intervals, makes room for a new one.
+/// A channel that has been silent for this long, and for two of its intervals, may be evicted for a new one.
 const SILENCE_MS: i64 = 3_600_000;
 /// How far readings that arrive together may be moved ahead before the source waits.
 pub(super) const AHEAD_MAX_MS: i64 = 20;
@@ -35,7 +35,7 @@ pub(super) struct Known {
     /// Whether its device disconnects between its reports.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sleeps: bool,
-    /// The channel that it would have if no other sensor had that.
+    /// The channel that the sensor would have without a name collision.
     named: Option<Channel>,
     /// See [`Measured::key`].
     sensor: Option<Arc<str>>,
@@ -51,7 +51,8 @@ pub(super) struct Known {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interval_s: Option<u32>,
     pub is_listed: bool,
-    /// A hash of the unlisted channels that a listed one came with. A message with just those is of the same kind.
+    /// Hash of the unlisted channels in a listed channel's message. A message with just those channels is of the same
+    /// kind.
     #[serde(skip_serializing_if = "Option::is_none")]
     came_with: Option<u64>,
     /// The MQTT client that has sent its last reading, if that is known.
@@ -74,9 +75,9 @@ pub(super) struct Known {
 /// The last time that a device has stated for a channel.
 struct Stated {
     time: Wall,
-    /// When it came first.
+    /// When this timestamp was first received.
     since: Wall,
-    /// The last value that came with it, and the time that this got.
+    /// The last value received with this timestamp, and the time assigned to it.
     last: (Option<f64>, Wall),
 }
 
@@ -106,8 +107,9 @@ impl Known {
         self.named.as_ref().is_some_and(|named| channels.iter().any(|above| is_within(named.as_str(), above.as_str())))
     }
 
-    /// The time for a reading that states one. The same time with the same value is a repetition. With another value it is a
-    /// clock that counts whole seconds, or, if that goes on, no time of measurement at all.
+    /// The time for a reading with a device timestamp. The same timestamp and value are a duplicate. A new value with
+    /// the same timestamp indicates a clock with whole seconds or, if that persists, a timestamp that is not the
+    /// measurement time.
     fn stated_time(&mut self, reading: &Reading, now: Wall) -> Wall {
         self.heard = self.heard.max(now);
         let Some(stated) = self.stated.as_mut().filter(|stated| stated.time == reading.time) else {
@@ -122,7 +124,7 @@ impl Known {
         stated.last.1
     }
 
-    /// A time of its own for a reading that arrives `now`: the history keeps one for each millisecond.
+    /// A unique timestamp for a reading that arrives `now`: the history stores one reading per millisecond.
     fn next_time(&mut self, now: Wall) -> Wall {
         let is_taken = (0..=2 * AHEAD_MAX_MS).contains(&self.heard.millis_after(now));
         self.heard = if is_taken { self.heard + Duration::from_millis(1) } else { now };
@@ -135,7 +137,7 @@ impl Known {
 pub(super) struct Tracker {
     known: BTreeMap<Channel, Known>,
     claims: Claims,
-    /// Whether what is stored of them is out of date.
+    /// Whether the persisted channels are out of date.
     is_changed: bool,
 }
 
@@ -152,7 +154,7 @@ impl Tracker {
         self.is_changed
     }
 
-    /// What is to be stored, if it has changed since the last call.
+    /// The serialized state, if it has changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Option<Vec<u8>> {
         std::mem::take(&mut self.is_changed)
             .then(|| serde_json::to_vec(&self.known).expect("the value serializes to JSON"))
@@ -208,7 +210,7 @@ impl Tracker {
             } else if known.is_below(&message.lists) || known.is_position_in(&message.named_lists) {
                 "its list has changed, so its position no longer tells which sensor it is"
             } else if known.is_listed && (has_listed || is_same_kind) {
-                // Or each restart would bring back a channel that the user has removed.
+                // Otherwise each restart would restore a channel that the user has removed.
                 known.is_listed = false;
                 self.is_changed = true;
                 "the device no longer lists it"
@@ -252,7 +254,7 @@ impl Tracker {
         Some((channel, reading))
     }
 
-    /// The channel that a value is named for, or one with a digest if that belongs to another sensor.
+    /// A value's channel, with a digest added if the name belongs to another sensor.
     fn channel_for(&mut self, value: &Measured, message: &Decoded) -> Channel {
         let mut channel = value.channel.clone();
         if let Some(owner) = self.known.get(&channel).filter(|owner| owner.sensor.as_ref() != Some(&value.key)) {

@@ -88,9 +88,9 @@ fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
     match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
         None => Err(ProbeError::NoAnswer),
         Some(_) if !first.trim_end().ends_with("YES") => Err(ProbeError::Checksum),
-        // A line that is held low has a right checksum.
+        // A data line stuck low yields a valid checksum.
         Some(_) if bytes.iter().all(|byte| *byte == "00") => Err(ProbeError::AllZeros),
-        // A measured 85 °C has 0x10 there.
+        // A real measurement of 85 °C has 0x10 in this byte.
         Some(85_000) if bytes.get(6) == Some(&"0c") => Err(ProbeError::PowerOnValue),
         Some(_) if has_fault => Err(ProbeError::ThermocoupleFault),
         Some(millidegrees) => Ok(f64::from(millidegrees)),

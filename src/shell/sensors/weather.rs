@@ -77,7 +77,7 @@ impl Stations {
         admission: &dyn Admission,
     ) -> Result<(), (StatusCode, String)> {
         let (mut head, body) = request.into_parts();
-        // A web page can make a browser send the same, from inside the network.
+        // A web page could make a browser send such an upload from inside the network.
         if [ORIGIN.as_str(), REFERER.as_str(), "sec-fetch-site"].iter().any(|name| head.headers.contains_key(*name)) {
             return Err((
                 StatusCode::FORBIDDEN,

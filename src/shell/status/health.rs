@@ -40,7 +40,7 @@ pub struct Health {
     outputs: Problems,
     /// Why the store was replaced at this start, if it was (C11).
     set_aside: Option<Arc<str>>,
-    /// How many entries from the future were refused when that number last changed, and when.
+    /// The count of refused future-dated entries, and when it last changed.
     future_refusals: Arc<Mutex<(u64, Mono)>>,
 }
 

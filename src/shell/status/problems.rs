@@ -61,7 +61,7 @@ impl Problems {
         active.map(|(_, (_, sentence))| sentence.clone()).collect()
     }
 
-    /// Whether a problem is shown whose name `counts`.
+    /// Whether any reported problem has a name that `counts` accepts.
     pub(crate) fn has_any(&self, now: Mono, counts: impl Fn(&str) -> bool) -> bool {
         self.lock().iter().any(|(name, (period, _))| period.contains(&now) && counts(name))
     }

@@ -15,7 +15,7 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{CheckpointView, Liveness, MemberView, RegionView, View};
 use sensorctl_runtime::runner::NodeHandle;
 
-/// The last resort, if no top is left that could help.
+/// The last-resort remedy, if no top-level group is left to help.
 const RECOVER: &str = "stop the gateways, and run `sensorctl cluster recover` on one";
 /// A metered region learns of global checkpoints this much later.
 const METERED_DELAY: Duration = Duration::from_secs(60);
@@ -81,7 +81,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     }
     let is_alone = view.members.iter().all(|other| other.node == params.node || other.liveness != Liveness::Alive);
     if is_alone && let Some(why) = view.refused.as_ref() {
-        // What else seems wrong follows from that.
+        // All other symptoms follow from this refusal.
         return vec![format!("the others refuse {}: {why}", params.node)];
     }
     let mut reasons = Vec::new();
@@ -167,7 +167,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
 fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     let Some(top) = &view.top else { return Vec::new() };
     if is_cut_off(node.params(), view) {
-        // All else that seems wrong with the other regions follows from that.
+        // All other symptoms in the other regions follow from this problem.
         return vec![format!(
             "region {} reaches no gateway of another region: check its uplink, and whether those gateways run. It goes on by \
              itself, and catches up when the link is back",
@@ -247,7 +247,7 @@ fn lost_majority(view: &View, region: &RegionView) -> Option<String> {
     ))
 }
 
-/// How the note begins that `doctor` shows as a warning.
+/// Prefix of the note that `doctor` shows as a warning.
 #[doc(hidden)]
 pub const FRAGILE_TOP: &str = "one failure would block rules, silences and changes of regions";
 

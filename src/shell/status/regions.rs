@@ -46,7 +46,7 @@ pub fn voters_alive(view: &View, region: &RegionView) -> u64 {
     alive.filter(votes).count() as u64
 }
 
-/// Whether none of several gateways answers. One that is alone in its region is a lost gateway and no more.
+/// Whether none of a region's several gateways responds. A region's only gateway counts just as a lost gateway.
 fn is_unreachable(view: &View, region: &RegionView) -> bool {
     let mut in_region =
         view.members.iter().filter(|member| member.region == region.id && member.liveness != Liveness::Left);

@@ -9,7 +9,7 @@ use sensorctl_core::fusion::partial::Sensor;
 use sensorctl_core::id::RegionId;
 use sensorctl_runtime::runner::AskError;
 
-/// Digits behind the first one of an uncertainty.
+/// Digits shown after an uncertainty's first significant digit.
 const DIGITS: i32 = 2;
 
 /// All estimates worth showing.
@@ -37,7 +37,7 @@ pub(crate) fn candidates(groups: &Groups) -> Vec<(GroupKey, Option<RegionId>)> {
 /// The non-redundant estimates. Single-sensor estimates are included if `single` is true, or if they add information to
 /// the reading.
 pub fn worthy(fused: Vec<EstimateView>, single: bool) -> Vec<EstimateView> {
-    // A derived value does not stand for its inputs, and their values do not belong beside its own.
+    // A derived value does not replace its inputs, and their values are not shown beside it.
     let (derived, fused): (Vec<_>, Vec<_>) = fused.into_iter().partition(|fused| fused.estimate.derived.is_some());
     let derived = derived.into_iter().map(|fused| EstimateView { contributions: Vec::new(), ..fused });
     let (automatic, by_rule): (Vec<EstimateView>, Vec<EstimateView>) = fused.into_iter().partition(is_automatic);
@@ -63,7 +63,7 @@ fn is_automatic(fused: &EstimateView) -> bool {
     subject.region.as_ref().is_some_and(|region| region.as_str() == subject.group)
 }
 
-/// Sensors that an estimate is of, silent ones included.
+/// The number of an estimate's sensors, including silent ones.
 fn size(fused: &EstimateView) -> u64 {
     fused.estimate.n + fused.estimate.stale
 }
@@ -74,8 +74,7 @@ fn adds_information(fused: &EstimateView) -> bool {
     has_sigma || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
 }
 
-/// A rule may join several regions. Then each region is a room of its own where it has several such sensors, and else all of
-/// them are one.
+/// If a rule spans regions, each region with several matching sensors is its own room; otherwise they form one room.
 fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     type Name = (String, String, Option<String>);
     let name = |fused: &EstimateView| -> Name {

@@ -7,7 +7,7 @@ use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP};
 use sensorctl_core::ledger::rules_report::{RuleWarnings, RulesReport};
 use sensorctl_core::view::{Liveness, View};
 
-/// Names in one sentence, and sentences about differing files.
+/// Maximum names per sentence, and maximum sentences about differing files.
 const LISTED_MAX: usize = 5;
 
 /// What the running gateways report.
@@ -15,7 +15,7 @@ pub(crate) struct Reports {
     gateways: Vec<Gateway>,
     /// The number of the newest agreed rules.
     newest: u64,
-    /// What the leader of each region reports; `None` if it has none that runs.
+    /// The report of each region's leader; `None` if the region has no running leader.
     leaders: Vec<(RegionId, Option<RulesReport>)>,
 }
 

@@ -8,8 +8,8 @@ pub(crate) mod pinned;
 use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
 
-/// The key exchange that costs least stands first.
-#[allow(deprecated, reason = "only `ring` provides these algorithms")]
+/// The cheapest key exchange is preferred.
+#[allow(deprecated, reason = "nothing else gives the parts of `ring`")]
 pub fn provider() -> Arc<CryptoProvider> {
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })

@@ -1,4 +1,4 @@
-//! Trusts a device by its own certificate. Devices sign that themselves, and do not know the address that they will have.
+//! Pins a device's certificate. Devices self-sign their certificates without knowing their future address.
 
 use std::path::Path;
 use std::sync::Arc;

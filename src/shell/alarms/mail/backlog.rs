@@ -1,6 +1,6 @@
 //! The mail that waits for temporarily refused addresses, in one file of the data directory for all receivers.
 //!
-//! Sends nothing, and does not decide when a mail joins (see `mail`).
+//! Sends nothing, and does not decide when a mail is deferred (see `mail`).
 //!
 //! Invariant: a mail that [`Backlog::push`] has accepted is on disk. It may still be there after it was sent, so a crash can
 //! repeat a mail, but loses none.
@@ -98,7 +98,7 @@ impl Backlog {
     /// Appends mails to the queues of a receiver, durably.
     ///
     /// # Errors
-    /// If the file cannot be written. Then none of them has joined.
+    /// If the file cannot be written. Then no mail has been queued.
     pub(super) async fn push(&self, receiver: &str, deferred: Vec<Deferred>) -> Result<(), WriteError> {
         if deferred.is_empty() {
             return Ok(());
@@ -197,7 +197,7 @@ impl Queues {
         self.receivers.get_mut(receiver)?.get_mut(to)
     }
 
-    /// If the queue overflows, the oldest mail that stays counts those that are dropped.
+    /// On overflow, the oldest remaining mail records how many were dropped.
     fn append(&mut self, receiver: &str, to: &str, more: Queue) {
         let queue = self.receivers.entry(receiver.to_owned()).or_default().entry(to.to_owned()).or_default();
         queue.refusal = more.refusal;

@@ -21,7 +21,7 @@ use sensorctl_runtime::{entropy, task};
 /// Replies that are about the server or the login, and not about an address (RFC 5321, 4.2.3; RFC 4954, 6).
 const SERVER_REPLIES: [&str; 5] = ["421", "454", "530", "534", "535"];
 
-/// What stays the same between attempts. Sender and server come from the settings at the time of each.
+/// The parts of a mail that are constant across attempts. Sender and server come from the current settings.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Mail {
     /// The local part of the `Message-ID`.
@@ -35,7 +35,7 @@ pub(super) struct Mail {
 }
 
 pub(super) enum Failure {
-    /// No address would get the mail.
+    /// A server failure that affects all addresses.
     Server(String),
     Address {
         why: String,
@@ -95,7 +95,7 @@ pub(super) enum SetupError {
     Tls(#[from] lettre::transport::smtp::Error),
 }
 
-/// The mail for one address. Its header names all, so that people see who else knows.
+/// Encodes the mail for one address. The header lists all recipients, so that people see who else was notified.
 fn encode(send: &SendConfig, to: &str, mail: &Mail) -> Result<lettre::Message, SetupError> {
     let from = mailbox(&send.from)?;
     let envelope = Envelope::new(Some(from.email.clone()), vec![mailbox(to)?.email])?;

@@ -26,7 +26,7 @@ pub struct GatewayKey {
     /// The SHA-256 of its public key (SubjectPublicKeyInfo), in hexadecimal digits.
     #[schemars(with = "String")]
     pub key: Hash,
-    /// The same as `curl --pinnedpubkey` takes it.
+    /// The key hash in the format of `curl --pinnedpubkey`.
     pub pin: String,
     /// Where its API is, if that is known.
     pub api: Option<String>,
@@ -151,7 +151,7 @@ pub struct AccessState {
     pub gateways: Vec<KeyRow>,
     /// Machines that used the API of the answering gateway within a day, and would need a token if it were closed.
     pub callers: Vec<CallerRow>,
-    /// True if of the programs on a gateway's machine only those of root and of the gateway's user may administer.
+    /// True if local administration is limited to root and the gateway's user.
     #[serde(default)]
     pub admin_closed: bool,
     /// True if every program on the machine of the answering gateway may administer the closed cluster.

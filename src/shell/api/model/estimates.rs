@@ -62,7 +62,7 @@ pub struct EstimateRow {
     pub kind: String,
     /// The region whose sensors these are; null if there are several.
     pub region: Option<String>,
-    /// The fused value; of states how many are on, of alarms the highest value. Null if there is none.
+    /// The fused value: for states the number that are on, for alarms the highest value. Null if there is none.
     pub value: Option<f64>,
     /// Unit of all numbers.
     pub unit: Option<String>,
@@ -72,7 +72,7 @@ pub struct EstimateRow {
     pub interval: Option<(f64, f64)>,
     /// Sensors with a fresh reading.
     pub n: u64,
-    /// Those that are part of `value`.
+    /// Number of sensors that contribute to `value`.
     pub used: u64,
     /// The sensors that are not part of the value.
     pub rejected: Vec<RejectedRow>,
@@ -81,11 +81,11 @@ pub struct EstimateRow {
     pub unnamed: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
-    /// How many of the `n` sensors may be wrong without moving `interval` off the truth.
+    /// How many of the `n` sensors may be wrong with `interval` still containing the true value.
     pub tolerates: u64,
     /// `ok`, `inconsistent` or `insufficient`.
     pub status: String,
-    /// How far `value` may be from what all single values would give, if there were too many for that.
+    /// Bound on the approximation error of `value`, if there were too many values to fuse individually.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approximate: Option<f64>,
     /// How many times more the sensors disagree than their sigmas explain; 1 if they do not.
@@ -94,7 +94,7 @@ pub struct EstimateRow {
     pub oldest_age_ms: Option<u64>,
     /// Age of the newest.
     pub newest_age_ms: Option<u64>,
-    /// Over time, if smoothing is on.
+    /// The estimate smoothed over time, if smoothing is on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub smoothed: Option<SmoothedRow>,
     /// The source sensor, if the value comes from a single one.
@@ -112,7 +112,7 @@ pub struct EstimateRow {
     /// Sensors whose values count although they are outliers, or marked as `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub marked: Vec<RejectedRow>,
-    /// The part of each sensor, if asked for.
+    /// Each sensor's contribution, if requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub contributions: Vec<ContributionRow>,
 }
@@ -147,7 +147,7 @@ pub struct SmoothedRow {
     pub value: f64,
     /// Its standard uncertainty.
     pub sigma: f64,
-    /// Whether the newest estimate fitted; if not it was not taken.
+    /// Whether the newest estimate fitted the smoothed value; otherwise it was ignored.
     pub fits: bool,
 }
 
@@ -164,7 +164,7 @@ pub struct ContributionRow {
     pub sigma: Option<f64>,
     /// Its share of the estimate, 0 to 1.
     pub weight: f64,
-    /// How many of its own uncertainties it lies from the estimate.
+    /// The sensor's distance from the estimate, in multiples of its own uncertainty.
     pub residual: Option<f64>,
     /// Its baseline and the reason for its mark, which `fuse --explain` adds from `/v1/baselines`.
     #[doc(hidden)]

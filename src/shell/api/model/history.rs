@@ -30,7 +30,7 @@ pub struct HistoryPage {
     pub next: Option<String>,
     /// Gateways for whose readings no replica could be reached.
     pub silent: Vec<String>,
-    /// For each of them, the time from which on readings may be missing.
+    /// For each gateway in `silent`, the time from which readings may be missing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub missing_since: BTreeMap<String, String>,
     /// With `here`: until when this gateway is known to have the newest readings of others.
@@ -57,7 +57,7 @@ pub struct HistoryRow {
     pub sigma: Option<f64>,
     /// `good`, `uncertain` or `bad`.
     pub quality: String,
-    /// Why not good.
+    /// Why the quality is not good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// The smallest aggregated value.
@@ -78,7 +78,7 @@ pub struct HistoryRow {
     /// How many of `count` are marked `drift`, `spike` or `noise`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub marked: Option<u64>,
-    /// The share of the span in which a value held, from 0 to 1.
+    /// The fraction of the span that had a valid value, from 0 to 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coverage: Option<f64>,
     /// What `value` is: the `mean` by time, the mean `direction`, the `increase` of a counter, a `sum`, or the `share` of the time in
@@ -100,7 +100,7 @@ pub struct BlockChains {
     /// Each with its newest block.
     #[schemars(with = "Vec<Map<String, Value>>")]
     pub chains: Vec<Chain>,
-    /// Blocks that the disk of the node that was asked has lost.
+    /// Blocks lost from the responding node's disk.
     #[serde(default)]
     pub damaged: Vec<DamagedBlock>,
 }

@@ -55,7 +55,7 @@ pub struct ReadingRow {
     pub sigma: Option<f64>,
     /// `good`, `uncertain` or `bad`.
     pub quality: String,
-    /// Why not good.
+    /// Why the quality is not good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// Hybrid time of the write, `milliseconds.counter`.
@@ -94,13 +94,13 @@ pub struct StreamReply {
     pub ack: String,
     /// Readings that were acknowledged.
     pub taken: u64,
-    /// Lines that were not.
+    /// Lines that were not acknowledged.
     pub refused: u64,
     /// Why nothing more was read.
     pub ended: String,
 }
 
-/// Any other line of that answer: lines that were refused, or not acknowledged in time.
+/// Any other line of the stream's response: input lines that were refused, or not acknowledged in time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RefusedLines {
     /// The line, from 1.

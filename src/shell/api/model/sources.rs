@@ -29,7 +29,7 @@ pub struct FaultRow {
     pub channel: String,
     /// `range`, `stuck`, `spike`, `noise`, `drift`, `silent` or `battery`.
     pub fault: String,
-    /// How sure that is, 0 to 1.
+    /// Confidence in the diagnosis, 0 to 1.
     pub score: f64,
     /// When the fault began.
     pub since: String,
@@ -55,12 +55,12 @@ pub struct SourceStatus {
     pub failures: u64,
     /// Channels it has fed.
     pub channels: Vec<String>,
-    /// What some of them measure, where a profile says so.
+    /// The quantity of each channel for which a profile names one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub quantities: BTreeMap<String, String>,
     /// Time since its last reading.
     pub last_reading_ms: Option<u64>,
-    /// What it has left out of its input.
+    /// Input that the source has skipped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skipped: Vec<SkippedInput>,
 }

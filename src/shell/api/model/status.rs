@@ -60,13 +60,13 @@ pub struct DiskUse {
     pub node: String,
     /// How long its process has been running.
     pub uptime_ms: u64,
-    /// What that process has written to disks since its start, if the kernel counts it.
+    /// Bytes that the process has written to disk since its start, if the kernel counts them.
     pub written_bytes: Option<u64>,
-    /// What is free where its data directory lies; absent in memory.
+    /// Free bytes on the data directory's disk; absent for an in-memory store.
     pub free_bytes: Option<u64>,
     /// Projected size of its ledger documents at the current rate, once old ones are pruned.
     pub ledger_bytes: u64,
-    /// How much they grow in a year after that.
+    /// Projected yearly growth of the ledger documents after that.
     pub ledger_bytes_a_year: u64,
     /// Disk usage of its history; absent if it stores none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -82,7 +82,7 @@ pub struct HistoryUse {
     pub size_max: u64,
     /// Written within the last day, or since its process has been running.
     pub written_bytes: u64,
-    /// The time from which on it has deleted no readings, if it has sealed any.
+    /// The time since which no readings were deleted; absent until readings are sealed.
     pub since: Option<String>,
     /// The same for per-minute rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -147,7 +147,7 @@ pub struct NodeStatus {
 /// The part of its status that only the gateway itself knows. All of it is empty if it was not asked or did not answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct OwnStatus {
-    /// Says so if its configuration file has changes that are not in effect.
+    /// A notice if the configuration file has changes that are not in effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub config_note: Option<String>,
     /// `leader`, `follower`, `candidate` or `observer`.
@@ -163,7 +163,7 @@ pub struct OwnStatus {
     pub checkpoint_index: Option<u64>,
     /// Age of that checkpoint.
     pub checkpoint_age_ms: Option<u64>,
-    /// How far it trails: median time from stamp to arrival of the entries it lately received.
+    /// Replication lag: the median time from stamp to arrival of recently received entries.
     pub lag_ms: Option<f64>,
     /// Process id, in a local cluster.
     pub pid: Option<u32>,

@@ -1,7 +1,7 @@
 //! Saved rules: those that a command or the page has made, and that applying a file keeps.
 //!
-//! The output of `rules show` begins with the time of the newest one. A file with that line has had all saved rules up to
-//! then, so those that it lacks were taken out on purpose.
+//! The output of `rules show` begins with the time of the newest saved rule. A file with that header once contained all
+//! saved rules up to then, so any that it lacks were removed on purpose.
 
 use jiff::Timestamp;
 use serde_json::Value;
@@ -30,7 +30,8 @@ pub fn newest(tables: &[Table]) -> Option<Wall> {
     tables.iter().filter_map(saved_at).max()
 }
 
-/// `None` for a rule from a file. Earlier versions do not note that, but the records of `calibrate` show it.
+/// When a rule was saved; `None` if it is from a file. Earlier versions store no such time, but the records of
+/// `calibrate` reveal it.
 fn saved_at(table: &Table) -> Option<Wall> {
     table.saved.or_else(|| calibrated_at(table)).filter(|at| *at != Wall::default())
 }
@@ -68,7 +69,8 @@ pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
     let is_kept = |old: &&Table| saved_at(old) > file.complete_at && !file.tables.iter().any(|new| replaces(old, new));
     let mut retained: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
     for table in retained.iter_mut().filter(|table| table.kind == SENSOR && table.keys.contains_key("date")) {
-        // Earlier versions write a record into the table of the file, whose settings are the file's to change.
+        // Earlier versions add calibration records to the file's table. Its other settings stay under the file's
+        // control.
         if file.tables.iter().any(|new| new.kind == SENSOR && new.name() == table.name()) {
             table.keys.retain(|key, _| key == "sensors" || KEYS.contains(&key.as_str()));
         }
@@ -76,7 +78,7 @@ pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
     retained
 }
 
-/// Warnings about the records of a file that have no date, and end where a kept one begins.
+/// Warns of a file's undated calibration records, which end where a retained record begins.
 pub(crate) fn superseded(file: &[Table], retained: &[Table]) -> Vec<String> {
     let has = |table: &Table, key: &str| table.kind == SENSOR && table.keys.contains_key(key);
     let undated = file.iter().filter(|table| (has(table, "offset") || has(table, "gain")) && !has(table, "date"));

@@ -1,4 +1,4 @@
-//! Devices that answer with JSON over HTTP, and the settings that all sources have which fetch a page.
+//! Devices that serve JSON over HTTP, and the settings common to all sources that fetch a page.
 
 use std::path::Path;
 
@@ -24,7 +24,7 @@ source_settings! {
         pub password_file: String = String::new(),
         /// The file that holds a bearer token.
         pub token_file: String = String::new(),
-        /// The numbers that are taken; every one if there are none.
+        /// The values to extract; all numbers if empty.
         pub pick: Vec<Pick> = Vec::new(),
         /// The channel prefix if nothing is picked; the source's name if empty.
         pub prefix: String = String::new(),

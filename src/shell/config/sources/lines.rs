@@ -22,7 +22,7 @@ source_settings! {
         /// Which word of the output is the number, from 1; absent if it is the only one.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub field: Option<NonZeroUsize> = None,
-        /// Unit of a plain number. One that is printed behind the number is converted to it.
+        /// Unit of a plain number. A number printed with another unit is converted.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub unit: Option<String> = None,
         /// Time between starts.
@@ -144,7 +144,7 @@ impl ReplaySource {
     /// Where the recording is: where `path` says, or by its name in the directory that SENSORCTL_DATA names.
     ///
     /// # Errors
-    /// Where it was looked for.
+    /// The paths that were searched.
     pub fn locate(&self) -> Result<PathBuf, String> {
         let path = PathBuf::from(&self.path);
         if path.is_file() {
@@ -226,7 +226,7 @@ fn command_warnings(command: &[String], folder: &Path) -> Option<String> {
     }
 }
 
-/// Where a program is that can be started by this name.
+/// The path of the executable with this name.
 pub(super) fn program(name: &str) -> Option<PathBuf> {
     use std::os::unix::fs::PermissionsExt;
     let can_start = |path: &PathBuf| {

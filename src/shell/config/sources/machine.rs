@@ -36,7 +36,7 @@ source_settings! {
         pub interval: Span = Span::secs(1),
         /// Mean of the daily curve.
         pub mean: f64 = 21.0,
-        /// Half of what the daily curve spans.
+        /// Half of the daily curve's peak-to-peak range.
         pub amplitude: f64 = 2.0,
         /// Length of a day.
         pub period: Span = Span::secs(24 * 3600),

@@ -20,7 +20,7 @@ const PORT: u16 = 502;
 source_settings! {
     /// A device, and what is read of it.
     pub struct ModbusSource(name = "modbus") {
-        /// The device, or what it is connected to.
+        /// Address of the device, or of the server that it is connected to.
         pub server: String = String::new(),
         /// How messages are written on the connection to `server`. A serial port has RTU.
         pub framing: Framing = Framing::default(),
@@ -49,7 +49,7 @@ source_settings! {
         /// Time between readings.
         #[serde(alias = "every")]
         pub interval: Span = Span::secs(10),
-        /// What is read.
+        /// The registers to read.
         pub read: Vec<Register> = Vec::new(),
         shared sigma,
         shared profiles,
@@ -63,7 +63,7 @@ pub enum Framing {
     /// Modbus TCP.
     #[default]
     Tcp,
-    /// As on a serial line, which transparent converters pass on.
+    /// RTU framing, as forwarded by transparent serial converters.
     Rtu,
 }
 
@@ -84,16 +84,16 @@ pub enum Parity {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Register {
-    /// A number that can only be read.
+    /// Address of a read-only input register.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<u32>,
-    /// A number that can be set.
+    /// Address of a writable holding register.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<u32>,
-    /// A switch that can be set.
+    /// Address of a coil, a writable bit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub coil: Option<u32>,
-    /// A switch that can only be read.
+    /// Address of a discrete input, a read-only bit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub discrete: Option<u32>,
     /// The channel that it feeds.
@@ -105,11 +105,11 @@ pub struct Register {
     pub kind: Type,
     /// In which order its bytes come.
     pub order: Order,
-    /// By what the number is multiplied.
+    /// The factor applied to the raw value.
     pub scale: f64,
-    /// What is then added.
+    /// The offset added after scaling.
     pub offset: f64,
-    /// What the device writes if it has no value.
+    /// The device's sentinel for a missing value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub none: Option<f64>,
     /// The single bit to use as the value; bit 0 is the least significant.
@@ -161,7 +161,7 @@ impl Register {
         self.kind.registers()
     }
 
-    /// What is wrong with it, as words that follow its name.
+    /// The validation error, worded to follow the register's name.
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
             return Some(if self.channel.is_empty() {

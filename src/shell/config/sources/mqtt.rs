@@ -22,7 +22,7 @@ source_settings! {
         pub ca_file: String = String::new(),
         /// Topics to subscribe to; `+` and `#` are wildcards.
         pub topics: Vec<String> = Vec::new(),
-        /// The numbers that are taken; every one if there are none.
+        /// The values to extract; all numbers if empty.
         pub pick: Vec<Pick> = Vec::new(),
         /// The broker resolved from these settings.
         #[serde(skip)]
@@ -71,7 +71,7 @@ source_settings! {
         pub listen: String = "127.0.0.1:1883".into(),
         /// Topics that are read; `+` and `#` are wildcards.
         pub topics: Vec<String> = vec!["#".into()],
-        /// The numbers that are taken; every one if there are none.
+        /// The values to extract; all numbers if empty.
         pub pick: Vec<Pick> = Vec::new(),
         shared unit,
         shared sigma,

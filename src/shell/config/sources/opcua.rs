@@ -27,7 +27,7 @@ source_settings! {
         /// The server's sampling interval.
         #[serde(alias = "every")]
         pub interval: Span = Span::secs(10),
-        /// What is read.
+        /// The variables to read.
         pub read: Vec<Variable> = Vec::new(),
         shared unit,
         shared sigma,
@@ -44,9 +44,9 @@ pub struct Variable {
     pub channel: String,
     /// Its unit, if the server does not know it.
     pub unit: String,
-    /// By what the number is multiplied.
+    /// The factor applied to the raw value.
     pub scale: f64,
-    /// What is then added.
+    /// The offset added after scaling.
     pub offset: f64,
 }
 
@@ -57,7 +57,7 @@ impl Default for Variable {
 }
 
 impl Variable {
-    /// What is wrong with it, as words that follow its name.
+    /// The validation error, worded to follow the variable's name.
     fn wrong(&self) -> Option<String> {
         if let Some((_, why)) = channel(&self.channel) {
             return Some(if self.channel.is_empty() {

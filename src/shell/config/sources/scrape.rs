@@ -11,7 +11,7 @@ use crate::config::mqtt::Broker;
 use crate::config::sources::{Finding, ReadingDefaults, Source, WebSettings, http, interval, prefix};
 
 source_settings! {
-    /// An exporter, and what is taken of it.
+    /// An exporter, and the metrics to scrape from it.
     pub struct ScrapeSource(name = "scrape") {
         /// Where the exporter answers.
         pub url: String = String::new(),

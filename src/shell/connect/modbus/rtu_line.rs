@@ -7,10 +7,10 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes that are kept of what has arrived.
+/// Maximum received bytes that are retained.
 pub(super) const RECEIVED_BYTES_MAX: usize = 4096;
 
-/// All that an answer says of its request: the device, the function and the number of bytes.
+/// The fields that match a response to its request: device, function and byte count.
 pub(super) type Header = [u8; 3];
 
 /// The headers of the whole answers in some bytes.
@@ -38,9 +38,9 @@ fn crc(bytes: &[u8]) -> u16 {
 #[derive(Debug)]
 pub(super) struct RtuLine<S> {
     stream: S,
-    /// The request, while what has arrived may be its echo.
+    /// The request, retained while the received bytes may be its echo.
     sent: Vec<u8>,
-    /// What has arrived and was not passed on.
+    /// Received bytes that were not passed on yet.
     pending: Vec<u8>,
     received: Arc<Mutex<Vec<u8>>>,
 }

@@ -11,7 +11,7 @@ use crate::config::mqtt::Broker;
 use crate::text::chain;
 use sensorctl_runtime::task;
 
-/// Messages that may wait while the node is behind. Then the broker waits too.
+/// Maximum queued messages while the node is behind. A full queue applies back-pressure to the broker.
 const INBOX: usize = 1000;
 
 /// What the broker sends.
@@ -106,7 +106,7 @@ async fn send(
     pending_tx: mpsc::UnboundedSender<String>,
 ) {
     while let Some(request) = requests.recv().await {
-        // A request fails when the connection has, which `receive` reports.
+        // A request fails only if the connection has failed, which `receive` reports.
         let _ = match request {
             Request::Subscribe(filter, qos) => {
                 let _ = pending_tx.send(filter.clone());

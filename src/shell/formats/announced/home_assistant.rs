@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Announcement, AvailabilityTopic, Details};
 
-/// Availability topics of one sensor, and keys in a template.
+/// Maximum availability topics per sensor, and keys per template.
 const TOPICS_MAX: usize = 4;
 const KEYS_MAX: usize = 8;
 
@@ -50,7 +50,7 @@ impl<'a> Component<'a> {
         let details = Details {
             unit: self.text(["unit_of_measurement", "unit_of_meas"]).map(str::to_owned),
             quantity: self.text(["device_class", "dev_cla"]).map(str::to_owned),
-            // A reading counts for two intervals.
+            // A reading stays valid for two intervals.
             interval: expiry
                 .filter(|seconds| *seconds > 0)
                 .map(|seconds| Duration::from_secs((seconds / 2).min(86_400))),
@@ -81,7 +81,7 @@ impl<'a> Component<'a> {
     }
 }
 
-/// Whether a broker takes a subscription to just this topic.
+/// Whether this is a valid topic without wildcards.
 fn is_topic(text: &str) -> bool {
     (1..=512).contains(&text.len()) && !text.contains(['+', '#']) && !text.contains(char::is_control)
 }

@@ -14,7 +14,7 @@ pub(super) enum Content {
     Number { value: f64, unit: Option<String>, rounded: Option<String> },
     /// On or off.
     Switch(bool),
-    /// No value, in this word.
+    /// A word that denotes a missing value.
     Nothing(String),
     /// An ambiguous number, with a hint for resolving it.
     Ambiguous(String),
@@ -43,7 +43,7 @@ impl DecimalMarks {
         }
     }
 
-    /// False if a cell has no mark but those that are known.
+    /// False if the cell contains only separators that were already seen.
     pub(crate) fn may_learn_from(self, cell: &[u8]) -> bool {
         cell.iter().any(|byte| (*byte == b'.' && !self.point) || (*byte == b',' && !self.comma))
     }
@@ -126,7 +126,7 @@ pub(crate) fn is_value(text: &str) -> bool {
     !matches!(read(text, DecimalMarks::default()), Content::Nothing(_) | Content::Text { .. })
 }
 
-/// Reads `plain`, which is `text` with a point before the decimals and has these digits.
+/// Parses `plain`, which is `text` normalized to a decimal point and has these digits.
 fn as_written(text: &str, plain: &str, digits: &str) -> Content {
     match value::read(plain) {
         Ok(ParsedValue::Value(value, unit)) => {

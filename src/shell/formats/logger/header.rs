@@ -15,13 +15,13 @@ const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
 /// What SMA writes between the name of a column and its unit.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
-/// Numbers below this, 2001 in seconds, are not taken for times unless their header says so.
+/// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
 const SECONDS_MIN: f64 = 1e9;
 
 /// What a table is.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    /// That of a logger or a spreadsheet.
+    /// A logger's or spreadsheet's table.
     Logger,
     /// One with the columns `timestamp`, `node`, `sensor` and `value`, whose times are in UTC.
     Recording,
@@ -39,7 +39,7 @@ pub(super) struct Header {
     pub sensors: Vec<usize>,
     /// Columns that must not vary within a channel.
     pub identifiers: Vec<usize>,
-    /// What comes first in dates, if a name tells.
+    /// The date order, if a column name specifies it.
     pub order: Option<Order>,
     /// The rows above the readings, without empty cells at their ends. A logger may repeat them after a restart.
     pub above: Vec<Vec<String>>,
@@ -175,7 +175,7 @@ impl Head<'_> {
         let is_identifier = |i: &usize| match kind {
             Kind::Export(export) => *i == export.node,
             Kind::Logger | Kind::Recording => match &*columns::words(&names[*i]) {
-                // A meter's register may also be what it shows.
+                // A meter's `register` column may hold its reading rather than an identifier.
                 "register" => sample.get(*i).is_some_and(|cell| !cell::is_value(cell)),
                 name => IDENTIFIERS.contains(&name),
             },
@@ -219,7 +219,7 @@ impl Head<'_> {
         Some((Kind::Recording, columns))
     }
 
-    /// The names of a header that begins in the rows above `at`, which are empty above the times.
+    /// Column names of a multi-row header. Its rows above `at` are empty in the time columns.
     fn joined(&self, at: usize, times: &[usize]) -> Option<Vec<String>> {
         let mut names = self.rows[at].clone();
         let values: Vec<usize> = (0..names.len()).filter(|i| !times.contains(i) && !names[*i].is_empty()).collect();

@@ -27,7 +27,7 @@ use header::{Header, Kind};
 use rows::{Device, Field, has_digit, time_text};
 use series::Series;
 
-/// Rows from which is learned whether dates need an order, and whether a column has names or values.
+/// Rows sampled to detect whether dates are ambiguous, and whether a column holds names or values.
 const LEARNED_ROWS: u64 = 1000;
 
 /// Why a logger's table cannot be imported.
@@ -50,11 +50,11 @@ enum LoggerError {
 /// The user's settings for a table.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// The column of times, or those of date and time of day; none if their names tell.
+    /// The time column, or the date and time-of-day columns; empty to detect them by name.
     pub times: Vec<String>,
-    /// The zone of times that name none.
+    /// The zone for times without one.
     pub zone: Option<TimeZone>,
-    /// What comes first in dates.
+    /// The order of day, month and year in dates.
     pub order: Option<Order>,
     /// The channel prefix.
     pub prefix: String,
@@ -80,7 +80,7 @@ pub struct Row {
     /// When it was taken, in milliseconds since 1970.
     pub time_ms: i64,
     pub channel: Channel,
-    /// What was read, as of 1970.
+    /// The reading, with the Unix epoch as a placeholder time.
     pub reading: reading::Reading,
 }
 
@@ -127,7 +127,7 @@ pub struct Logger {
     /// Columns that have cells and no header.
     unnamed: BTreeSet<usize>,
     names: Names,
-    /// By the names in a row.
+    /// Devices, keyed by the identifying names in a row.
     devices: BTreeMap<String, Device>,
     /// The column or sensor of each channel.
     origins: BTreeMap<Channel, String>,
@@ -137,7 +137,7 @@ impl Logger {
     /// Scans a table.
     ///
     /// # Errors
-    /// If it cannot be read, or in more than one way. The text names the way out.
+    /// If the table is unreadable or ambiguous. The message suggests a remedy.
     pub fn open(path: &Path, settings: Settings) -> Result<Self, String> {
         Self::new(path, Options { settings, ..Options::default() }, false).map_err(|error| error.to_string())
     }
@@ -151,13 +151,13 @@ impl Logger {
         Self::new(path, options, true).map_err(|error| error.to_string())
     }
 
-    /// The zone that was taken for that of the logger, if a time named none and neither did the user.
+    /// The assumed time zone, if a time had none and the user specified none.
     pub fn assumed_zone(&self) -> Option<String> {
         let is_assumed = self.is_local && self.settings.zone.is_none() && self.header.columns.offset.is_none();
         is_assumed.then(|| self.zone.iana_name().unwrap_or("UTC").to_owned())
     }
 
-    /// What is in no channel.
+    /// The columns and sensors that are not imported.
     pub fn left_out(&self) -> Vec<LeftOut> {
         let left = |name: String, why: &str| LeftOut { name, why: why.to_owned() };
         let others = self.header.columns.others.iter().map(|name| left(name.clone(), "it holds no values of sensors"));
@@ -375,7 +375,7 @@ fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result
     let of = |value, unit| reading::Reading { unit, ..reading::Reading::new(value, Wall::from_millis(0)) };
     match content {
         Content::Number { value, unit: printed, .. } => {
-            // A unit behind the number counts if it is another one than that of the column.
+            // A unit after the number overrides the column's unit if they differ.
             let differs = |known: String| unit.as_deref().and_then(columns::unit) != Some(known);
             let is_own = printed.as_deref().and_then(columns::unit).is_some_and(differs);
             Ok(of(value, if is_own { printed } else { unit.or(printed) }))

@@ -15,22 +15,22 @@ use sensorctl_core::id::{Channel, NameError};
 /// More channels than this come from a column that names no sensors.
 pub(super) const CHANNELS_MAX: usize = 10_000;
 
-/// What rows with the same names have in common.
+/// State shared by the rows with the same identifying names.
 pub(super) struct Device {
     passes: Passes,
-    /// What its first row has in the columns that must not vary.
+    /// The first row's values in the columns that must not vary.
     identifiers: Vec<String>,
     /// One for each column of values.
     pub series: Vec<Series>,
 }
 
-/// What a row has.
+/// An item parsed from a row.
 pub(super) enum Field<'a> {
     /// A cell of a column of values.
     Cell { line: u64, time_ms: i64, series: &'a mut Series, unit: Option<&'a str>, content: Content, quality: &'a str },
     /// A row of an export.
     ExportRow(Row),
-    /// Nothing that can be read, and why.
+    /// A parse error.
     Broken(String),
 }
 
@@ -86,7 +86,7 @@ impl Logger {
     /// Visits all cells of a row. Returns whether to continue.
     ///
     /// # Errors
-    /// If the table as a whole is to be read in another way.
+    /// If the whole table must be read with different settings.
     fn row(
         &mut self,
         line: u64,
@@ -274,7 +274,7 @@ pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, 
                 (true, Some(_)) => format!("{} {clock}", date.split([' ', 'T']).next().unwrap_or_default()).into(),
                 (false, _) if clock.is_empty() => date,
                 (false, _) if times::read(&clock, None).is_some() => clock,
-                // Not midnight: what cannot be read is refused.
+                // Do not default to midnight: an unparseable time of day must be rejected.
                 (false, _) => format!("{date} {clock}").into(),
             }
         }

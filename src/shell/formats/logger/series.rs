@@ -55,7 +55,7 @@ impl Series {
         self.is_switch() || self.numbers > 0 && self.words <= self.numbers
     }
 
-    /// Why its cells are no readings, if they are not.
+    /// Why the cells cannot be imported as readings, if so.
     pub(super) fn fault(&self) -> Option<String> {
         (!self.is_read()).then(|| self.odd.clone().unwrap_or_else(|| "it is empty".to_owned()))
     }

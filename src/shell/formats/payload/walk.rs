@@ -16,7 +16,7 @@ use sensorctl_core::time::Wall;
 
 /// Deepest level at which numbers are looked for.
 const DEPTH_MAX: usize = 8;
-/// Numbers that are taken out of one message, and other fields that are named.
+/// Maximum numbers extracted from one message, and maximum other fields reported.
 const FIELDS_MAX: usize = 1000;
 /// Default keys that identify list entries, if no profile names one.
 const ID_KEYS: &[&str] = &["id", "Id", "ID", "serial", "mac", "address", "gatewayId", "name"];
@@ -36,7 +36,7 @@ struct Cursor<'a> {
     unit: Option<String>,
     /// See [`Measured::shape`].
     shape: Vec<u64>,
-    /// Flags around it that are set, with the reasons.
+    /// Invalidity flags set in enclosing objects, with the reasons.
     invalid: Vec<(&'a InvalidRule, String)>,
     /// Whether it belongs to a probe with a serial number.
     is_probe: bool,
@@ -148,7 +148,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Entries are named by a field if each has another name there, and else by their positions from 0.
+    /// Entries are named by a field if its values are unique, and otherwise by zero-based position.
     fn list(&mut self, at: &Cursor<'a>, entries: &'a [Value]) {
         let rule = self.origin.profile.list.iter().find(|rule| rule.path.matches(&at.path));
         let keys = rule.into_iter().flat_map(|rule| &rule.key).map(String::as_str);
@@ -266,7 +266,7 @@ fn below(device: &Identity, keys: &[String]) -> Identity {
     keys.iter().fold(device.clone(), |identity, key| identity.below(key))
 }
 
-/// What each entry has at `key`, after the last text at `base`. `None` unless there are entries, and all differ.
+/// Each entry's value at `key`, prefixed by the latest text at `base`. `None` if the list is empty or has duplicates.
 fn entry_names(entries: &[Value], key: &str, base: Option<&str>) -> Option<Vec<String>> {
     let mut start = "";
     let mut names = Vec::new();

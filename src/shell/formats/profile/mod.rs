@@ -17,7 +17,7 @@ use crate::formats::description::Description;
 pub(crate) use classify::{Availability, Content, Envelope, Origin};
 pub(crate) use schema::{Example, InvalidRule, Profile, Transport};
 
-/// Names and texts.
+/// File names and contents of the built-in profiles.
 pub(super) const BUILTIN_FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/profiles.rs"));
 
 static BUILTIN: LazyLock<Vec<Profile>> = LazyLock::new(|| {
@@ -54,7 +54,7 @@ pub(crate) enum ProfileError {
 }
 
 impl Profiles {
-    /// Adds a profile of the user without running its examples, and returns its text and itself.
+    /// Adds a user profile without running its examples. Returns its source text and the parsed profile.
     pub(super) fn add_unchecked(&mut self, name: &str, text: &str) -> Result<Arc<(String, Profile)>, ProfileError> {
         let own = Arc::new((text.to_owned(), parse(name, text)?));
         self.0.push(own.clone());

@@ -144,7 +144,7 @@ fn capture<'a>(levels: &'a [Level], topic: &[&str], is_bridge: &dyn Fn(&str) -> 
 pub(super) struct Template(String);
 
 impl Template {
-    /// A part with braces that is neither of the payload nor one that `is_captured`.
+    /// A placeholder that is neither a payload path nor accepted by `is_captured`.
     pub(crate) fn unknown_part(&self, is_captured: impl Fn(&str) -> bool) -> Option<&str> {
         let is_known = |name: &str| name.starts_with('.') || name == "topic" || is_captured(name);
         self.0.split('/').find(|part| part.contains(['{', '}']) && !placeholder(part).is_some_and(is_known))

@@ -11,7 +11,7 @@ use crate::formats::columns;
 use crate::formats::description::Description;
 use sensorctl_core::reading::UNIT_BYTES_MAX;
 
-/// What is known of one make.
+/// The profile of one make of device.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Profile {
@@ -76,7 +76,7 @@ impl TryFrom<String> for Interval {
     }
 }
 
-/// Which messages are of the make, and what they are.
+/// A rule that matches and classifies a make's messages.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct MessageRule {
@@ -109,11 +109,11 @@ pub(super) struct MessageRule {
 pub(crate) struct ListRule {
     pub path: Paths,
     pub key: Vec<String>,
-    /// A field whose text stands before the names of its own and all later entries.
+    /// A field whose text prefixes the names of its own entry and all later entries.
     pub base: Option<String>,
 }
 
-/// A flag that invalidates the fields beside it and below those.
+/// A flag that invalidates its sibling fields and their descendants.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct InvalidRule {
@@ -165,7 +165,7 @@ pub(crate) struct FieldRule {
     pub same_as: Option<String>,
 }
 
-/// A message, and all that must come of it.
+/// A sample message, and its complete expected result.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Example {

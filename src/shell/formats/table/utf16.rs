@@ -8,7 +8,7 @@ const CHUNK_BYTES: u64 = 16 * 1024;
 /// Makes a code unit of two bytes.
 pub(super) type ByteOrder = fn([u8; 2]) -> u16;
 
-/// The byte order of a text that begins so, if it is UTF-16. Without a mark, its first two characters must be ASCII.
+/// Detects UTF-16 and its byte order. Without a byte order mark, the first two characters must be ASCII.
 pub(crate) fn byte_order(head: &[u8]) -> Option<ByteOrder> {
     match head {
         [0xFF, 0xFE, ..] | [1..0x80, 0, 1..0x80, 0, ..] => Some(u16::from_le_bytes),
@@ -17,7 +17,7 @@ pub(crate) fn byte_order(head: &[u8]) -> Option<ByteOrder> {
     }
 }
 
-/// Reads UTF-16 and gives UTF-8. What is no character becomes U+FFFD.
+/// Transcodes UTF-16 to UTF-8. Invalid sequences become U+FFFD.
 pub(super) struct Utf16<R> {
     input: R,
     order: ByteOrder,
@@ -32,7 +32,7 @@ impl<R: Read> Utf16<R> {
     fn decode_chunk(&mut self) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.input.by_ref().take(CHUNK_BYTES).read_to_end(&mut bytes)?;
-        // A piece does not end between the halves of a surrogate pair.
+        // A chunk must not split a surrogate pair.
         if bytes.last_chunk().is_some_and(|last| (0xD800..0xDC00).contains(&(self.order)(*last))) {
             self.input.by_ref().take(2).read_to_end(&mut bytes)?;
         }

@@ -13,10 +13,10 @@ use jiff::civil::date;
 use super::error::TableError;
 use crate::formats::lines::LINE_BYTES_MAX;
 
-/// Largest file, and the most that all its parts may unpack to.
+/// Maximum file size, and maximum total size of its decompressed parts.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const UNPACKED_BYTES_MAX: u64 = 256 << 20;
-/// Most parts of a file.
+/// Maximum entries in the zip file.
 const PARTS_MAX: usize = 10_000;
 /// Columns that a sheet can have.
 const COLUMNS_MAX: usize = 16_384;

@@ -35,7 +35,7 @@ pub(crate) struct Access {
     keyring: Arc<Keyring>,
     /// Roles of programs on this machine.
     local: Vec<Role>,
-    /// Roles of all others.
+    /// Roles of remote clients.
     anyone: Vec<Role>,
     /// The name of the cookie in which browsers keep their session.
     cookie: String,
@@ -51,13 +51,13 @@ pub(crate) struct Access {
 /// How a request was authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Proof {
-    /// It has the token with this id, or that token's cookie.
+    /// The request has the token with this id, or that token's cookie.
     Token(Hash),
-    /// It can read the owner's secret.
+    /// The client can read the owner's secret.
     Owner,
-    /// It comes from this machine.
+    /// The request comes from this machine.
     Local,
-    /// It comes from a gateway, or the API is open to it.
+    /// The request comes from a gateway, or the API is open to the client.
     None,
 }
 
@@ -105,7 +105,7 @@ impl Access {
     ) -> Self {
         let AccessConfig { local, anyone, .. } = config.clone();
         let dir = dir.and_then(|dir| dir.canonicalize().ok());
-        // Now, since the disk may be full when the owner needs it.
+        // Write the secret now, since the disk may be full when the owner needs it.
         if keyring.is_closed() {
             dir.iter().for_each(|dir| prepare_owner(dir));
         }
@@ -153,7 +153,7 @@ impl Caller {
     /// Checks that the caller has this role.
     ///
     /// # Errors
-    /// The answer for a caller who has not.
+    /// The error response for a caller without the role.
     pub(crate) fn require(&mut self, headers: &HeaderMap, needs: Role) -> Result<(), Box<Response>> {
         let roster = self.access.keyring.roster();
         match self.authenticate(&roster, headers, needs, self.at.wall) {
@@ -187,7 +187,7 @@ impl Caller {
         proof.is_ok() || !roster.closed().api
     }
 
-    /// Who it is, for the audit trail.
+    /// The caller's identity, for the audit trail.
     pub(crate) fn actor(&self) -> String {
         let roster = self.access.keyring.roster();
         match (self.proof, &self.requester, self.peer) {

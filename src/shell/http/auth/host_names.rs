@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sysinfo::System;
 
-/// The machine's name, alone and in each domain that the machine searches, and what `/etc/hosts` calls it besides.
+/// The host name, alone and with each search domain, and its aliases in `/etc/hosts`.
 pub fn names() -> Vec<String> {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let name = System::host_name().unwrap_or_default();
@@ -26,7 +26,7 @@ fn names_of(name: &str, hosts: &str, resolv: &str) -> Vec<String> {
         .map(words)
         .filter(|words| ["search", "domain"].iter().any(|key| words.first().is_some_and(|word| word == key)));
     let in_domains = searched.flat_map(|words| words.into_iter().skip(1)).map(|domain| format!("{short}.{domain}"));
-    // A list of blocked names has them on lines of their own; this machine's line names this machine.
+    // Blocklist entries have their own lines; use only lines that contain this machine's name.
     let lines =
         hosts.lines().map(words).filter(|words| words.iter().skip(1).any(|word| *word == name || *word == short));
     let aliases = lines.flat_map(|words| words.into_iter().skip(1));

@@ -77,7 +77,7 @@ impl OriginCheck {
     /// Checks that no page of another site has sent this request.
     ///
     /// # Errors
-    /// The answer for such a page.
+    /// The error response for a cross-site request.
     pub(crate) fn check(&self, head: &Parts, peer: Option<IpAddr>) -> Result<(), Box<Response>> {
         self.validate(head, peer).map_err(|refused| {
             debug!(header = %refused.header, value = refused.value, path = head.uri.path(), "refused a request");
@@ -116,9 +116,9 @@ impl OriginCheck {
         }
     }
 
-    /// Whether a host is an address, or a name that no stranger can own or that is this machine's.
+    /// Whether a host is an IP address, one of this machine's names, or a name that no outsider can own.
     fn knows(&self, host: &str) -> bool {
-        // What programs mostly send needs no parser: a name without a domain, or an address.
+        // Fast path for what programs usually send: a name without a domain, or an IP address.
         let is_plain = |byte: u8| byte.is_ascii_digit() || matches!(byte, b'.' | b':');
         if host.bytes().all(|byte| byte != b'.') || host.bytes().all(is_plain) {
             return true;
@@ -159,7 +159,7 @@ impl From<Refused> for Failure {
     }
 }
 
-/// Whether a proxy says that it has passed this on.
+/// Whether a header shows that a proxy forwarded the request.
 pub(crate) fn is_proxied(headers: &HeaderMap) -> bool {
     PROXY_HEADERS.iter().any(|name| headers.contains_key(name))
 }

@@ -13,7 +13,7 @@ use sensorctl_runtime::access::TokenError;
 /// Why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// It has no token, and needs one for this role.
+    /// The request has no token, and needs one for this role.
     NoToken(Role),
     /// It comes from this machine, and only the gateway's owner may administer without a token.
     NotOwner,

@@ -29,7 +29,7 @@ pub(crate) struct Admitted {
 pub(crate) struct Revoked;
 
 impl Admitted {
-    /// The same body, which fails with [`Revoked`] instead of going on.
+    /// Wraps a body so that it fails with [`Revoked`] once the caller loses its role.
     pub(crate) fn guard(self, body: Body) -> Body {
         let mut revoked = Some(self.until_revoked().boxed());
         let mut parts = body.into_data_stream();

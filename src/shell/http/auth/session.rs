@@ -14,7 +14,7 @@ use sensorctl_runtime::access::Token;
 /// How long a link works.
 pub(crate) const LINK_VALID: Duration = Duration::from_secs(5 * 60);
 
-/// Links that work at a time.
+/// Maximum unused login links.
 pub(crate) const LINKS_MAX: usize = 1000;
 
 /// What the session of a link may do.
@@ -41,7 +41,7 @@ impl Links {
         has_room
     }
 
-    /// Uses a link up. `None` if it does not work.
+    /// Consumes a link. `None` if it is unknown or expired.
     pub(crate) fn take(&self, link: &Hash, now: Mono) -> Option<Permission> {
         let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (until, permission) = links.remove(link)?;

@@ -1,4 +1,4 @@
-//! The one query of the cluster's history: this gateway answers from what it keeps itself, and asks others for the rest.
+//! The single entry point for history queries: reads local data, and queries other gateways for the rest.
 
 mod moved;
 mod remote;
@@ -27,7 +27,7 @@ use sensorctl_runtime::task;
 static READERS: Semaphore = Semaphore::const_new(2);
 static QUEUE: Semaphore = Semaphore::const_new(256);
 
-/// A page of what was asked for; with `here`, only of what this gateway keeps itself.
+/// A page of the requested history; with `here`, only locally stored data.
 pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
     let former_regions = if here { Vec::new() } else { moved::matching(api, &requested) };
     let mut page = page_by_present_regions(api, requested.clone(), here).await?;
@@ -108,7 +108,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
     })
 }
 
-/// The gateways of which this one has lost blocks that may belong to the answer.
+/// The gateways whose locally lost blocks may belong in the response.
 fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
     let region = api.node.params().region.as_str();
     let overlapping =

@@ -19,7 +19,7 @@ pub(super) fn matching(api: &Api, request: &HistoryRequest) -> Vec<FormerRegion>
     all
 }
 
-/// What to ask the present region about the time in a former one, unless the request goes there anyway.
+/// The request to a gateway's current region for its time in a former region, unless the original request covers it.
 pub(super) fn request(requested: &HistoryRequest, former: &FormerRegion) -> Result<Option<HistoryRequest>, Failure> {
     if requested.pattern.matches_region(former.present.as_str()) {
         return Ok(None);
@@ -34,7 +34,7 @@ pub(super) fn request(requested: &HistoryRequest, former: &FormerRegion) -> Resu
     Ok(Some(request))
 }
 
-/// Adds the answer to that request. Times of the API sort as texts.
+/// Merges the current region's response into the page. API times sort lexicographically.
 pub(super) fn merge(page: &mut HistoryPage, mut other: HistoryPage, former: &FormerRegion) {
     other.rows.iter_mut().for_each(|row| row.region = former.region.to_string());
     page.rows.splice(..0, other.rows);
@@ -52,7 +52,7 @@ pub(super) fn merge(page: &mut HistoryPage, mut other: HistoryPage, former: &For
     page.silent = page.missing_since.keys().cloned().collect();
 }
 
-/// Gives rows the region of their time.
+/// Labels rows with the region that their gateway was in at the time.
 pub(super) fn relabel(page: &mut HistoryPage, former: &FormerRegion) {
     for row in page.rows.iter_mut().filter(|row| row.node == former.node.as_str()) {
         if parse_time(&row.time).is_some_and(|time| former.period.contains(&time)) {

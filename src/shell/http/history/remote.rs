@@ -113,14 +113,15 @@ async fn query_source(api: &Api, request: &HistoryRequest, source: Source, damag
     answers
 }
 
-/// True if the machine of a gateway says that no process listens.
+/// True if the gateway's host refuses connections.
 async fn is_refusing(info: Option<&NodeInfo>) -> bool {
     let Some(info) = info else { return false };
     let connected = tokio::time::timeout(REFUSAL_TIMEOUT, TcpStream::connect(&*info.addr)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// What the hub holds of a metered region's only gateway. If that one has answered, only what it may have lost before its start.
+/// Queries the hub's history of a metered region's only gateway. If that gateway responded, queries only data that it
+/// may have lost before its start.
 async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
     let name = guest.clone();
     let known = api.node.inspect(move |node, _| (node.hosts_of(&name), info_of(node, &name))).await;

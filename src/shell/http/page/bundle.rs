@@ -1,8 +1,8 @@
 //! Makes one script of the page's modules, so that a browser asks once for all of them.
 //!
-//! Each module becomes a function that runs once and gives what the module exports. So names in one module do not touch
-//! those in another. Modules are plain text to this: their imports and exports stand at the beginning of a line, in the few
-//! forms that [`bundle`] knows. Comments have lines of their own, and are left out, as is indentation.
+//! Each module becomes a function that runs once and returns its exports, so names do not collide. Modules are
+//! processed as plain text: imports and exports must start a line, in the few forms that [`bundle`] knows. Comments
+//! must have their own lines; they and indentation are stripped.
 
 use std::collections::BTreeSet;
 

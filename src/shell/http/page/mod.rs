@@ -25,7 +25,7 @@ use crate::http::state::Api;
 use axum::extract::State;
 use sensorctl_core::id::Hash;
 
-/// What the page may do. Its style is known by its hash.
+/// The page's content security policy. The inline style is allowed by its hash.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = BASE64_STANDARD.encode(Hash::of(STYLE.as_bytes()).as_bytes());
     format!(
@@ -102,7 +102,7 @@ pub(super) async fn or_no_such_path(
     Ok(file)
 }
 
-/// The file of the page that a browser asks for. Programs that do not ask for HTML get none where a browser gets HTML.
+/// The requested file of the page. HTML is served only to clients that ask for it.
 pub fn file(method: &Method, path: &str, headers: &HeaderMap) -> Option<Response> {
     let is_get_or_head = matches!(*method, Method::GET | Method::HEAD);
     let file = FILES.iter().find(|file| is_get_or_head && file.path == path)?;

@@ -14,7 +14,7 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::view::MemberView;
 
-/// Asks `addr`, once it has shown to be `node`: a loopback or private address may lead to another gateway from here.
+/// Queries `addr` after verifying that it is `node`: a loopback or private address may lead to another gateway.
 ///
 /// Needed for the first and second 0.1.0, which neither answer nor forward `QUERY`.
 pub(super) async fn get_over_http(

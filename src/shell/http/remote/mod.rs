@@ -42,7 +42,7 @@ pub(super) struct Request {
     pub role: Role,
 }
 
-/// Why another gateway gave no answer, or none that is a success.
+/// Why a request to another gateway got no successful response.
 #[derive(Debug)]
 pub(super) struct RemoteError {
     /// The gateway's name and the cause.

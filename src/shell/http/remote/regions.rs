@@ -36,7 +36,7 @@ pub(crate) struct Region {
     pub id: RegionId,
     /// The gateways to try, in this order.
     pub gateways: Vec<NodeId>,
-    /// Whether it has readings that do not come to this gateway.
+    /// Whether the region has readings that are not replicated to this gateway.
     pub keeps_readings: bool,
     pub is_metered: bool,
     /// Its only gateway, if it is metered: the hub keeps that one's history (M6).
@@ -65,10 +65,10 @@ impl Region {
         Self { id: region.id.clone(), gateways, keeps_readings, is_metered: region.metered, hosted }
     }
 
-    /// The answer of the first of its gateways that gives one, and that gateway.
+    /// The first response from any of the region's gateways, and the responding gateway.
     ///
     /// # Errors
-    /// Why the first one gave none.
+    /// The error of the first gateway tried.
     pub(crate) async fn json<T: DeserializeOwned>(
         &self,
         api: &Api,

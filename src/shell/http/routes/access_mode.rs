@@ -18,7 +18,7 @@ use sensorctl_core::roster::{Action, Closed};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::file;
 
-/// How long the disk may take.
+/// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<AccessState>, Failure> {
@@ -58,7 +58,7 @@ pub(super) async fn set(
 ) -> Result<Json<Value>, Failure> {
     let Json(WantedAccess { links_closed, api_closed }) =
         wanted.map_err(|error| Failure::bad_request(error.body_text()))?;
-    // Notes are written only while links are closed.
+    // Audit notes can be written only while links are closed.
     let action = Action::Closing(api.keyring.roster().closings().len());
     if !links_closed && !api_closed && api.keyring.is_closed() {
         note(&api, &caller, action).await?;

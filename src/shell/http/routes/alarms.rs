@@ -89,7 +89,7 @@ pub(super) async fn list(
     Ok(Json(list))
 }
 
-/// The alarms of one region as its leader has them. `None` if it has none that answers.
+/// A region's alarms, from its leader. `None` if no leader responds.
 pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<Vec<AlarmRow>> {
     let leader = leader_of(&api.node.view().await.ok()?, region)?;
     if leader == api.node.params().node {

@@ -1,4 +1,4 @@
-//! `/v1/baselines`: what a gateway has learned of its sensors, and making it learn that again.
+//! `/v1/baselines`: shows and resets the baselines that a gateway has learned for its sensors.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ pub(super) async fn reset(State(api): State<Api>, Path(sensor): Path<String>) ->
     Ok(Json(json!({ "schema": "sensorctl/baseline-reset/v1", "sensor": sensor })))
 }
 
-/// Ends the marks of a forgotten channel, which may be written again before its gateway finds it gone.
+/// Clears a forgotten channel's fault marks, since it may be written again before its gateway notices the removal.
 pub(super) async fn forget(api: &Api, key: &Key) {
     // Channels of gateways that are offline, or of an older version, can be forgotten too.
     let _ = reset_on_its_gateway(api, key).await;

@@ -63,7 +63,7 @@ pub(super) async fn tails(State(api): State<Api>) -> Result<Json<Tails>, Failure
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct HeadersQuery {
-    /// The number before the first that is wanted.
+    /// Only blocks with a higher number than this.
     #[serde(default)]
     after: u64,
     limit: Option<u64>,

@@ -52,7 +52,7 @@ pub(super) async fn of_sensor(
     let key = parse_sensor(&sensor)?;
     let node = &key.origin;
     let channel = &key.channel;
-    // Its own gateway may have records in its file. If that does not answer, the rules here are all that is known.
+    // The sensor's gateway may have records in its file. If it does not respond, use the local rules.
     let path = format!("/v1/calibrations/{}", encode(&sensor).replace('/', "%2F"));
     if *node != api.node.params().node
         && let Ok(theirs) = remote::json(&api, node, &path, TIMEOUT).await

@@ -45,7 +45,7 @@ impl Api {
         }
     }
 
-    /// Sends the client to the top's leader, if this gateway does not hold the whole ledger of that group (H16).
+    /// Redirects to the top-level leader, unless this gateway stores the group's whole ledger (H16).
     async fn hold(&self, group: &GroupId) -> Result<(), Failure> {
         if *group != GroupId::Top || self.node.inspect(|node, _| node.follows_top()).await? {
             return Ok(());
@@ -77,7 +77,7 @@ impl Api {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ListQuery {
-    /// The newest to show.
+    /// The highest index to list.
     to: Option<u64>,
     limit: Option<u64>,
     group: Option<String>,
@@ -224,7 +224,7 @@ pub(super) fn body(api: &Api, index: Index, document: &Document) -> Result<Optio
     api.node.storage().body(&hash)?.ok_or_else(gone).map(Some)
 }
 
-/// Rows of the readings that a committed checkpoint names. Ages count to when it was taken.
+/// The readings of a committed checkpoint, as rows. Ages are relative to the checkpoint's time.
 pub(super) fn readings_at(api: &Api, name: &str, pattern: &Pattern) -> Result<(Index, Vec<ReadingRow>), Failure> {
     let (index, document) = find(api, &api.group(None)?, name)?;
     let region = api.node.params().region.to_string();

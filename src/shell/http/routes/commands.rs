@@ -44,7 +44,7 @@ pub(super) async fn forget(State(api): State<Api>, Path(what): Path<String>) -> 
     }
 }
 
-/// Which channel of the same gateway was probably meant.
+/// Suggests the most similar channel of the same gateway.
 async fn nearest(api: &Api, key: Key) -> Result<String, Failure> {
     let channels = move |node: &Node, _| {
         let stored = node.replica().of_origin(&key.origin).filter(|(stored, _)| !stored.channel.is_system());

@@ -18,7 +18,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<RunningConfig>, 
 }
 
 pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Failure> {
-    // In a task of its own, since a client that hangs up cancels this one.
+    // Spawn a task, since a client disconnect cancels this handler.
     let reload = task::spawn(api.tasks().ok_or(ReloadError::NoFile)?.reload());
     Ok(Json(reload.await.map_err(|_| ReloadError::Stopped)??))
 }

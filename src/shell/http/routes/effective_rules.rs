@@ -64,7 +64,7 @@ fn receivers(view: &View, gateway: &NodeId, config: &AlarmConfig) -> Vec<Receive
     config.sends.iter().map(status).collect()
 }
 
-/// The agreed rules of a kind, then those of files that they do not replace everywhere.
+/// The agreed rules of a kind, then the file rules that they do not override in every region.
 fn merge(set: &RuleSet, kind: &str, of_files: &[impl Serialize]) -> Vec<EffectiveRule> {
     let keys = of_files.iter().filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
     let of_files: Vec<Table> =

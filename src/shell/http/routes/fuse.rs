@@ -103,7 +103,8 @@ pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
     format!("region={region}{}", filters.collect::<String>())
 }
 
-/// The newest global document. A gateway that does not fetch each one asks the top's leader (H16); the inner error names that.
+/// The newest global document. A gateway that does not fetch them all asks the top-level leader (H16), which the inner
+/// error names.
 async fn newest_global(api: &Api) -> Result<Result<Option<Document>, String>, Failure> {
     let known = |node: &Node, now| {
         let top = (!node.follows_top()).then(|| node.view(now).top).flatten();

@@ -37,7 +37,7 @@ use sensorctl_runtime::task;
 /// Default and maximum number of intervals per query.
 const TIMES: u64 = 300;
 const TIMES_MAX: u64 = 10_000;
-/// Channels of different names that may be fused here.
+/// Maximum distinct channel names per query.
 const CHANNELS_MAX: usize = 200;
 /// How long a region whose readings stay there may take for its own estimates.
 const REGION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -129,7 +129,7 @@ fn members(rules: Rules, wanted: &EstimateFilter) -> impl FnMut(&Record) -> Resu
     }
 }
 
-/// The estimates of each span from one time until before another.
+/// The estimates of each span in a half-open time range.
 fn estimates(
     mut replay: Replay,
     wanted: &EstimateFilter,
@@ -168,9 +168,9 @@ fn patterns(rules: &Rules, wanted: &EstimateFilter) -> BTreeSet<String> {
     let may_be_derived =
         !rules.params().derived.is_empty() && wanted.group.as_ref().is_none_or(|it| rules.is_derived(it));
     let found: BTreeSet<String> = match (&wanted.quantity, &wanted.group) {
-        // Its inputs may be of any quantity.
+        // A derived value's inputs may have any quantity.
         _ if may_be_derived => BTreeSet::new(),
-        // A quantity is the end of its channels, unless a rule names it.
+        // A quantity is the suffix of its channel names, unless a rule names it.
         (Some(quantity), _) => {
             let naming = all.iter().filter(|rule| rule.quantity.is_some());
             naming.flat_map(globs).chain([format!("**/{quantity}")]).collect()

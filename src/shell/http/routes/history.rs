@@ -67,8 +67,7 @@ pub(super) async fn history(
     if is_csv { csv(api, request, here, first).map(JsonOrCsv::Csv) } else { Ok(JsonOrCsv::Json(first)) }
 }
 
-/// All pages, each read when the client has taken the one before. CSV cannot say that a part is missing, so the answer
-/// then breaks off.
+/// Streams all pages as the client consumes them. CSV cannot flag missing data, so the response is then aborted.
 fn csv(api: Api, request: HistoryRequest, here: bool, first: HistoryPage) -> Result<Body, Failure> {
     let lines = |page: HistoryPage, spans: Option<&Spans>, mut text: Vec<u8>| {
         if !page.silent.is_empty() {

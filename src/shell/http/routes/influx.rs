@@ -130,7 +130,7 @@ pub(crate) struct Statements {
     q: String,
 }
 
-/// Answers clients that check whether their database exists. Every name does.
+/// Answers clients that check whether their database exists. Every name is reported to exist.
 pub(crate) async fn query(Query(query): Query<Statements>, body: Bytes) -> Result<Json<Value>, Failure> {
     let given = if query.q.is_empty() { form_value(&body, "q") } else { query.q };
     let statements = given.split(';').map(str::trim).filter(|statement| !statement.is_empty());

@@ -28,7 +28,7 @@ use sensorctl_runtime::access::{Kind, Secret, Token};
 
 /// The session lifetime.
 const SESSION_VALID: Duration = Duration::from_secs(30 * 24 * 3600);
-/// How long the disk may take.
+/// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What the page sends when such a link is opened.

@@ -86,7 +86,7 @@ pub(super) async fn targets(
     if local || regional {
         gateways.retain(|_, target| target.region.as_deref() == Some(params.region.as_str()));
     } else {
-        // Of a region that keeps its readings, others know only the voters.
+        // If a region does not replicate its readings, other regions know only its voters.
         let mut others = regions::others(&api).await?;
         // A metered region gets no readings of others, and so no probes.
         metered = others.extract_if(.., |region| region.is_metered).map(|region| region.id.to_string()).collect();

@@ -93,7 +93,7 @@ pub(crate) struct PushQuery {
     timeout_ms: Option<u64>,
 }
 
-/// What is written at once.
+/// The readings of one write.
 #[derive(JsonSchema)]
 #[serde(untagged, rename = "Written")]
 #[expect(dead_code, reason = "this is read by `parse_batch`, which says what is wrong in words")]
@@ -156,7 +156,7 @@ pub(crate) struct Acknowledged {
     pub timeout: Duration,
 }
 
-/// What a writer asks for.
+/// Parses the requested acknowledgement level and timeout.
 ///
 /// # Errors
 /// What is wrong with the query.

@@ -22,7 +22,7 @@ use sensorctl_core::spelling::encode;
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Other gateways that are asked, so that a test in a large cluster is no storm.
+/// Maximum other gateways to test, so that a large cluster does not flood the receiver.
 const OTHERS_MAX: usize = 4;
 
 pub(super) async fn test(

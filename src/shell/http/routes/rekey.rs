@@ -18,12 +18,12 @@ use sensorctl_core::time::Wall;
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::access::Identity;
 
-/// How long the disk may take.
+/// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A gateway that is offline for longer than this may no longer know any peer, and then needs a token.
 const OFFLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Puts a new key beside the one in use. Asked again before the next start, it is the same one.
+/// Adds a new key beside the current one. Repeated calls before the next start yield the same key.
 pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure> {
     let refused = |why: String| Failure::new(StatusCode::CONFLICT, "refused", why);
     let me = &api.node.params().node;
@@ -49,7 +49,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     run(&api, Command::Grant { token: next.key(), grant: Grant::Gateway(assignment.clone()) }, TIMEOUT).await
 }
 
-/// One of those that are `off`, if `me` is the last gateway whose key it knows.
+/// An offline gateway for which `me` is the last peer with a known key, if any.
 fn would_be_lost<'a>(roster: &Roster, me: &NodeId, off: &BTreeSet<&'a NodeId>, now: Wall) -> Option<&'a NodeId> {
     let is_recent = |line: &Line| line.removed.as_ref().is_some_and(|(at, _)| *at + OFFLINE_MAX > now);
     let gateways_where = |wanted: &dyn Fn(&Line) -> bool| -> BTreeSet<NodeId> {

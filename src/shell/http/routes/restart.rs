@@ -24,7 +24,7 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RestartQuery {
-    /// Only once the others of its region can do without it.
+    /// Wait until the rest of the region can tolerate this gateway's absence.
     #[serde(default)]
     in_turn: bool,
 }

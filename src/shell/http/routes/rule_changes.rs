@@ -62,7 +62,7 @@ impl<'a> Change<'a> {
         Ok(Self { api, is_forwarded: caller.requester.is_some(), base, at, by: by.replace(char::is_control, " ") })
     }
 
-    /// The answer to a change that leads to these tables, and has not been made.
+    /// The dry-run response for a change that results in these tables.
     pub(super) fn compare(&self, tables: &[Table]) -> RulesApplied {
         let text = |table: Option<&Table>| table.map(|table| rules::render(std::slice::from_ref(table)));
         let differences = rules::differences(&self.base.tables, tables).into_iter().map(|difference| {
@@ -92,7 +92,7 @@ impl<'a> Change<'a> {
         Ok(self.api.node.inspect(|node, _| node.top().or(node.group()).is_some_and(|group| group.is_leader())).await?)
     }
 
-    /// Has the cluster agree on `next`. If another gateway decides, that one is sent `forward` in its place.
+    /// Commits `next` by consensus. If another gateway decides on rules, sends it `forward` instead.
     pub(super) async fn commit(
         &self,
         next: RuleSet,
@@ -136,7 +136,7 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// So that the client's next request finds its change.
+    /// Waits until the new rules are in effect, so that the client's next request sees its change.
     async fn wait_until_in_use(&self, number: u64) {
         let in_use = async {
             while self.api.node.inspect(move |node, _| node.rules_in_use().number < number).await.unwrap_or(false) {

@@ -25,7 +25,7 @@ use sensorctl_core::roster::Role;
 use sensorctl_core::system;
 use sensorctl_core::view::Liveness;
 
-/// Further rules of one `PATCH`: more records than these exceed the size of the agreed rules.
+/// Maximum further rules per `PATCH`. More records would exceed the size limit of the agreed rules.
 const EDITS_MAX: usize = 1000;
 
 pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Failure> {
@@ -83,7 +83,7 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
     Ok(RulesApplied { warnings, kept: saved::names(&retained), ..applied })
 }
 
-/// Makes these tables the agreed ones. If another gateway decides, that is sent `request`.
+/// Commits these tables as the agreed rules, or forwards `request` to the deciding gateway.
 async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) -> Result<RulesApplied, Failure> {
     let forward = (Method::PUT, "/v1/rules", request, Role::Admin);
     let is_stale = request.base.is_some_and(|base| base != change.base.number);
@@ -93,7 +93,7 @@ async fn agree(change: &Change<'_>, tables: &[Table], request: &ReplaceRules) ->
         let what = rules::summary(&change.base.tables, tables);
         change.commit(change.base.next(tables.to_vec(), change.at, change.by.clone(), what), forward).await
     } else if !change.decides().await? {
-        // What this gateway knows may be old.
+        // This gateway's rules may be stale.
         change.forward(forward).await
     } else if is_stale {
         Err(RefusedCommand::RulesChanged.into())
@@ -199,7 +199,7 @@ pub(super) async fn edit(
     apply(&api, &change, wanted).await.map(Json)
 }
 
-/// The keys of the rule of the same name that a new agreed one takes the place of.
+/// The keys of the same-named rule that a new agreed rule replaces.
 async fn in_effect(api: &Api, wanted: &Table) -> Result<Option<Map<String, Value>>, Failure> {
     let fusion = api.node.rules().get();
     let name = wanted.name();

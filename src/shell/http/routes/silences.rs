@@ -64,7 +64,7 @@ fn silence(wanted: &NewSilence, change: &Change<'_>) -> Result<Silence, Failure>
     Ok(silence)
 }
 
-/// A silence that names no alarm or no region is a mistake that would show only when people are woken.
+/// Checks that a silence matches an alarm and a region. A typo would otherwise show only when people are paged.
 async fn check_names(api: &Api, silence: &Silence, change: &Change<'_>) -> Result<(), Failure> {
     let (rules, view) = api.node.inspect(|node, now| (node.alarm_rules(), node.view(now))).await?;
     let agreed = change.base.tables.iter().filter(|table| table.kind == ALARM).map(|table| table.name());

@@ -31,7 +31,7 @@ use sensorctl_runtime::waiting::IdleTimer;
 
 /// How long a sender may send nothing, not even a space between lines.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Batches that may wait for their acknowledgement. With more, reading stops until one of them has it.
+/// Maximum unacknowledged batches. At the limit, reading pauses until one is acknowledged.
 const WAITING_MAX: usize = 256;
 
 /// Takes each line as soon as it is whole. The answer has a JSON line for each refusal, sent at once, and one at the end.
@@ -85,7 +85,7 @@ struct StreamIngest {
 }
 
 impl StreamIngest {
-    /// The next line of the answer, at the end none.
+    /// The next line of the response; `None` at the end.
     async fn next(&mut self) -> Option<String> {
         loop {
             if let Some(line) = self.outgoing.pop_front() {
@@ -132,7 +132,7 @@ impl StreamIngest {
         }
         self.take(lines).await;
         if too_long.is_some() {
-            // A sender that ends no line would be read for ever.
+            // A sender that never terminates a line would be read forever.
             self.ended.get_or_insert_with(|| "a line was too long".to_owned());
         }
     }

@@ -24,7 +24,7 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::access::{Kind, Token};
 use std::collections::BTreeSet;
 
-/// How long the disk may take.
+/// Timeout for the disk write.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The default lifetime of a join token.
 const VALID_MS: u64 = 3_600_000;
@@ -160,7 +160,7 @@ pub(super) async fn remove(
     Path(name): Path<String>,
 ) -> Result<Json<Value>, Failure> {
     let roster = api.keyring.roster();
-    // Also those that have expired by this clock: another gateway's may be behind.
+    // Include tokens that have expired by the local clock: another gateway's clock may be behind.
     let subjects: Vec<Hash> =
         tokens(&roster, Wall::default()).filter(|(_, known, _)| *known == name).map(|(id, ..)| id).collect();
     if subjects.is_empty() {

@@ -32,7 +32,7 @@ use sensorctl_runtime::waiting::IdleTimer;
 
 /// After this long without an event, a comment shows watchers and proxies that the connection is alive.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// That comment.
+/// The keep-alive comment.
 const KEEP_ALIVE: &[u8] = b":\n\n";
 /// The chunk size. Larger chunks would delay the first event until the last is written.
 const BYTES_AT_ONCE: usize = 64 * 1024;
@@ -56,7 +56,7 @@ pub(super) async fn watch(
 ) -> Result<Live, Failure> {
     let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let pattern = parse_pattern(query.pattern.as_deref())?;
-    // Subscribe first: what changes between the two is shown twice rather than not at all.
+    // Subscribe first, so that a concurrent change is sent twice rather than missed.
     let wanted = pattern.clone();
     let changes = api.node.watch(move |key| {
         if key.channel.is_system() {
@@ -123,7 +123,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    /// The next events, all that are there already.
+    /// All events that are ready.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Vec<u8>> {
         let now = self.clock.now().wall;
         while self.buffer.len() < BYTES_AT_ONCE
@@ -165,7 +165,7 @@ fn append_event(buffer: &mut Vec<u8>, write_row: impl FnOnce(&mut Vec<u8>) -> bo
     let start = buffer.len();
     buffer.reserve(EVENT_BYTES);
     buffer.extend_from_slice(b"event: reading\ndata: ");
-    // JSON has no line breaks outside of its strings, and writes those within them in another way.
+    // Compact JSON has no line breaks outside strings, and escapes those inside.
     if write_row(buffer) { buffer.extend_from_slice(b"\n\n") } else { buffer.truncate(start) }
 }
 

@@ -18,9 +18,9 @@ use sensorctl_core::time::Mono;
 use sensorctl_runtime::{file, task};
 
 const FILE: &str = "diagnosis.json";
-/// A running gateway writes at most this much of it in a day, ...
+/// Maximum bytes that a running gateway writes to the file per day.
 const DAILY_BYTES_MAX: u64 = 5_000_000;
-/// ... where each write counts for so much more: the file system writes whole blocks, and its journal.
+/// Overhead counted per write: the file system writes whole blocks, and its journal.
 const OVERHEAD_BYTES: u64 = 16_384;
 
 /// What the file holds.
@@ -65,7 +65,7 @@ impl Store {
         now.since(self.written_at) >= if has_changes { self.pause } else { self.pause.max(drift_after / 2) }
     }
 
-    /// Replaces the file. A gateway that has nothing to keep gets none.
+    /// Replaces the file. No file is created if there is nothing to persist.
     pub(super) async fn write(&mut self, saved: Saved, now: Mono) {
         self.written_at = now;
         if saved.sensors.is_empty() && !self.exists {

@@ -11,7 +11,7 @@ use crate::formats::lines::Line;
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::Wall;
 
-/// A part of a file that was read at once. Read again as the same piece, its lines have the same times.
+/// A part of a file that was read at once. Rereading the same chunk gives its lines the same timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "(u64, u64, u64, u64)", into = "(u64, u64, u64, u64)")]
 pub struct Chunk {
@@ -19,9 +19,9 @@ pub struct Chunk {
     pub end: u64,
     /// When it was read.
     pub read: Wall,
-    /// Its lines were written after this time,
+    /// The chunk's lines were written after this time.
     pub from: Wall,
-    /// and the last of them at this one.
+    /// When the chunk's last line was written.
     pub to: Wall,
 }
 
@@ -42,9 +42,9 @@ impl From<Chunk> for (u64, u64, u64, u64) {
 #[derive(Debug, Default)]
 pub struct ParsedLines {
     pub readings: Readings,
-    /// What is wrong with those that are no readings.
+    /// The errors of invalid lines.
     pub refused: Vec<String>,
-    /// Whether a reading has its time from the piece.
+    /// Whether any reading got its timestamp from the chunk.
     pub is_timed_here: bool,
 }
 
@@ -66,7 +66,7 @@ impl Chunk {
             let has_time = pushed.as_ref().is_ok_and(|pushed| pushed.time.is_some());
             match pushed.and_then(|pushed| pushed.check(self.read)) {
                 Ok((channel, reading)) => {
-                    // A sensor whose clock is ahead has the time of arrival.
+                    // A reading from a sensor whose clock is ahead gets its arrival time.
                     parsed.is_timed_here |= !has_time || reading.time == self.read;
                     if !has_time {
                         untimed.entry(channel.clone()).or_default().push(parsed.readings.len());

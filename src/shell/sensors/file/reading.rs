@@ -24,7 +24,8 @@ const CHUNK_BYTES: u64 = 4 * LINE_BYTES_MAX as u64;
 const PAST_BYTES: u64 = LINE_BYTES_MAX as u64;
 /// Bytes at the start of a file that tell it from others.
 const HEAD_BYTES_MAX: u64 = 1024;
-/// A file up to this size that has changed and not grown was written anew, as files are that hold the latest reading.
+/// A file up to this size that changed without growing counts as rewritten, like files that hold only the latest
+/// reading.
 const LATEST_BYTES_MAX: u64 = LINE_BYTES_MAX as u64;
 /// How long before the last poll a file with new data may have been modified.
 const CHANGED_BEFORE: Duration = Duration::from_secs(1);
@@ -42,15 +43,15 @@ pub(super) struct Reading {
     /// Chunks that a previous run read, and may have lost.
     pub again: VecDeque<Chunk>,
     lines: Lines,
-    /// What was written while nobody read it.
+    /// Data written while the file was not being read.
     past: Option<Backlog>,
     /// The time assigned to the last line without a timestamp.
     pub last: Wall,
-    /// When it had changed last, once all of it was read.
+    /// The file's modification time, set once it was read to the end.
     changed: Option<SystemTime>,
 }
 
-/// A part of a file that was written while the gateway was away.
+/// A part of a file that was written while the gateway was offline.
 #[derive(Clone, Copy)]
 struct Backlog {
     start: u64,
@@ -68,7 +69,7 @@ impl Reading {
         Self { found, head, position, again, lines, past: None, last: Wall::default(), changed: None }
     }
 
-    /// Its lines were written after this time.
+    /// Records that the file's lines were written after `last`.
     pub(super) fn follow(&mut self, last: Wall) {
         self.last = self.last.max(last);
     }
@@ -84,12 +85,12 @@ impl Reading {
         self.position - (self.lines.rest().len() as u64).min(self.position)
     }
 
-    /// Whether there is more of what was written while the gateway was away.
+    /// Whether data written while the gateway was offline remains unread.
     pub(super) fn is_behind(&self) -> bool {
         self.past.is_some_and(|past| self.position < past.end)
     }
 
-    /// Whether the file that is there by now is another, or has other content.
+    /// Whether the file has been replaced or rewritten.
     pub(super) fn is_other(&self, found: &Found) -> bool {
         let is_latest = self.position == found.length && found.length <= LATEST_BYTES_MAX;
         let is_rewritten = is_latest && self.changed.is_some_and(|changed| changed != found.modified);
@@ -113,7 +114,7 @@ impl Reading {
         to
     }
 
-    /// Sends the readings of the next piece. Returns how many bytes it had.
+    /// Sends the readings of the next chunk. Returns the chunk's size in bytes.
     pub(super) async fn read(
         &mut self,
         feed: &Feed,
@@ -168,7 +169,7 @@ impl Reading {
     /// How much to read, and the recorded chunk if a previous run has read it.
     fn room(&mut self, is_past: bool) -> (u64, Option<Chunk>) {
         let Some(chunk) = self.again.front() else {
-            // What was written since then has times of its own, and comes next.
+            // Data written after the backlog is timestamped separately, in the next chunk.
             let past = if is_past { self.past.map(|past| past.end - self.position) } else { None };
             return (past.map_or(CHUNK_BYTES, |rest| rest.min(PAST_BYTES)), None);
         };

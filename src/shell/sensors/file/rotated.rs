@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use crate::sensors::file::positions::FilePosition;
 use sensorctl_core::id::Hash;
 
-/// A file that is there.
+/// An existing file.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
     pub path: PathBuf,
@@ -39,7 +39,7 @@ impl Found {
     }
 }
 
-/// How a file begins: so many bytes, `length` at most, and their SHA-256.
+/// The length and SHA-256 of a file's first bytes, at most `length` of them.
 ///
 /// # Errors
 /// Why it cannot be read.
@@ -82,7 +82,7 @@ pub(crate) fn files_since(
     files
 }
 
-/// The files beside this one whose names are its own and a number or a date, the newest first.
+/// Sibling files named like this one plus a number or date, newest first.
 fn rotated(path: &Path) -> Vec<Found> {
     let Some(name) = path.file_name() else { return Vec::new() };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));

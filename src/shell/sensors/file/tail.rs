@@ -1,4 +1,4 @@
-//! Reads a file while it grows, and those that take its place, and remembers how far.
+//! Follows a growing file and its replacements, and records the read position.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +23,7 @@ pub(super) struct Tail<'a> {
     interval: Duration,
     feed: &'a Feed,
     positions: Positions,
-    /// Whether the first file is read from its start. Those that take its place are.
+    /// Whether the first file is read from its start. Replacement files always are.
     from_start: bool,
     /// Files to read, oldest first. The last is the one at `path`. Empty before the first poll.
     files: VecDeque<Reading>,
@@ -68,7 +68,7 @@ impl<'a> Tail<'a> {
         let found = match Found::inspect_path(&self.path).await {
             Ok(found) => found,
             Err(error) => {
-                // What appears later is new from its first line.
+                // A file that appears later is read from its start.
                 self.from_start = true;
                 self.was_gone = true;
                 return Err(error);
@@ -145,7 +145,7 @@ impl<'a> Tail<'a> {
                 }
                 None => Reading::new(found, 0).await,
             };
-            // Of the former file, something may not be on disk yet.
+            // Some readings of the previous file may not be durable yet.
             let former = if position.is_some() { former.clone() } else { None };
             positions.push(former.map_or_else(|| reading.place(), |former| FilePosition { id, ..former }));
             self.files.push_back(reading);

@@ -21,7 +21,7 @@ use sensorctl_runtime::backoff::Backoff;
 use plan::{Answer, Plan, ReadRange};
 use sunspec::Models;
 
-/// Longest wait before a silent device is asked again, if it is not read more rarely anyway.
+/// Maximum retry delay for a silent device, unless its polling interval is longer.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
@@ -81,7 +81,7 @@ fn device(config: &ModbusSource) -> Option<(Device, Identity)> {
 
 /// The registers that the settings name.
 struct Named<'a> {
-    /// The plan wants their ranges in this order, and then those of their scale registers.
+    /// The plan lists these registers' ranges in this order, followed by those of their scale registers.
     entries: Vec<(ReadRange, &'a Register, Channel)>,
     identity: &'a Identity,
     plan: Plan,
@@ -157,7 +157,7 @@ pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
                         break;
                     }
                     Err(ReadError::Refused(_)) => {}
-                    // Each further request may take as long.
+                    // Each further request could time out too.
                     Err(ReadError::Unanswered(_) | ReadError::Unreachable(_)) => return all,
                 }
             }
@@ -196,7 +196,7 @@ fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall
     bad(&format!("the device says that it has no value (0x{content})"), now)
 }
 
-/// The words of an answer; or why there are none, and what may have been meant.
+/// The words of a response, or the error with a suggested correction.
 fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
     let ReadRange { table, first, .. } = want;
     let (why, suggestion) = match answer {

@@ -7,7 +7,7 @@ use crate::formats::registers::Table;
 
 /// Maximum gap of unwanted registers that is read to save a request.
 const GAP_MAX: usize = 16;
-/// Rounds that a silent register is left out at most.
+/// Maximum rounds for which an unresponsive register is skipped.
 const SKIPPED_ROUNDS_MAX: u32 = 16;
 
 /// A range to read from a table.
@@ -71,7 +71,7 @@ impl Plan {
     /// # Errors
     /// Why the device answers nothing.
     pub(super) async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, String> {
-        // A device that is off takes one time-out a round from the others on its line.
+        // An offline device delays the others on its line by one timeout per round.
         if self.is_silent {
             self.probe(device, None).await?;
         }
@@ -122,7 +122,7 @@ impl Plan {
         if let Err(ReadError::Unanswered(why)) = &answer {
             let probed = self.probe(device, Some(ReadRange { table, first, count })).await;
             probed.map_err(|_| ReadError::Unreachable(why.clone()))?;
-            // One frame that is lost is no reason to ask for less from now on.
+            // A single lost frame does not justify permanently smaller requests.
             if !self.unanswered.contains_key(&index) {
                 answer = device.read(table, first, count).await;
             }

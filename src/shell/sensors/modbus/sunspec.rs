@@ -12,11 +12,11 @@ use crate::formats::registers::Table;
 use crate::formats::sunspec;
 use crate::sensors::feed::Feed;
 
-/// Where the marker may stand.
+/// Possible addresses of the `SunS` marker.
 const BASES: [u16; 3] = [40_000, 0, 50_000];
 const MARKER: [u16; 2] = [0x5375, 0x6E53];
 const END: u16 = 0xFFFF;
-/// Models of one device.
+/// Maximum models per device.
 const MODELS_MAX: usize = 100;
 
 /// The models of one device.
@@ -131,7 +131,7 @@ impl<'a> Models<'a> {
     }
 }
 
-/// Where the marker stands.
+/// Finds the address of the `SunS` marker.
 async fn base(device: &Device) -> Result<u16, String> {
     let mut silences = Vec::new();
     for base in BASES {

@@ -13,7 +13,7 @@ const BRIDGE: u8 = 0x80;
 /// Why a connection cannot go on.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CodecError {
-    /// It has ended, and the client's will is due.
+    /// The connection was lost, so the client's will applies.
     #[error("the connection has ended")]
     Lost,
     #[error("it speaks none of the MQTT versions 3.1, 3.1.1 and 5")]
@@ -39,7 +39,7 @@ pub(super) struct Codec {
     pub is_bridge: bool,
     /// The protocol level, once the first packet has told it.
     level: Option<u8>,
-    /// Version 5 has the server name a client without an id.
+    /// In version 5, the server assigns an id to a client without one.
     needs_id: bool,
     /// Filters in the last UNSUBSCRIBE. Version 5 answers each.
     unsubscribed: usize,

@@ -16,13 +16,13 @@ use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::backoff::Backoff;
 
-/// First wait before the next connection, and the longest.
+/// Initial and maximum reconnect delay.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
 pub async fn run(config: OpcuaSource, feed: &Feed) {
     let channel = |variable: &Variable| Channel::new(&variable.channel).ok();
-    // The configuration was checked: each has one.
+    // Validation guarantees a channel for each variable.
     let channels: Vec<Channel> = config.read.iter().filter_map(channel).collect();
     let server = Identity::of_url(&config.server);
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX);

@@ -23,13 +23,13 @@ use sensorctl_core::system;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
-/// Points of a line.
+/// Points per chart.
 const POINTS: u64 = 90;
 /// Time allowed for readings of other gateways to arrive.
 const SETTLED_MS: u64 = 3000;
-/// An answer waits so long for points that are not computed yet.
+/// How long a response waits for points that are not computed yet.
 const FILL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Points are kept for this many times as long as it took to compute them, within these limits.
+/// Cache lifetime of points as a multiple of their computation time, clamped to the limits below.
 const LIFETIME_FACTOR: u32 = 100;
 const LIFETIME: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(600)];
 /// Maximum number of cached step lengths, and of points for each.
@@ -168,7 +168,7 @@ impl ChartCache {
         done.map_err(|error| Failure::new(axum::http::StatusCode::INTERNAL_SERVER_ERROR, "fuse", error.to_string()))
     }
 
-    /// The gateways and regions whose readings may be missing in the lines.
+    /// The gateways and regions whose readings may be missing from the charts.
     pub(crate) fn missing(&self, window: Window) -> BTreeSet<String> {
         self.lines
             .lock()
@@ -178,7 +178,7 @@ impl ChartCache {
             .unwrap_or_default()
     }
 
-    /// The line of a room, which ends with what is known now.
+    /// A room's chart, ending with the current estimate.
     pub(crate) fn line(&self, window: Window, room: &Estimate) -> Line {
         let all = self.lines.lock().expect("the lock is not poisoned");
         let known = all.get(&window.step).and_then(|lines| lines.rooms.get(&room.subject));

@@ -16,7 +16,7 @@ use sensorctl_core::id::RegionId;
 use sensorctl_core::spelling::written;
 use sensorctl_core::time::Wall;
 
-/// Estimates of one answer.
+/// Maximum estimates per response.
 pub(super) const ROOMS_MAX: usize = 200;
 /// Maximum number of sensors listed per estimate.
 const SENSORS_MAX: usize = 12;

@@ -84,7 +84,7 @@ pub(super) fn saved(api: &Api, view: &View, at: Wall) -> Result<Option<Wall>, Fa
     // Old documents are pruned, so a missing one is older than the stored ones.
     let mut low = 0;
     let mut high = positions.len();
-    // One that is later than the newest was taken while the clocks were ahead, and tells nothing about the order.
+    // A checkpoint dated after the newest one was taken while the clocks were ahead, so its time implies no order.
     let last = high.checked_sub(1).map(taken).transpose()?.flatten();
     while low < high {
         let middle = low.midpoint(high);
