@@ -70,7 +70,7 @@ pub fn read(text: &str) -> Result<(Document, Option<Body>), BackupError> {
     }
 }
 
-/// What each line of the history begins with.
+/// Prefix of every history line.
 const HISTORY: &str = "{\"history\":";
 
 #[derive(Serialize, Deserialize)]
@@ -78,17 +78,17 @@ const HISTORY: &str = "{\"history\":";
 enum Line {
     /// A sealed block. Its payload is in base64, unless it was pruned.
     Block { header: Header, payload: Option<String> },
-    /// Readings that were in no block yet.
+    /// Readings that were not yet sealed into a block.
     Tail(HistoryReturn),
     /// Who belongs to the cluster.
     Roster(RosterBackup),
     /// The history that follows is that of this region.
     Region { name: RegionId },
-    /// The last line, with the hash over all before.
+    /// The last line, with the hash of all earlier history lines.
     End { sum: Hash },
 }
 
-/// Adds a line to the hash over those before.
+/// Adds a line to the running hash.
 fn chained(sum: Hash, line: &str) -> Hash {
     Hash::of(format!("{sum}{line}").as_bytes())
 }
@@ -162,7 +162,7 @@ pub(crate) fn read_file(
     let mut file = BufReader::new(File::open(path).map_err(BackupError::Io)?);
     let mut contents = Contents::default();
     let mut line = String::new();
-    // Until a whole document was read, this may be any file.
+    // Until a complete document is parsed, the file may not be a backup.
     let mut is_backup = false;
     let mut sum = Hash::of(&[]);
     let mut is_complete = true;

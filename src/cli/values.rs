@@ -32,7 +32,7 @@ pub struct Measured {
 /// Parses a sensor value.
 ///
 /// # Errors
-/// Why it is no finite number, and what to write.
+/// If the text is not a finite number. The message shows the expected format.
 pub fn measured(text: &str) -> Result<Measured, String> {
     if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
         return Ok(Measured { value, unit: None });
@@ -47,10 +47,10 @@ pub fn measured(text: &str) -> Result<Measured, String> {
     }
 }
 
-/// Reads the name of a cluster, which is that of its folder too.
+/// Parses a cluster name, which is also the name of the cluster's folder.
 ///
 /// # Errors
-/// Which characters a name may have.
+/// A message that lists the allowed characters.
 pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
@@ -71,7 +71,7 @@ pub fn number(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Reads a time in seconds: a number of them, or a duration with its unit.
+/// Parses seconds from a plain number or a duration with a unit.
 ///
 /// # Errors
 /// Why the text is neither a number nor a duration.
@@ -80,7 +80,7 @@ pub fn seconds(text: &str) -> Result<f64, String> {
     text.parse::<Span>().map(|span| span.0.as_secs_f64()).or_else(|why| number().ok_or(why))
 }
 
-/// Reads a path in which a shell has left `~` or `$HOME`, as in `--data-dir=~/data`.
+/// Parses a path and expands a `~` or `$HOME` that the shell did not, as in `--data-dir=~/data`.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     OsStringValueParser::new().try_map(|text: OsString| paths::given(text.into()))
 }

@@ -75,7 +75,7 @@ pub(crate) struct Measured<'a, T> {
     pub setting: String,
     /// The result.
     pub of: &'a T,
-    /// Why its figures do not hold, if they do not.
+    /// Why the figures are invalid, if they are.
     pub invalid_reason: Option<String>,
 }
 

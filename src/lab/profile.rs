@@ -5,7 +5,7 @@ use sensorctl_cli::print::output::print_note;
 /// Whether this is the `dev` profile, which does not optimize.
 pub(crate) const IS_DEBUG: bool = cfg!(debug_assertions);
 
-/// Warns before a measurement that would not describe an installed program.
+/// Warns that measurements of an unoptimized build are not representative.
 pub(crate) fn warn_if_unoptimized() {
     if IS_DEBUG {
         print_note(

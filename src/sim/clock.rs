@@ -23,7 +23,7 @@ pub struct NodeClock {
     origin: u64,
     /// When the process started.
     anchor: u64,
-    /// Error of the wall clock, besides what its rate causes.
+    /// Error of the wall clock, excluding drift.
     offset_ms: i64,
 }
 

@@ -4,7 +4,7 @@
 //! message takes no time: the results show what the links and the protocol cost, not the processors. Links behave as
 //! TCP does: they keep the order, and a lost message arrives late and delays those behind it.
 //!
-//! Invariant: a plan decides everything; two runs of it are equal.
+//! Invariant: runs of the same plan are identical.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,7 @@ pub struct Links {
     pub near_us: u64,
     /// Mean latency between gateways of different regions, in µs.
     pub far_us: u64,
-    /// A message takes longer than the least latency of its link by up to this share.
+    /// Maximum extra delay of a message, as a fraction of its link's minimum latency.
     pub jitter: f64,
     /// Share of messages that are lost and sent again by TCP.
     pub loss: f64,
@@ -46,7 +46,7 @@ pub const DISK_US: u64 = 200;
 const WALL_MS: u64 = 1_700_000_000_000;
 
 impl Links {
-    /// Draws the least latency of a link, in µs.
+    /// Draws the minimum latency of a link, in µs.
     pub fn draw(&self, rng: &mut Rng, far: bool) -> u64 {
         let mean = if far { self.far_us } else { self.near_us } as f64;
         (mean * (0.5 + rng.unit())) as u64
@@ -277,7 +277,7 @@ impl ScaleSim {
         self.held.iter_mut().map(std::mem::take).collect()
     }
 
-    /// Takes the numbers of what was sent since the last call.
+    /// Returns and resets the traffic counters.
     pub fn take_traffic(&mut self) -> Traffic {
         std::mem::take(&mut self.traffic)
     }
@@ -391,7 +391,7 @@ impl ScaleSim {
             Effect::Load { content, hash } => {
                 self.queue.after(self.plan.disk_us, ScaleEvent::Loaded { node, content, hash })
             }
-            // Its gateways keep no history.
+            // Gateways in this simulation keep no history.
             Effect::Keep { .. } | Effect::ReadBlock { .. } | Effect::SumUp { .. } => {}
             Effect::Compute { work } => {
                 let done = Box::new(work.run());

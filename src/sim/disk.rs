@@ -112,7 +112,7 @@ impl Store {
     }
 
     /// What a gateway is given at its start: the accepted, the newest committed and the first documents with their
-    /// bodies, and of everything else what a real store gives.
+    /// bodies, and everything else that a real store returns.
     fn recovered(&self) -> Recovered {
         let hashes = self.needed();
         let documents: Vec<Document> = hashes.iter().filter_map(|hash| self.documents.get(hash).cloned()).collect();
@@ -179,12 +179,12 @@ impl Disk {
         }
     }
 
-    /// Begins with these on the roster, as after `init` or `join`.
+    /// Initializes the roster with these entries, as after `init` or `join`.
     pub fn enroll(&mut self, lines: Vec<Change>) {
         self.store.roster.merge(lines);
     }
 
-    /// Takes everybody off the roster, as if the cluster were unknown.
+    /// Clears the roster, as if the cluster were unknown.
     pub fn forget_roster(&mut self) {
         self.store.roster = Roster::default();
     }

@@ -46,7 +46,7 @@ faults! {
     Ring = "ring",
     /// Two parts of the cluster reach each other only through one gateway for a while (per second).
     Bridge = "bridge",
-    /// The path between two gateways breaks and works again in quick turns (per second).
+    /// The path between two gateways fails and recovers in rapid succession (per second).
     Flap = "flap",
     /// New connections to a gateway time out for a while (per second).
     DialTimeout = "dial_timeout",
@@ -92,7 +92,7 @@ faults! {
     Forget = "forget",
     /// A gateway dies and comes back under another address (per second).
     Move = "move",
-    /// A third of all gateways die at once, and stay away for ten seconds (per second).
+    /// A third of all gateways die at once, and stay offline for ten seconds (per second).
     LoseThird = "lose_third",
     /// A process does nothing for up to a second (per second).
     Hiccup = "hiccup",
@@ -113,10 +113,10 @@ faults! {
     /// In a closed cluster, an operator removes a gateway, which keeps running. Later its machine is reinstalled (per
     /// second).
     Expel = "expel",
-    /// In a closed cluster, a stranger connects under a member's name (per second).
+    /// In a closed cluster, an unknown peer connects under a member's name (per second).
     Stranger = "stranger",
-    /// In a closed cluster, a stolen outpost tells all its neighbours that a stranger was let in and a gateway removed, and
-    /// sends them a reading in another's name (per second).
+    /// In a closed cluster, a stolen outpost tells all its neighbours that an unknown peer was admitted and a gateway
+    /// removed, and sends them a reading in another's name (per second).
     Mutiny = "mutiny",
     /// An operator closes a cluster that began open, or opens it again (per second).
     Close = "close",

@@ -1,11 +1,11 @@
-//! Messages on their way through a connection. They are kept in as little memory as possible, since a large cluster has
+//! Messages in flight on a connection. They are kept in as little memory as possible, since a large cluster has
 //! millions of them.
 
 use sensorctl_core::message::gossip::SensorUpdate;
 use sensorctl_core::message::{GossipMessage, Message};
 use sensorctl_core::state::entry::KeyedEntry;
 
-/// A message on its way, or the end of the connection.
+/// A message in flight, or the end of the connection.
 #[derive(Debug)]
 pub struct Flight(Kind);
 

@@ -2,11 +2,11 @@
 //! gateways would not fit into memory.
 //!
 //! It follows the rule of [`sensorctl_core::gossip`]. An update goes to every neighbour that has not pruned its origin.
-//! When a second copy arrives over another link than the parent's, that link is pruned. There is no repair, no search
-//! for dead gateways, no replica, and no gateway joins. The overlay is random, as full gateways make it, and does not
-//! change. A test compares the model with full gateways.
+//! When a second copy arrives over another link than the parent's, that link is pruned. There is no repair, no failure
+//! detection, no replica, and no gateway joins. The overlay is random, as full gateways make it, and does not change. A
+//! test compares the model with full gateways.
 //!
-//! Invariant: a plan decides everything; two runs of it are equal.
+//! Invariant: runs of the same plan are identical.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -47,7 +47,7 @@ pub struct Flood {
     peers: Vec<u32>,
     /// For each end, the number of the other end.
     twins: Vec<u32>,
-    /// For each end, the least latency of the link.
+    /// For each end, the minimum latency of the link.
     least_us: Vec<u32>,
 }
 
@@ -60,7 +60,7 @@ pub struct Tree {
     parent: Vec<u32>,
 }
 
-/// No end of a link.
+/// Sentinel for a missing link end.
 const NONE: u32 = u32::MAX;
 
 impl Flood {

@@ -6,8 +6,8 @@
 //! ([`clock`], [`disk`], [`network`]), the main loop ([`cluster`]), and the [`oracles`], which check after every step
 //! that the rules of the protocol hold.
 //!
-//! [`crowd`] simulates very many gateways, without faults and oracles. [`flood`] models nothing but the way of an
-//! update, for still more of them. [`model`] tries every order of events in a small group of voters.
+//! [`crowd`] simulates very many gateways, without faults and oracles. [`flood`] models only update propagation, for
+//! even more gateways. [`model`] tries every order of events in a small group of voters.
 //!
 //! Invariant: a scenario and a seed decide everything; two runs with the same ones leave the same [`trace`].
 

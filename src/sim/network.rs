@@ -18,7 +18,7 @@ use sensorctl_core::rng::Rng;
 /// Linux (`tcp_retries2`).
 const TCP_GIVES_UP_US: u64 = 924_600_000;
 
-/// Number of messages on their way in one direction, beyond which the sender must wait.
+/// Maximum messages in flight in one direction before the sender must wait.
 const WINDOW: usize = 64;
 
 /// One end of a connection.
@@ -26,7 +26,7 @@ const WINDOW: usize = 64;
 pub struct End {
     /// Number of the gateway at this end.
     pub member: usize,
-    /// Number of the process that opened it.
+    /// Incarnation of the process that opened the connection.
     pub life: u32,
     /// Number of the connection at this gateway.
     pub link: LinkId,
@@ -85,14 +85,14 @@ pub struct Mangling {
     pub retransmit: f64,
 }
 
-/// How often each of these things has happened.
+/// Counts of the per-message faults.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mangled {
     /// Messages lost.
     pub lost: u64,
-    /// Messages doubled.
+    /// Messages duplicated.
     pub doubled: u64,
-    /// Messages overtaken.
+    /// Messages reordered.
     pub overtaken: u64,
     /// Messages sent again by TCP.
     pub again: u64,
@@ -112,7 +112,7 @@ pub struct Network {
     slowness: Vec<u64>,
     /// Shortest and longest one-way latency between regions, in microseconds.
     pub wan_us: (u64, u64),
-    /// Probabilities that hold now.
+    /// The current fault probabilities.
     pub mangling: Mangling,
     pub mangled: Mangled,
 }
@@ -312,8 +312,7 @@ impl Network {
         }
     }
 
-    /// The receiver of a message that has left the order of its connection. `None` if the connection or the path does
-    /// not work any more.
+    /// The receiver of an out-of-order message. `None` if the connection or the path does not work any more.
     pub fn stray(&self, conn: usize, side: usize) -> Option<(usize, LinkId)> {
         let (from, to) = self.pair(conn, side);
         let [sender, receiver] = [&self.conns[conn].ends[side], &self.conns[conn].ends[1 - side]];
@@ -376,7 +375,7 @@ impl Network {
         true
     }
 
-    /// Closes one end of a random connection without a word to the other end. Returns false if there is no connection.
+    /// Closes one end of a random connection without notifying the other end. Returns false if there is no connection.
     pub fn half_open_one(&mut self, queue: &mut Queue, rng: &mut Rng) -> bool {
         let Some((conn, side)) = self.random_end(rng) else { return false };
         queue.after(0, SimEvent::Down { conn, side });
@@ -416,7 +415,7 @@ impl Network {
         blocked && direction.moved == moved && !direction.flights.is_empty()
     }
 
-    /// Ends everything that is wrong with connections. Messages that were held back arrive.
+    /// Heals all connection faults. Messages that were held back arrive.
     pub fn calm(&mut self, queue: &mut Queue) {
         self.mangling = Mangling::default();
         for direction in self.conns.iter_mut().flat_map(|conn| &mut conn.directions) {
@@ -425,7 +424,7 @@ impl Network {
         self.release(queue, None);
     }
 
-    /// Number of messages on their way, with those that are held back.
+    /// Number of messages in flight, including those that are held back.
     pub fn in_flight(&self) -> usize {
         self.conns.iter().flat_map(|conn| &conn.directions).map(|direction| direction.flights.len()).sum()
     }

@@ -18,7 +18,7 @@ use sensorctl_core::work::Done;
 /// the number of the process that the event is for: if another process runs by then, the event is dropped.
 #[derive(Debug)]
 pub enum SimEvent {
-    /// The processor has got to an event that waited for it.
+    /// The processor has reached a queued event.
     #[doc(hidden)]
     Served(Box<SimEvent>),
     /// The machine of a removed gateway is reinstalled.
@@ -35,12 +35,12 @@ pub enum SimEvent {
         life: u32,
         at: u64,
     },
-    /// The first message on its way in one direction of a connection arrives.
+    /// The first message in flight in one direction of a connection arrives.
     Deliver {
         conn: usize,
         side: usize,
     },
-    /// A message arrives that has left the order of its connection.
+    /// An out-of-order message arrives.
     Stray {
         conn: usize,
         side: usize,

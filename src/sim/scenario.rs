@@ -42,9 +42,9 @@ pub struct Scenario {
     pub queries: bool,
     /// One gateway has alarm rules, and three send notifications.
     pub alarms: bool,
-    /// The cluster is closed: gateways prove their keys, and new ones come in by token.
+    /// The cluster is closed: gateways authenticate with keys, and new ones join by token.
     pub closed: bool,
-    /// It begins open, and is closed and opened while it runs.
+    /// The cluster begins open, and is closed and opened while it runs.
     pub begins_open: bool,
     /// The last region may lose any number of disks, and an operator has the top recover it.
     pub recovery: bool,
@@ -88,7 +88,7 @@ pub struct Load {
     pub channels: usize,
     /// Mean time between two reports of a gateway's sensors, in milliseconds.
     pub period_ms: u64,
-    /// Writes of clients per second. Each write draws how safe it must be before it is acknowledged.
+    /// Client writes per second, each with a random ack level.
     pub puts_per_s: f64,
     /// Linearizable reads of the newest checkpoint per second.
     pub reads_per_s: f64,
@@ -102,20 +102,21 @@ pub struct Load {
 pub struct Expect {
     /// Measuring begins after this many virtual seconds, and ends with the phase with faults.
     pub warm_up_s: f64,
-    /// Most copies of an update that reach a gateway by push, on average. Fewer than 0.95 fail as well.
+    /// Maximum copies of an update that reach a gateway by push, on average. Fewer than 0.95 fail as well.
     pub copies_max: Option<f64>,
-    /// Most messages of push for each update and gateway, on average.
+    /// Maximum push messages per update and gateway, on average.
     pub messages_max: Option<f64>,
-    /// Most entries that arrive half a second or more after they were written. The first readings of an origin do not
-    /// count, since gateways still learn from them by which links to send.
+    /// Maximum entries that arrive half a second or more after they were written. The first readings of an origin do
+    /// not count, since they build its broadcast tree.
     pub late_max: Option<u64>,
-    /// Most bytes that a gateway sends per second, without heartbeats.
+    /// Maximum bytes that a gateway sends per second, without heartbeats.
     pub bytes_per_s_max: Option<f64>,
-    /// Most bytes that a gateway without a vote sends per second, on average.
+    /// Maximum bytes that a gateway without a vote sends per second, on average.
     pub observer_bytes_per_s_max: Option<f64>,
-    /// Most megabytes a day between the median region and all others, with packet headers. Of the metered regions if there are any.
+    /// Maximum megabytes a day between the median region and all others, with packet headers. Only metered regions
+    /// count, if there are any.
     pub uplink_mb_per_day_max: Option<f64>,
-    /// Most bytes that the top's leader sends to other regions and gets from them, per second and region.
+    /// Maximum bytes that the top's leader sends to other regions and gets from them, per second and region.
     pub top_bytes_per_s_max: Option<f64>,
     /// Time within which 99 of 100 gateways notice a death, in milliseconds.
     pub dead_within_ms: Option<f64>,
@@ -145,7 +146,7 @@ pub struct Timing {
     pub checkpoint_ms: u64,
     /// A voter that has been dead for this long is replaced.
     pub voter_replace_after_ms: u64,
-    /// Most voters of a region.
+    /// Maximum voters of a region.
     pub voters_max: usize,
     /// Number of checkpoints whose bodies are kept.
     pub bodies_kept: usize,
@@ -161,7 +162,7 @@ pub struct TopTiming {
     pub election_timeout_ms: u64,
     /// Time between global checkpoints.
     pub checkpoint_ms: u64,
-    /// They are this many times rarer while no region has new readings.
+    /// Global checkpoints are this many times rarer while no region has new readings.
     pub idle_factor: u32,
 }
 

@@ -8,7 +8,7 @@ use crate::fault::{Fault, PerFault};
 use crate::scenario::Scenario;
 use sensorctl_core::rng::Rng;
 
-/// A scenario with everything that its seed has drawn.
+/// A scenario with the random choices of one seed.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub scenario: Scenario,
@@ -32,7 +32,7 @@ pub struct Cut {
 const SHARE_ON: f64 = 0.45;
 
 impl Plan {
-    /// Draws the plan of `seed`. Whatever `cut` leaves out, everything else is drawn as without it.
+    /// Draws the plan of `seed`. What `cut` leaves out does not affect the other random choices.
     pub fn draw(scenario: &Scenario, seed: u64, cut: &Cut) -> Self {
         let mut rng = Rng::new(seed ^ 0x5157_4152_4d00_0000);
         let mut rates = PerFault::default();

@@ -26,7 +26,7 @@ use std::path::Path;
 const VARIABLE: &str = "SENSORCTL_TOKEN";
 /// Environment variable with the path of a token file.
 const FILE_VARIABLE: &str = "SENSORCTL_TOKEN_FILE";
-/// How much of such a file is read.
+/// Maximum bytes read from a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Timeout for fetching the other gateways' keys.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -92,7 +92,7 @@ impl Credentials {
         by_key::client(self.known_keys(), None)
     }
 
-    /// The same TLS without HTTP.
+    /// A TLS connector that connects only to trusted gateways.
     pub(super) fn connector(&self) -> TlsConnector {
         by_key::connector(self.known_keys())
     }
@@ -128,7 +128,7 @@ pub fn is_token(text: &str) -> bool {
 /// The credentials to save in a context for this token's cluster, and its gateways' addresses.
 ///
 /// # Errors
-/// If it is no such token, or the cluster does not take it. It is saved even if no gateway responds.
+/// If the token is invalid, or the cluster rejects it. The token is saved even if no gateway responds.
 pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec<String>), CliError> {
     let mut saved = SavedToken { token: text.to_owned(), keys: Vec::new() };
     let credentials = Credentials::new(&saved)?;
@@ -158,7 +158,7 @@ pub async fn keep(text: &str, mut addrs: Vec<String>) -> Result<(SavedToken, Vec
     Ok((saved, addrs))
 }
 
-/// The proof that this process runs as root or as the user of the gateway that has sent this refusal, if it does.
+/// Proof that this process runs as root or as the user of the refusing gateway; `None` if it does not.
 pub(super) fn owner_proof(refusal: &reqwest::Response) -> Option<String> {
     let dir = OsStr::from_bytes(refusal.headers().get(OWNER_DIR)?.as_bytes());
     owner::prove(Path::new(dir), refusal.remote_addr()?)
@@ -179,7 +179,7 @@ pub(crate) fn read_token(path: &Path) -> Result<String, CliError> {
         File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes))
     };
     read.map_err(|error| CliError::usage(format!("cannot read a token from {name}: {error}")))?;
-    // A token is ASCII, so this reads it with a byte order mark and in UTF-16 too.
+    // A token is ASCII, so dropping other bytes also handles a byte order mark and UTF-16.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
     let token = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').find(|word| is_token(word));
     let none = || {

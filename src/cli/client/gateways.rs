@@ -52,7 +52,7 @@ impl Client {
         stream::iter(clients).map(one).buffered(AT_ONCE).collect().await
     }
 
-    /// The address at which this client reaches a gateway without any other between them.
+    /// The address at which this client reaches a gateway without a proxy.
     pub async fn direct_addr(&self, status: &Status, node: &NodeStatus) -> Option<String> {
         let own = self.target.addrs.iter().filter(|addr| node.id == status.answered_by && !addr.contains('/'));
         for addr in own.chain(&node.api) {

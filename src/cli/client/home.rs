@@ -16,7 +16,7 @@ use std::fmt;
 /// Permissions of a file without secrets, before the umask.
 const PUBLIC_MODE: u32 = 0o666;
 
-/// The directory of everything local.
+/// The directory of local clusters and contexts.
 #[derive(Clone, Debug)]
 pub struct Home(PathBuf);
 
@@ -47,7 +47,7 @@ pub struct LocalCluster {
     /// Its original configuration, if nodes have been added or removed since.
     #[serde(default)]
     pub made_from: String,
-    /// The folder of the file that it was made from: files of sources may lie there.
+    /// The folder of the original configuration file, which may contain files that sources use.
     #[serde(default)]
     pub folder: PathBuf,
 }
@@ -61,7 +61,7 @@ pub struct LocalNode {
     pub region: String,
     /// Where peers connect.
     pub listen: String,
-    /// Where its API is.
+    /// The API address.
     pub api: String,
     /// The network namespace of its process, if different from the parent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ pub struct LocalNode {
 pub struct ProcessRef {
     /// Process id.
     pub pid: u32,
-    /// When it was started, in seconds since 1970. That changes when the clock is set.
+    /// Start time in Unix seconds. It changes when the clock is set.
     pub started: u64,
     /// Start time on a monotonic clock, if available: boot id and ticks since boot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -197,7 +197,7 @@ impl Home {
 }
 
 impl LocalCluster {
-    /// Whether `init` or `join` made it: then it is this machine's part of a cluster that may have gateways on other machines.
+    /// Whether `init` or `join` created this cluster, which may then have gateways on other machines too.
     pub(crate) fn is_part_of_fleet(&self) -> bool {
         // Only such a configuration names voters that need not be among its own gateways.
         let made_from = self.made_from.parse::<toml::Table>().unwrap_or_default();
@@ -251,7 +251,7 @@ pub fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<(), CliError> 
     write_json_as(path, value, PUBLIC_MODE)
 }
 
-/// The same, with these permissions.
+/// Replaces the file's content atomically, with these permissions.
 fn write_json_as<T: Serialize>(path: &Path, value: &T, mode: u32) -> Result<(), CliError> {
     let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", path.display()), &error);
     if let Some(dir) = path.parent() {

@@ -70,7 +70,7 @@ impl Target {
     /// Gateway names in a remote cluster can be resolved only after a request to that cluster.
     ///
     /// # Errors
-    /// If a name means nothing.
+    /// If a name is unknown.
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         if let Some(addr) = node.filter(|node| node.contains(':')) {
             return Ok(Self { addrs: vec![address::plain(addr).map_err(CliError::usage)?], cluster: None });
@@ -105,7 +105,7 @@ impl Client {
     /// A client for `node` and `context`, with the cluster's saved token or the one in the environment.
     ///
     /// # Errors
-    /// If a name means nothing, or the token makes no sense.
+    /// If a name is unknown, or the token is malformed.
     pub fn find(home: &Home, node: Option<&str>, context: Option<&str>) -> Result<Self, CliError> {
         let stated = Credentials::from_env()?;
         let configured = stated.as_ref().map(Credentials::addrs).filter(|addrs| !addrs.is_empty());
@@ -127,7 +127,7 @@ impl Client {
     /// A client of a closed cluster that asks the gateway which made `token`.
     ///
     /// # Errors
-    /// If the text is no token for clients.
+    /// If the text is not a client token.
     pub fn of_token(token: &str) -> Result<Self, CliError> {
         let credentials = Credentials::new(&SavedToken { token: token.to_owned(), keys: Vec::new() })?;
         Ok(Self::with_credentials(Target { addrs: credentials.addrs(), cluster: None }, credentials))

@@ -36,7 +36,7 @@ impl Reconnect {
     /// however many requests wait.
     ///
     /// # Errors
-    /// What the gateway refuses; or, if it stays away, why the last attempt failed.
+    /// The gateway's refusal, or the last attempt's error if the gateway stays offline.
     pub async fn retry<T>(
         &self,
         why: &CliError,

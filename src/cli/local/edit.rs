@@ -2,7 +2,7 @@
 
 use toml::{Table, Value};
 
-/// The text with this setting, and all else as it is. `None` if the file is laid out in another way than `[section]` and lines.
+/// The text with only this setting changed. `None` unless the file uses `[section]` headers and key lines.
 pub(crate) fn with_setting(text: &str, section: &str, key: &str, value: &Value) -> Option<String> {
     let mut wanted: Table = text.parse().ok()?;
     wanted.get_mut(section)?.as_table_mut()?.insert(key.to_owned(), value.clone());

@@ -42,7 +42,7 @@ pub fn enroll(nodes: &[LocalNode], is_new: bool) -> Result<(), CliError> {
     nodes.iter().try_for_each(|node| write(&node.dir.join("data"), &roster))
 }
 
-/// A new cluster's initial roster entry: only root and a gateway's own user administer without a token.
+/// A new cluster's initial roster entry: only root and a gateway's own user may administer without a token.
 pub(crate) fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().admin_note(true);
     (id, Line::new(grant, first, now))

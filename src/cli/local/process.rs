@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Start times are in seconds, and either side may round them.
 const START_SLACK_S: u64 = 2;
 
-/// Starts a node's process in a group of its own, so that Ctrl-C reaches us alone.
+/// Starts a node in its own process group, so that Ctrl-C reaches only this process.
 ///
 /// # Errors
 /// If it cannot be started.
@@ -35,7 +35,7 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     for setting in extra {
         command.arg("--set").arg(setting);
     }
-    // What is meant for the client must not configure the node.
+    // The client's environment variables must not configure the node.
     for name in ["SENSORCTL_NODE", "SENSORCTL_CONTEXT", "SENSORCTL_OUTPUT"] {
         command.env_remove(name);
     }
@@ -48,7 +48,7 @@ pub fn spawn(node: &LocalNode, extra: &[String]) -> Result<std::process::Child, 
     Ok(child)
 }
 
-/// Lets the process begin in a network namespace made by `ip netns add`.
+/// Makes the process start in a network namespace made by `ip netns add`.
 #[cfg(target_os = "linux")]
 fn enter(command: &mut Command, namespace: &str) -> Result<(), CliError> {
     let path = Path::new("/run/netns").join(namespace);
@@ -160,7 +160,7 @@ pub(crate) fn process_ref(pid: u32) -> ProcessRef {
     ProcessRef { pid, started, since_boot: since_boot(pid) }
 }
 
-/// When a process was started, by the clock that begins with each boot: field 22 of `/proc/PID/stat`, see proc(5).
+/// A process's start time since boot: field 22 of `/proc/PID/stat`, see proc(5).
 fn since_boot(pid: u32) -> Option<String> {
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

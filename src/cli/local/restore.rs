@@ -1,6 +1,6 @@
 //! Adds the history in a backup to that of a stopped gateway.
 //!
-//! Invariant: all of it fits, or nothing is written. A history that is full would delete its oldest readings.
+//! Invariant: the whole backup fits, or nothing is written. A history that is full would delete its oldest readings.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl Part<'_> {
         Ok(blocks)
     }
 
-    /// Visits what the history lacks.
+    /// Visits the parts of the backup that the gateway's history lacks.
     fn each_new(
         &self,
         history: &History,

@@ -5,7 +5,7 @@ pub fn printable(text: &str) -> String {
     escape_matching(text, is_terminal_control)
 }
 
-/// The same for text of several lines.
+/// Escapes control characters in multi-line text.
 pub fn lines(text: &str) -> String {
     escape_matching(text, |c| c != '\n' && is_terminal_control(c))
 }
@@ -24,7 +24,7 @@ pub fn json(text: &str) -> String {
     safe
 }
 
-/// A text as a cell of CSV. One that a spreadsheet would take for a formula begins with an apostrophe.
+/// Escapes a CSV cell: text that a spreadsheet would evaluate as a formula is prefixed with an apostrophe.
 pub fn cell(text: String) -> String {
     let text = if text.contains(is_terminal_control) { printable(&text) } else { text };
     let formula = text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);

@@ -51,7 +51,7 @@ pub const SOURCE: &[&str] = &["name", "kind", "ok", "error", "readings", "failur
 /// A checkpoint.
 pub const CHECKPOINT: &[&str] = &["group", "index", "hash", "parent", "taken_at", "proposer", "readings", "body_held"];
 
-/// An estimate. Its interval stands in one column, and each end of it in one of its own.
+/// An estimate. The interval has one column, and each of its bounds has another.
 pub const ESTIMATE: &[&str] = &[
     "quantity",
     "group",
@@ -83,7 +83,7 @@ pub const ESTIMATE: &[&str] = &[
     "label",
 ];
 
-/// A sensor's part in an estimate, behind the columns of the estimate.
+/// A sensor's contribution to an estimate; appended to the estimate's columns.
 pub(crate) const SENSOR_OF_ESTIMATE: &[&str] = &[
     "sensor_node",
     "sensor_channel",

@@ -21,7 +21,7 @@ pub(crate) fn write_rows<T: Serialize>(mut out: impl Write, fields: &[&str], ite
     write_cells(&mut out, fields, &mut items.iter().map(cells))
 }
 
-/// The part of the writers that is compiled once, and not for each type of item.
+/// The non-generic part of the writers, so that it is compiled only once.
 fn write_cells(
     out: &mut dyn Write,
     fields: &[&str],
@@ -114,7 +114,7 @@ fn list(json: &RawValue) -> Result<String, serde_json::Error> {
     Ok(if json.get().starts_with("[\"") { escape::cell(joined) } else { joined })
 }
 
-/// A number or a word as it is, a text without its quotes.
+/// A JSON scalar as text, without the quotes of a string.
 fn plain(json: &RawValue) -> Result<String, serde_json::Error> {
     if json.get().starts_with('"') { serde_json::from_str(json.get()) } else { Ok(json.get().to_owned()) }
 }

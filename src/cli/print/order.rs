@@ -7,7 +7,7 @@ pub fn natural(a: &str, b: &str) -> Ordering {
     parts(a).cmp(parts(b)).then_with(|| a.cmp(b))
 }
 
-/// The text and the numbers of a name, in turn.
+/// Splits a name into alternating text and numbers.
 fn parts(name: &str) -> impl Iterator<Item = (&str, u128)> {
     let mut rest = name;
     std::iter::from_fn(move || {

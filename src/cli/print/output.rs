@@ -43,7 +43,7 @@ pub struct Column<T: ?Sized> {
     cell: fn(&T) -> String,
 }
 
-// Not derived: a column can be copied whatever its rows are made of.
+// Not derived, since that would require `T: Clone`.
 impl<T: ?Sized> Clone for Column<T> {
     fn clone(&self) -> Self {
         *self
@@ -52,7 +52,7 @@ impl<T: ?Sized> Clone for Column<T> {
 
 impl<T: ?Sized> Copy for Column<T> {}
 
-/// A column of words.
+/// A text column.
 pub const fn text<T: ?Sized>(name: &'static str, cell: fn(&T) -> String) -> Column<T> {
     Column { name, wide: false, align: CellAlignment::Left, cell }
 }
@@ -74,7 +74,7 @@ impl<T: ?Sized> Column<T> {
         self.name
     }
 
-    /// What it shows of a row.
+    /// The cell text for a row.
     pub fn text(&self, row: &T) -> String {
         printable(&(self.cell)(row))
     }
@@ -90,7 +90,7 @@ pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'
     for row in rows {
         table.add_row(listed.iter().map(|column| cell(column, &column.text(row))));
     }
-    // Columns stand two apart and begin at the margin.
+    // Two spaces between columns, and no left margin.
     for (i, column) in table.column_iter_mut().enumerate() {
         column.set_padding((if i == 0 { 0 } else { 1 }, 1));
     }
@@ -111,7 +111,7 @@ pub fn print<T: Serialize>(
     print_with(format, document, items, |wide| table(columns, items, wide))
 }
 
-/// The same, for rows that have a list of fields: CSV has these columns whatever the rows hold, also without any row.
+/// Like `print`, but CSV always has the given fields as columns, even without rows.
 ///
 /// # Errors
 /// If stdout cannot be written.
@@ -131,7 +131,7 @@ pub fn print_rows<T: Serialize>(
     }
 }
 
-/// Prints a result whose table has other rows than its items. `people` makes the table, wide or not.
+/// Prints a result with a custom table. `people` renders the table; its argument is true for `-o wide`.
 ///
 /// # Errors
 /// If stdout cannot be written.
@@ -216,7 +216,7 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
         return format!("{value:.digits$} ± {sigma:.digits$}");
     }
     let sigma = if (SMALL..LARGE).contains(&sigma) { without_sigma(two_digits(sigma)) } else { format!("{sigma:.1e}") };
-    // Places behind the first digit of the value, down to the second digit of sigma.
+    // Decimal places of the mantissa, down to sigma's second significant digit.
     let places = if value == 0.0 { -1 } else { magnitude(value) + digits };
     match places {
         0..=15 if !(SMALL..LARGE).contains(&value.abs()) => format!("{value:.*e} ± {sigma}", places as usize),
@@ -224,7 +224,7 @@ pub fn value_text(value: f64, sigma: Option<f64>) -> String {
     }
 }
 
-/// The ends of a range, to as many digits as its uncertainty has.
+/// Formats the bounds of a range to the precision of its uncertainty.
 pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     let digits = if sigma > 0.0 { decimals(sigma) } else { 6 };
     if digits <= DECIMALS_MAX && lo.abs().max(hi.abs()) < LARGE {
@@ -234,7 +234,7 @@ pub fn range_text((lo, hi): (f64, f64), sigma: f64) -> String {
     }
 }
 
-/// Numbers from here on, and those below [`SMALL`], use scientific notation.
+/// Numbers at least this large, and those below [`SMALL`], use scientific notation.
 const LARGE: f64 = 1e15;
 const SMALL: f64 = 1e-4;
 /// Maximum decimal places.
@@ -265,7 +265,7 @@ fn magnitude(value: f64) -> i32 {
     value.abs().log10().floor() as i32
 }
 
-/// Digits behind the point, down to the second one of `sigma`.
+/// Decimal places needed to show two significant digits of `sigma`.
 fn decimals(sigma: f64) -> i32 {
     1 - magnitude(sigma)
 }
@@ -275,7 +275,7 @@ pub fn two_digits(value: f64) -> f64 {
     format!("{value:.1e}").parse().unwrap_or(value)
 }
 
-/// When a history is full, in words.
+/// Formats the time until the history is full.
 pub(crate) fn until_full(days: u64) -> String {
     match days {
         0 => "today".to_owned(),

@@ -2,13 +2,13 @@
 
 use std::io::{IsTerminal, Write as _};
 
-/// The line. It is cleared when this is dropped; without a terminal nothing is written.
+/// A progress line. It is cleared on drop; without a terminal nothing is written.
 pub struct Progress {
     on_terminal: bool,
 }
 
 impl Progress {
-    /// No line yet.
+    /// Creates a progress line without drawing it.
     pub(crate) fn new() -> Self {
         let plain = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
         Self { on_terminal: std::io::stderr().is_terminal() && !plain }
@@ -16,7 +16,7 @@ impl Progress {
 
     /// Replaces the line. What does not fit the terminal is cut off there.
     pub fn show(&self, text: &str) {
-        // Wrapping is off while the line is written: a second row would stay behind.
+        // Wrapping is off while the line is written: a second row would not be cleared.
         self.write(&format!("\r\x1b[2K\x1b[?7l{text}\x1b[?7h"));
     }
 

@@ -1,11 +1,11 @@
-//! What sources leave out of their input, for people.
+//! Formats the input that sources skipped.
 
 use std::collections::BTreeMap;
 
 use crate::print::output::printable;
 use sensorctl_shell::api::model::SkippedInput;
 
-/// Names in one line. `-o json` has all.
+/// Maximum names per line; `-o json` lists all.
 const LISTED_MAX: usize = 8;
 
 /// One line for each reason.

@@ -24,7 +24,7 @@ fn zone() -> &'static TimeZone {
     ZONE.get_or_init(TimeZone::system)
 }
 
-/// Date and time of what a gateway writes as RFC 3339.
+/// Formats a gateway's RFC 3339 timestamp as date and time.
 pub fn date_time(time: &str) -> String {
     format_time(time, zone(), "%Y-%m-%dT%H:%M:%S%.3f")
 }
@@ -39,7 +39,7 @@ pub(crate) fn clock_at(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map(|time| written(time, zone(), "%H:%M:%S")).unwrap_or_default()
 }
 
-/// Labels of a time axis, in milliseconds after 1970 began: times of day, with their dates unless all are of today.
+/// Time axis labels from Unix milliseconds: times of day, with dates unless all are today.
 pub(crate) fn axis_labels<const N: usize>(times: [i64; N]) -> [String; N] {
     labels_at(times, &Timestamp::now().to_zoned(zone().clone()))
 }
@@ -64,7 +64,7 @@ pub fn minute_at(ms: u64) -> String {
 /// Reads a time as people say it: `1h` or `1mo` ago, `yesterday`, `noon`, `14:30`, a month or a date, in local time.
 ///
 /// # Errors
-/// What may be written.
+/// A message that lists the accepted formats.
 pub fn moment(text: &str) -> Result<Timestamp, String> {
     moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| {
         format!(
@@ -73,7 +73,7 @@ pub fn moment(text: &str) -> Result<Timestamp, String> {
     })
 }
 
-/// A requested time, and the calendar in which it was given.
+/// A requested time, and the time zone in which it was given.
 #[derive(Clone, Copy)]
 pub struct Since {
     pub time: Timestamp,
@@ -81,15 +81,16 @@ pub struct Since {
 }
 
 impl Since {
-    /// Reads it as [`moment`] does.
+    /// Parses a time as [`moment`] does.
     ///
     /// # Errors
-    /// What may be written.
+    /// A message that lists the accepted formats.
     pub fn parse(text: &str) -> Result<Self, String> {
         Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
     }
 
-    /// Warns if the period from here to `until`, or to now, is empty. That is no error: a script that polls may ask for one.
+    /// Warns if the period from this time to `until`, or to now, is empty. That is no error: a script that polls may
+    /// ask for one.
     pub(crate) fn warn_if_empty(&self, until: Option<Timestamp>) {
         if self.time >= until.unwrap_or_else(Timestamp::now) {
             let end = if until.is_some() { "--until" } else { "now" };
@@ -100,17 +101,17 @@ impl Since {
         }
     }
 
-    /// The zone of that calendar.
+    /// The time zone in which the time was given.
     pub fn zone(&self) -> TimeZone {
         if self.is_utc { TimeZone::UTC } else { zone().clone() }
     }
 
-    /// The parameters of a request for spans of this length: those of the user's zone, unless the time was given in UTC.
+    /// Query parameters for spans of length `every`, aligned to the user's zone unless the time was given in UTC.
     pub fn spans(&self, every: &str) -> String {
         let name = zone().iana_name().map_or_else(|| zone().to_offset(self.time).to_string(), str::to_owned);
         let local = Spans::parse(every, Some(&name));
         let utc = Spans::parse(every, None);
-        // Released gateways know no zone, so it is named only where it matters.
+        // Released gateways do not support time zones, so the zone is sent only if it changes the spans.
         let differs = |(local, utc): (&Spans, &Spans)| {
             let times =
                 [0, 183].map(|days| Wall::from_millis(self.time.as_millisecond().unsigned_abs() + days * 86_400_000));

@@ -1,8 +1,8 @@
-//! Sentences that fit the terminal.
+//! Wraps text to the terminal width.
 
 use std::io::IsTerminal;
 
-/// Columns of the terminal that results go to, if they go to one.
+/// The terminal width in columns, if stdout is a terminal.
 pub fn width() -> Option<usize> {
     let size = std::io::stdout().is_terminal().then(ratatui::crossterm::terminal::size);
     size?.ok().map(|(columns, _)| usize::from(columns)).filter(|columns| *columns > 0)

@@ -69,7 +69,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             CliError::failed("the cluster has no checkpoint yet").hint("`sensorctl wait checkpoint` waits for it")
         );
     };
-    // Only this gateway is sure to have both: another one may be a moment behind.
+    // Only this gateway is sure to have both the document and its readings; others may lag.
     let mut bytes = client.get_bytes(&format!("/v1/documents/{}", latest.hash), TIMEOUT).await?;
     bytes.push(b'\n');
     bytes.extend(client.get_bytes(&format!("/v1/checkpoints/{}/body", latest.hash), TIMEOUT).await?);
@@ -132,7 +132,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     }
 }
 
-/// Puts the new backup in the place of `file`. While backups lack a region, the last complete one is kept beside them: it may
+/// Replaces `file` with the new backup. While backups lack a region, the last complete one is kept beside them: it may
 /// have the only copy of that region's history.
 fn replace_keeping_complete(new: &Path, file: &Path, is_complete: bool) -> std::io::Result<()> {
     let mut backup_path = file.as_os_str().to_owned();

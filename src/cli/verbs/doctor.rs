@@ -33,7 +33,7 @@ struct Report {
 struct Finding {
     check: &'static str,
     ok: bool,
-    /// It works, and should be changed. That does not change the exit code.
+    /// True for a warning, which does not affect the exit code.
     warning: bool,
     what: String,
 }
@@ -174,7 +174,7 @@ fn disk(found: &DiskUse) -> Finding {
     }
 }
 
-/// How far the history reaches, and how full it is.
+/// Checks how far back the history goes and how full it is.
 fn history(found: &HistoryUse) -> Finding {
     let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days, retention_bytes } =
         found;

@@ -18,7 +18,7 @@ use sensorctl_shell::api::calibrations::Calibrations;
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Channels that are forgotten at the same time.
+/// Maximum channels forgotten concurrently.
 const AT_ONCE: usize = 16;
 
 #[derive(Args)]
@@ -97,7 +97,7 @@ pub async fn forget_matching(client: &Client, pattern: &str) -> Result<usize, Cl
 }
 
 async fn forget(client: &Client, what: &str) -> Result<(), CliError> {
-    // A `/` in a channel's name separates nothing here.
+    // A `/` in a channel name is not a path separator.
     let path = format!("/v1/forget/{}", encode(what).replace('/', "%2F"));
     client.command::<serde_json::Value>(Method::POST, &path, None::<&()>, TIMEOUT).await.map(drop)
 }

@@ -35,7 +35,7 @@ enum End {
     Restart(Option<OwnedFd>),
 }
 
-/// The settings that win over the file: environment, then flags.
+/// The settings that override the file: environment, then flags.
 pub fn overrides(flags: &[String]) -> Result<Overrides, CliError> {
     let config = |error: sensorctl_shell::config::ConfigError| CliError::new(Kind::Config, error.to_string());
     let mut overrides = Overrides::from_env(environment()?.into_iter()).map_err(config)?;
@@ -80,7 +80,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
         };
         serve(if joined { load()? } else { config }, &manager, signals).await
     });
-    // A sensor's command or a slow disk does not hold up the end.
+    // A sensor's command or a slow disk does not delay shutdown.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome? {
         End::Stopped => Ok(()),

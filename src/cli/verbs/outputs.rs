@@ -102,7 +102,7 @@ impl Survey {
     }
 
     async fn of_region(client: &Client, status: &Status, region: &str) -> Self {
-        // Only the gateways of a region are sure to know those among them that do not vote.
+        // Only a region's own gateways are sure to know its non-voters.
         let regional = client.of_region(status, region);
         let theirs = regional.get::<Status>("/v1/status", TIMEOUT).await.ok().filter(|theirs| theirs.forwards);
         let is_home = theirs.as_ref().is_none_or(|theirs| theirs.answered_by == status.answered_by);
@@ -208,9 +208,11 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
     if rows.iter().any(|row| row.resend.error.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
-/// Sends the estimates from a gap on, in order, each part by a gateway that can compute it. Only what all lack is skipped.
+/// Sends the estimates from a gap on, in order, each part by a gateway that can compute it. Only what no gateway has is
+/// skipped.
 ///
-/// `send` takes a gateway, and `after` and `skip_until` of a [`ResendRequest`]. It returns the gap at which that has ended.
+/// `send` takes a gateway, and `after` and `skip_until` of a [`ResendRequest`]. It returns the gap at which the resend
+/// stopped.
 async fn continue_estimates(
     gateways: &[usize],
     mut gap: CheckpointGap,
@@ -234,7 +236,7 @@ async fn continue_estimates(
     Ok(())
 }
 
-/// Lets one gateway send a span again, and waits for the end.
+/// Makes one gateway resend a time span, and waits until it finishes.
 async fn resend_from(client: &Client, name: &str, request: &ResendRequest) -> Result<Resend, CliError> {
     let mut resend: Resend =
         client.command(Method::POST, &format!("{PATH}/{name}/resend"), Some(request), TIMEOUT).await?;

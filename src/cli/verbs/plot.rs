@@ -37,11 +37,12 @@ use sensorctl_shell::api::rfc3339;
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// More lines than this cannot be told apart.
 const SERIES_MAX: usize = 12;
-/// Time between two drawings while readings come.
+/// Time between redraws while readings arrive.
 const FRAME: Duration = Duration::from_millis(250);
-/// Points of a line over a long time.
+/// Maximum points per line for a long period.
 const POINTS_MAX: i64 = 400;
-/// A silence is a gap if it is so many times as long as those around it, and longer than a value holds by default.
+/// An interval without readings is a gap if it is this many times as long as its neighbours, and longer than a value
+/// stays valid by default.
 const GAP: i64 = 3;
 const GAP_MS_MIN: i64 = 300_000;
 const COLORS: [Color; 6] = [Color::Cyan, Color::Yellow, Color::Green, Color::Magenta, Color::Blue, Color::Red];
@@ -72,7 +73,7 @@ struct Series {
     node: String,
     channel: String,
     unit: Option<String>,
-    /// When it was read, in milliseconds since 1970, and the value; ascending.
+    /// Unix milliseconds and value of each reading, in time order.
     points: Vec<(i64, f64)>,
     /// The times at which its sensor had no good value; ascending.
     #[serde(skip)]
@@ -125,7 +126,7 @@ pub async fn run(cx: &Context, args: PlotArgs) -> Result<(), CliError> {
     output::print_rows(cx.format, &plot, (FIELDS, &rows), |_| unreachable!("table output is drawn as a chart"))
 }
 
-/// What was measured since a time: no more points than a screen has columns, unless more were asked for.
+/// Fetches the readings since a time: no more points than a screen has columns, unless more were asked for.
 async fn past(
     client: &Client,
     args: &PlotArgs,
@@ -213,7 +214,7 @@ async fn stored_checkpoints(client: &Client, count: usize) -> Result<Vec<Checkpo
         let page: Checkpoints = client.get(&format!("/v1/checkpoints?{query_text}"), TIMEOUT).await?;
         retained.extend(page.checkpoints.iter().filter(|row| row.body_held && row.index > 0).cloned());
         match page.checkpoints.last().and_then(|oldest| oldest.index.checked_sub(1)) {
-            // Beyond a page without any, there are none.
+            // After a page without retained readings, older pages have none either.
             Some(next) if page.checkpoints.iter().any(|row| row.body_held) => {
                 query_text = format!("limit={PAGE}&to={next}")
             }
@@ -263,7 +264,7 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, unit: &Option<String>
     if let Some(line) = lines.get(&key).filter(|line| line.unit != *unit) {
         match line.unit.as_deref().and_then(|to| Conversion::between(Some(unit.as_deref()?), to).ok()) {
             Some(conversion) => value = conversion.value(value),
-            // A line of its own, on another axis.
+            // A different unit gets its own line, on another axis.
             None => key.1 = format!("{channel} {unit:?}"),
         }
     }
@@ -279,7 +280,7 @@ fn add_point(lines: &mut Lines, node: &str, channel: &str, unit: &Option<String>
     }
 }
 
-/// The parts of a line. It has a gap where its sensor had no good value, or was silent for much longer than around it.
+/// Splits a line at gaps: where its sensor had no good value, or an interval is much longer than its neighbours.
 fn parts(line: &Series) -> Vec<Vec<(f64, f64)>> {
     let distance = |to: usize| Some(line.points.get(to)?.0 - line.points.get(to.checked_sub(1)?)?.0);
     let mut parts: Vec<Vec<(f64, f64)>> = Vec::new();
@@ -381,13 +382,13 @@ fn chart(lines: &[&Series], area: Rect) -> Buffer {
     let labels = [low, (low + high) / 2.0, high].map(|value| format!("{value:.digits$}"));
     let y = Axis::default().style(grey).bounds([low, high]).labels(labels);
     let mut buffer = Buffer::empty(area);
-    // Names stand below: a legend within the chart would hide a part of it.
+    // Names go below the chart: a legend within the chart would hide a part of it.
     let chart = Chart::new(datasets.collect()).legend_position(None);
     chart.x_axis(x).y_axis(y).render(area, &mut buffer);
     buffer
 }
 
-/// Smallest and largest with a margin, as a share of their distance. They are apart even where all values are equal.
+/// Minimum and maximum, padded by `margin` times their range. The bounds differ even if all values are equal.
 fn bounds(values: impl Iterator<Item = f64>, margin: f64) -> (f64, f64) {
     let (low, high) = values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
     match (low.is_finite(), high - low) {

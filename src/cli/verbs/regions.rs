@@ -17,7 +17,7 @@ use sensorctl_core::id::RegionId;
 use sensorctl_shell::api::fleet::RegionSettings;
 use sensorctl_shell::api::model::{RegionStatus, Status};
 
-/// How long the top may take for a change, elections included.
+/// Timeout for the top group to commit a change, including elections.
 const TIMEOUT: Duration = Duration::from_secs(65);
 
 #[derive(Args)]

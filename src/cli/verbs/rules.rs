@@ -221,7 +221,7 @@ fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliErro
     output::print_with(cx.format, applied, &applied.differences, people)
 }
 
-/// A rule with `-` before the lines that go, and `+` before those that come.
+/// Formats a rule's diff: `-` for removed lines, `+` for added ones.
 fn lines(difference: &RuleDifference) -> String {
     let [before, after] = [&difference.before, &difference.after].map(|text| text.iter().flat_map(|text| text.lines()));
     let (before, after): (Vec<&str>, Vec<&str>) = (before.collect(), after.collect());

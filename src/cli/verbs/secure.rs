@@ -16,7 +16,7 @@ use crate::verbs::status;
 use sensorctl_shell::api::model::{AccessState, KeyRow, Status, WantedAccess, WantedAdmin};
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// How long all gateways may take to follow.
+/// Timeout for all gateways to apply the change.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -166,7 +166,7 @@ fn used_by(callers: &BTreeMap<String, u64>) -> CliError {
         .hint("give them one, see sensorctl token read; or shut them out: sensorctl secure api --yes")
 }
 
-/// Sets what is closed, and waits until all live gateways have received the change.
+/// Sets the access restrictions, and waits until all live gateways have received the change.
 async fn set(client: &Client, status: &Status, wanted: WantedAccess) -> Result<(), CliError> {
     client.command::<serde_json::Value>(Method::PUT, "/v1/access", Some(&wanted), TIMEOUT).await?;
     wait_for_all(client, status, |now| (now.links_closed, now.api_closed) == (wanted.links_closed, wanted.api_closed))

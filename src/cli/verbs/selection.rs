@@ -19,9 +19,9 @@ use sensorctl_shell::api::model::{HistoryPage, ReadingRow, Readings};
 const TIMEOUT: Duration = Duration::from_secs(30);
 const SUGGESTIONS_MAX: usize = 4;
 
-/// Some sensors.
+/// A selection of sensors.
 pub(super) struct Selection {
-    /// What to request. For a room it may match more: see [`Selection::includes`].
+    /// The pattern to request. For a room it may match extra sensors: see [`Selection::includes`].
     pub pattern: String,
     room: Option<(String, Group)>,
 }
@@ -31,8 +31,8 @@ impl Selection {
         Self { pattern: pattern.to_owned(), room: None }
     }
 
-    /// Interprets an argument, and prints how unless it is taken literally. A channel of that very name always wins, also one
-    /// that only the history after `since` has.
+    /// Resolves an argument, and prints the interpretation unless it is literal. An exact channel name takes
+    /// precedence, even if it occurs only in the history after `since`.
     pub(super) async fn resolve(client: &Client, text: &str, since: Option<Timestamp>) -> Result<Self, CliError> {
         let found = match Self::interpret(client, text, since).await {
             Err(error) if error.kind == Kind::Unreachable => return Err(error),
@@ -129,7 +129,7 @@ impl Group {
         &self.rules.params().groups[0].name
     }
 
-    /// The rooms of these readings, and its own name, which stands for all of them.
+    /// The rooms of these readings, and the group's name, which selects all its rooms.
     fn rooms(&self, readings: &[ReadingRow]) -> BTreeSet<String> {
         readings
             .iter()
@@ -152,7 +152,7 @@ impl Group {
     }
 }
 
-/// Whether the text is this room's name or label, in any case.
+/// Whether the text is this room's name or label, ignoring case.
 pub(super) fn names_room(text: &str, name: &str, label: Option<&str>) -> bool {
     label.into_iter().chain([name]).any(|known| known.to_lowercase() == text.to_lowercase())
 }
@@ -199,13 +199,13 @@ fn candidates(word: &str) -> Vec<String> {
     }
 }
 
-/// Those that match some readings, each a different set.
+/// The candidate patterns that match some readings, deduplicated by the set they match.
 fn expansions(word: &str, readings: &[ReadingRow]) -> Vec<String> {
     let mut seen = BTreeSet::from([Vec::new()]);
     candidates(word).into_iter().filter(|pattern| seen.insert(matching(pattern, readings))).collect()
 }
 
-/// The end of a message about a pattern without a result: what may have been meant.
+/// Suggestions to append to the message about a pattern without matches.
 pub(super) async fn suggestions(client: &Client, text: &str) -> String {
     let Ok(Readings { readings, .. }) = client.get("/v1/readings", TIMEOUT).await else { return String::new() };
     if readings.is_empty() || !matching(text, &readings).is_empty() {

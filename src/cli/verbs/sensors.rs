@@ -33,7 +33,7 @@ struct All {
     silent: Vec<String>,
 }
 
-/// A source as a row of its own, for programs.
+/// A source as a row of machine-readable output.
 #[derive(Serialize)]
 struct SourceOnNode<'a> {
     #[serde(flatten)]
@@ -88,7 +88,7 @@ async fn all(cx: &Context, client: &Client) -> Result<(), CliError> {
 
 /// The sources of a region's gateways, and the names of unreachable gateways.
 async fn of_region(client: &Client, status: &Status, region: &str, is_home: bool) -> (Vec<Sources>, Vec<String>) {
-    // Where readings stay in their region, only its own gateways know those among them that do not vote.
+    // Where readings stay in their region, only its own gateways know its non-voters.
     let region_client = client.of_region(status, region);
     let theirs: Option<Status> = if is_home { None } else { region_client.get("/v1/status", TIMEOUT).await.ok() };
     let (client, status) =
@@ -129,7 +129,7 @@ fn print_notes(report: &Sources) {
     report.calibrations.iter().for_each(|record| println!("{}", printable(&calibrate::describe(record))));
 }
 
-/// A source beside the gateway that has it.
+/// A gateway's name and one of its sources.
 type Row<'a> = (&'a str, &'a SourceStatus);
 
 fn columns<'a>() -> [Column<Row<'a>>; 9] {

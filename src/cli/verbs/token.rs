@@ -157,7 +157,7 @@ async fn remove(client: &Client, name: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Prints the command that brings in another gateway.
+/// Prints the command that joins another gateway to the cluster.
 pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(), CliError> {
     let wanted = WantedToken {
         may: "join".to_owned(),

@@ -1,4 +1,4 @@
-//! `sensorctl upgrade finish`: from then on stores have the newest layout, and no gateway can go back.
+//! `sensorctl upgrade finish`: from then on stores have the newest layout, and no gateway can be downgraded.
 
 use std::time::Duration;
 

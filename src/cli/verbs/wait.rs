@@ -42,13 +42,13 @@ enum Condition {
     Ready,
 }
 
-/// The answer for programs.
+/// The machine-readable result.
 #[derive(Serialize)]
 struct Waited {
     schema: &'static str,
     condition: Condition,
     holds: bool,
-    /// What was missing at the end.
+    /// The condition that was still unmet when the wait ended.
     missing: Option<String>,
 }
 

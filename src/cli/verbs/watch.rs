@@ -47,7 +47,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     // Fetched after the stream is open, so that no change is missed in between.
     let current = current_readings(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && current.is_empty() {
-        // A pattern that is wrong would be silent for ever.
+        // Without this note, a wrong pattern would never print anything.
         print_note(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     for row in &current {
@@ -86,13 +86,13 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     if is_complete { Ok(()) } else { Err(CliError::silent(Kind::Unreachable)) }
 }
 
-/// What the gateway holds itself: `watch` shows no more.
+/// The readings stored on the gateway itself, the only ones that `watch` shows.
 async fn current_readings(client: &Client, pattern: &str) -> Result<Vec<ReadingRow>, CliError> {
     let current: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
     Ok(current.readings)
 }
 
-/// The newest stamp of each channel that the user has seen, or that was there before.
+/// The newest stamp of each channel that the user has seen, or that existed at the start.
 #[derive(Default)]
 struct SeenStamps {
     stamps: HashMap<(String, String), (u64, u32)>,
@@ -101,9 +101,9 @@ struct SeenStamps {
 }
 
 impl SeenStamps {
-    /// Whether this is newer than what is known of its channel.
+    /// Records the row's stamp. Returns whether it is the newest of its channel.
     fn note(&mut self, row: &ReadingRow) -> bool {
-        // A stamp of a form that is not known here is new each time.
+        // A stamp in an unknown format always counts as new.
         let Some(stamp) = stamp(&row.stamp) else { return true };
         let known = self.stamps.entry((row.node.clone(), row.channel.clone())).or_default();
         let is_new = stamp > *known;
@@ -112,13 +112,13 @@ impl SeenStamps {
     }
 }
 
-/// Milliseconds and counter.
+/// Parses a stamp into milliseconds and counter.
 fn stamp(text: &str) -> Option<(u64, u32)> {
     let (millis, counter) = text.split_once('.')?;
     Some((millis.parse().ok()?, counter.parse().ok()?))
 }
 
-/// Columns of `-o csv`: a stream cannot wait for what its rows will have.
+/// Columns of `-o csv`. They are fixed, since a stream's header is written before its rows are known.
 const FIELDS: &[&str] =
     &["time", "node", "region", "channel", "value", "unit", "sigma", "quality", "note", "stamp", "age_ms"];
 

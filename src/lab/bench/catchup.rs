@@ -1,5 +1,5 @@
-//! `bench catchup`: how long a gateway needs until it holds what the others hold. It is either new, or was stopped for
-//! a while. Also measures whether the other gateways become slower meanwhile.
+//! `bench catchup`: how long a gateway takes to catch up with the others. It is either new, or was stopped for a while.
+//! Also measures whether the other gateways become slower meanwhile.
 
 use std::time::Duration;
 
@@ -95,7 +95,7 @@ struct Paused {
     /// Entries that changed on it, and bytes that it received, until then.
     changes: u64,
     bytes: u64,
-    /// Memory of the gateway that wrote, in KiB: before, and the most meanwhile.
+    /// Memory of the writing gateway in KiB: before the pause, and the peak during it.
     rss_before_kib: Option<u64>,
     rss_max_kib: Option<u64>,
 }
@@ -106,7 +106,7 @@ const NODES: usize = 3;
 /// enough for exactly one checkpoint, which costs time too.
 const PUSHES: u64 = 2500;
 const PUSH_INTERVAL: Duration = Duration::from_millis(2);
-/// Time to send an order to all workers before its first write is due.
+/// Time to send a command to all workers before its first write is due.
 const LEAD_TIME_US: u64 = 50_000;
 
 const FIGURES: &[Figure<Report>] = &[
@@ -241,7 +241,7 @@ async fn filled(args: &CatchupArgs, progress: &ProgressBar) -> Result<WorkerPool
 async fn newcomer(args: &CatchupArgs, progress: &ProgressBar) -> Result<Newcomer, CliError> {
     let mut pool = filled(args, progress).await?;
     progress.set_message("a newcomer joins");
-    // The first pushes of an origin teach the others its tree.
+    // Warm up: an origin's first pushes build its broadcast tree.
     push(&mut pool, 0).await?;
     let push_before = push(&mut pool, PUSHES).await?;
     let index = pool.add().await?;
@@ -337,7 +337,7 @@ async fn pause(args: &CatchupArgs, progress: &ProgressBar) -> Result<Paused, Cli
     })
 }
 
-/// Waits until the gateway of worker `i` holds this value, or a newer one, of `keys` keys. Returns what it holds then.
+/// Waits until worker `i`'s gateway has this value or a newer one for `keys` keys. Returns what it has received.
 async fn await_keys(pool: &mut WorkerPool, i: usize, keys: u64, value: u64) -> Result<Kept, CliError> {
     pool.order(i, &WorkerCommand::Kept { keys, value }).await?;
     loop {

@@ -92,14 +92,13 @@ struct Deaths {
     gone: Option<Percentiles>,
 }
 
-/// Most voters of the cluster. The other gateways observe.
+/// Maximum voters of the cluster. The other gateways observe.
 const VOTERS_MAX: usize = 5;
 /// Allowed numbers of gateways. Each is a process of its own, and more would not fit on one machine.
 const NODES: std::ops::RangeInclusive<usize> = 2..=300;
 /// How long the others may take to notice a death.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// A gateway dies at a random time within this time after the cluster is healthy. So a death can happen at any moment
-/// between two keepalives.
+/// Maximum random delay from a healthy cluster to the kill, so that deaths fall anywhere between two keepalives.
 const QUIET_MS: usize = 1000;
 
 const COLUMNS: &[Column<Deaths>] = &[
@@ -184,7 +183,7 @@ impl Cluster {
         Ok(Deaths { nodes, how, times, each: Percentiles::of(&each), last: Percentiles::of(&last), gone })
     }
 
-    /// Lets one gateway die and come back.
+    /// Kills or stops one gateway, then brings it back.
     async fn death(&mut self, how: How) -> Result<Death, CliError> {
         let quiet = Duration::from_millis(self.rng.below(QUIET_MS) as u64);
         let until = tokio::time::Instant::now() + quiet;

@@ -76,7 +76,7 @@ const COLUMNS: &[Column<Writes>] = &[
     number("MB a day", |writes| figure::render(FIGURES, "mb_a_day", writes)),
 ];
 
-/// The start is not counted: it makes the store.
+/// Startup time that is not measured, since it creates the store.
 const START: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
@@ -167,7 +167,7 @@ impl Gateway {
         }
     }
 
-    /// Bytes that it has had written: see proc(5) on `/proc/pid/io`.
+    /// Bytes that the process has caused to be written: see proc(5) on `/proc/pid/io`.
     fn written(&self) -> Result<u64, CliError> {
         let io = fs::read_to_string(format!("/proc/{}/io", self.process.id()))?;
         let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());

@@ -19,7 +19,7 @@ pub(crate) struct Host {
     pub system: String,
     /// Version of this program.
     pub version: String,
-    /// `release` or `debug`. Times of a debug build say nothing.
+    /// `release` or `debug`. Times of a debug build are not meaningful.
     pub build: String,
     /// Commit from which this program was built, with `-dirty` if files had changed. Empty if unknown.
     pub commit: String,

@@ -1,5 +1,5 @@
 //! Marks: what a benchmark observes in a running cluster, real or simulated. They tell which gateway leads which group,
-//! what is committed, which stages a global checkpoint has reached, and which gateways are taken for dead.
+//! what is committed, which stages a global checkpoint has reached, and which gateways are declared dead.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,9 +6,9 @@ use indicatif::{ProgressBar, ProgressStyle, WeakProgressBar};
 
 use sensorctl_cli::print::output::print_note;
 
-/// Least time between two lines.
+/// Minimum time between two lines.
 const TICK: Duration = Duration::from_secs(2);
-/// A step that goes on is named again after this many ticks.
+/// A step that is still running is printed again after this many ticks.
 const TICKS_MAX: u32 = 5;
 
 /// Shows how much is done and how long the rest will take.
@@ -17,7 +17,7 @@ pub(crate) fn bar(length: u64, what: &'static str) -> ProgressBar {
     let bar = ProgressBar::new(length).with_style(style.expect("a good template")).with_message(what);
     if bar.is_hidden() {
         let watched = bar.downgrade();
-        // A thread, since some benchmarks have no runtime. Without it there are no lines, and the same results.
+        // Use a thread, since some benchmarks have no runtime. If spawning fails, only the progress lines are lost.
         let _ = std::thread::Builder::new().name("progress".into()).spawn(move || print_lines(&watched));
     }
     bar
@@ -35,7 +35,7 @@ fn print_lines(bar: &WeakProgressBar) {
     }
 }
 
-/// The step that the last line has named, and the ticks since.
+/// The step printed last, and the ticks since then.
 #[derive(Default)]
 struct Lines {
     step: String,

@@ -72,7 +72,7 @@ struct Run {
     /// Bytes of frames with entries.
     entry_bytes: u64,
     entries_sent: u64,
-    /// Number of entries that were sent for nothing: the other gateway held the same or a newer one.
+    /// Number of redundant entries sent: the receiver already had the same or a newer one.
     in_vain: u64,
     /// Processor time of both gateways together, with encoding and decoding.
     cpu_us: u64,

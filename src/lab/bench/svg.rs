@@ -63,7 +63,7 @@ impl Axis {
         self
     }
 
-    /// Place of a value on the axis, from 0 to 1.
+    /// Position of a value on the axis, from 0 to 1.
     pub(super) fn fraction(&self, value: f64) -> f64 {
         let position = if self.log {
             (value.max(self.lo) / self.lo).ln() / (self.hi / self.lo).ln()
@@ -221,7 +221,7 @@ pub(super) fn heat(bins: usize, cells: &[Option<f64>], row: &str, column: &str, 
         "<text x=\"{rx}\" y=\"{ry}\" text-anchor=\"middle\" transform=\"rotate(-90 {rx} {ry})\">{}</text>",
         escape(row)
     );
-    // A scale beside it.
+    // The colour scale beside the map.
     for step in 0..24 {
         let share = f64::from(step) / 23.0;
         let y = top + side - (f64::from(step) + 1.0) * (side / 24.0);

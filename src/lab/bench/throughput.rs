@@ -247,7 +247,7 @@ impl Bench {
     ) -> Result<(Vec<Flooded>, Vec<Hot>), CliError> {
         let mut floods = Vec::new();
         let mut hot = Vec::new();
-        // The hot key first: checkpoints of many keys are work of another kind.
+        // Measure the hot key first: checkpoints of many keys would add unrelated work.
         let times = if args.hot_ms > 0 { args.repetitions } else { 0 };
         for i in 1..=times {
             bar.set_message(format!("hot key, {i} of {times}"));
@@ -255,7 +255,7 @@ impl Bench {
             bar.inc(1);
         }
         bar.set_message("flood, warming up");
-        // The first flood meets nodes without any of the keys.
+        // In the first flood, the nodes do not have any of the keys yet.
         self.flood(args).await?;
         bar.inc(1);
         for i in 1..=args.repetitions {

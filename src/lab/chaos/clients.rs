@@ -28,9 +28,10 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_m
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Number of checkpoints fetched per poll.
 const QUERY_ROWS: u64 = 50;
-/// After this share of the reads, the client also reads what the checkpoint holds.
+/// Fraction of reads after which the client also reads the checkpoint's body.
 const BODIES_READ: f64 = 0.2;
-/// The clients give their readings times of this long ago. A gateway whose clock is set back would give two the same time.
+/// Clients stamp their readings this far in the past. A gateway whose clock is set back would assign duplicate
+/// timestamps.
 const AGE: Duration = Duration::from_secs(2 * 3600);
 /// Prefix of the channels that the clients write.
 const CHANNELS: &str = "sensorctl-chaos/";
@@ -74,9 +75,9 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Starts the clients. For every gateway, one writes at each level of safety, and another one reads the ledger
-    /// again and again. `readers` more ask random gateways for the latest checkpoint. `first` must be above every value
-    /// that the clients' keys hold.
+    /// Starts the clients. For every gateway, one writes at each ack level, and another one reads the ledger again and
+    /// again. `readers` more ask random gateways for the latest checkpoint. `first` must be above every value that the
+    /// clients' keys hold.
     pub(super) fn start(nodes: &[LocalNode], readers: usize, first: u64, recorder: &Recorder, rng: &mut Rng) -> Self {
         let mut tasks = JoinSet::new();
         let stop_token = CancellationToken::new();
@@ -165,7 +166,7 @@ async fn stopped(stop_token: CancellationToken, requests: impl Future<Output = (
     stop_token.run_until_cancelled(requests).await;
 }
 
-/// No gateway: each request names its own.
+/// An empty target: each request specifies its gateway.
 fn no_target() -> Target {
     Target { addrs: Vec::new(), cluster: None }
 }
@@ -238,7 +239,7 @@ impl Worker {
         }
     }
 
-    /// Asks random gateways for the latest checkpoint. If one sends the client on to the leader, the client follows.
+    /// Asks random gateways for the latest checkpoint. Follows redirects to the leader.
     async fn read(mut self, nodes: Vec<LocalNode>) {
         loop {
             let node = self.rng.pick(&nodes).expect("a cluster has nodes").clone();

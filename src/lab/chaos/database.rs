@@ -1,4 +1,4 @@
-//! A database for the cluster's outputs: takes InfluxDB's lines, remembers the clients' values, and can be down.
+//! A database for the cluster's outputs: accepts InfluxDB line protocol, stores the clients' values, and can be down.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -198,7 +198,7 @@ impl Injector {
                 self.start_missing().await
             }
             Fault::Outage => {
-                // It lasts through the next faults.
+                // This fault stays active during the following faults.
                 self.recorder.fault(fault.as_str(), &[], false);
                 self.database.iter().for_each(|database| database.set_down(self.done[fault.as_str()] % 2 == 1));
                 Ok(())
@@ -297,7 +297,7 @@ impl Injector {
         if noticed {
             self.start(&victim, &[]).await
         } else {
-            // The gateway had nothing to write that did not fit, and runs on.
+            // All of the gateway's writes still fitted, so it keeps running.
             Ok(())
         }
     }

@@ -41,7 +41,7 @@ pub(super) enum Action {
     Body { index: u64, values: Vec<(String, String, u64)> },
     /// Reads the keys of the clients from a gateway in the end, when everything works again.
     Held { values: Vec<(String, String, u64)> },
-    /// Reads all values of the clients' keys from the history, as a gateway answers for it in the end.
+    /// Reads all values of the clients' keys from the history, through one gateway at the end of the run.
     Past { values: Vec<(String, String, u64)> },
     /// Reads all values of the clients' keys that the database of the outputs has in the end.
     Delivered { values: Vec<(String, String, u64)> },

@@ -39,7 +39,7 @@ pub(super) struct Violation {
     pub detail: String,
 }
 
-/// Most violations that one oracle reports: more would say nothing new.
+/// Maximum violations reported per oracle; more would be redundant.
 const REPORTED: usize = 5;
 
 /// After this time, a write that other gateways have acknowledged is certainly on the disk of its own gateway too.
@@ -169,7 +169,7 @@ fn newest_index(op: &Op) -> Option<u64> {
     }
 }
 
-/// Both rules of the module header.
+/// Checks both linearizability rules of the module documentation.
 fn linearizable(history: &History) -> Vec<String> {
     let mut broken = Vec::new();
     let shown_before = HighestReported::of(answered(history).filter_map(|(op, at)| Some((at, newest_index(op)?))));

@@ -81,7 +81,7 @@ impl Conn {
             let _ = stream.set_nodelay(true);
             let stream = match &self.login {
                 Some((_, tls)) => {
-                    // Gateways are known by their keys, whatever their names are.
+                    // Gateways are identified by key, so the server name does not matter.
                     let secured =
                         timeout(CONNECT_TIMEOUT, tls.connect("gateway".try_into().expect("a name"), stream)).await;
                     Either::Right(secured.map_err(|_| RequestError::Timeout)?.map_err(|_| RequestError::Connection)?)

@@ -35,7 +35,7 @@ pub(super) struct Job {
     pub watched: Vec<String>,
     /// Number of channels on each target.
     pub channels: u64,
-    /// Whether the channels are named so that gateways take them for sensors.
+    /// Whether the channels are named so that gateways treat them as sensors.
     pub is_diagnosed: bool,
     /// Size of the note in each reading, in bytes.
     pub payload: usize,
@@ -56,7 +56,7 @@ impl Job {
         number % self.channels
     }
 
-    /// A number for the channel of a reading that no other channel of any target has.
+    /// An id for a reading's channel, unique across all targets.
     pub(super) fn key(&self, op: &Op, number: u64) -> u64 {
         op.target as u64 * self.channels + self.channel(number)
     }
@@ -69,7 +69,7 @@ pub(super) struct RunResult {
     pub acked: Vec<Op>,
     /// What each watcher has seen.
     pub seen: Vec<Arrivals>,
-    /// Number of changes that were too fast for the watchers.
+    /// Number of changes that the watchers missed because they lagged.
     pub gaps: u64,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Live {
     pub done: AtomicU64,
 }
 
-/// Prefix of the channels that are written. By default, gateways do not take those directly below it for sensors.
+/// Prefix of the channels that are written. By default, gateways do not treat those directly below it as sensors.
 pub(crate) const CHANNELS: &str = "sensorctl-load";
 /// Time to open connections before the first operation is due.
 const LEAD_TIME_US: u64 = 100_000;
@@ -228,7 +228,7 @@ impl Watcher {
     }
 }
 
-/// Takes an event of a watched gateway: a reading, or the number of changes that were too fast.
+/// Records an event of a watched gateway: a reading, or a count of missed changes.
 fn note(watched: &Mutex<WatchedSoFar>, event: &str, base: u64) {
     let at = machine_micros();
     let mut watched = watched.lock().expect("the lock is not poisoned");

@@ -1,5 +1,5 @@
-//! `--find-max`: searches for the highest rate within a limit. It doubles the rate until one fails, and then tries
-//! rates between the best and the worst.
+//! `--find-max`: searches for the highest rate within a limit. It doubles the rate until one fails, and then searches
+//! between the highest passing and the lowest failing rate.
 
 /// The rates that were tried, and the next one.
 #[derive(Debug)]
@@ -9,7 +9,7 @@ pub(super) struct Search {
     fails: Option<f64>,
 }
 
-/// The search ends when the lowest rate that fails is at most this many times the highest one that holds.
+/// The search ends when the lowest rate that fails is at most this many times the highest one that passes.
 const CLOSE: f64 = 1.05;
 /// The search does not look for lower rates than this.
 const RATE_MIN: f64 = 1.0;
@@ -30,7 +30,7 @@ impl Search {
         (!over).then_some(self.rate)
     }
 
-    /// Takes the result of the last rate.
+    /// Records the result of the last rate.
     pub(super) fn tried(&mut self, is_met: bool) {
         if is_met {
             self.holds = Some(self.rate);
@@ -45,7 +45,7 @@ impl Search {
         };
     }
 
-    /// The highest rate that held.
+    /// The highest rate that passed.
     pub(super) fn found(&self) -> Option<f64> {
         self.holds
     }

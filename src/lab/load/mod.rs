@@ -167,9 +167,9 @@ fn us(value: u64) -> Option<f64> {
 
 /// If a larger share of the requests is sent late, the report says that the rate was not reached.
 const LATE_MAX: f64 = 0.01;
-/// Most readings of one run. Each one is remembered until the end, to find out when it reached the gateways.
+/// Maximum readings of one run. Each one is remembered until the end, to find out when it reached the gateways.
 const READINGS_MAX: f64 = 20e6;
-/// API addresses that are tried at a time.
+/// Maximum API addresses probed concurrently.
 const PROBES_AT_ONCE: usize = 64;
 /// How long a gateway may take to answer with the list of all gateways.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -437,7 +437,7 @@ impl Report {
         self.errors.values().sum()
     }
 
-    /// Why the figures do not hold for the rate that was asked for; `None` if they do.
+    /// Why the figures are invalid for the requested rate; `None` if they are valid.
     fn invalid_reason(&self) -> Option<String> {
         let why =
             || format!("the rate was not reached: {} of {} requests were sent late", self.missed_sends, self.requests);

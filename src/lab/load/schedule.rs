@@ -49,7 +49,7 @@ impl fmt::Display for Ramp {
     }
 }
 
-/// A rate for people, with one digit after the point.
+/// Rounds a rate to one decimal place for display.
 fn rounded(rate: f64) -> f64 {
     if rate < 10.0 { rate } else { (rate * 10.0).round() / 10.0 }
 }
@@ -188,8 +188,8 @@ impl Plan {
         })
     }
 
-    /// An operation counts as sent in time if it is sent no later than this after it was due, in µs. This is the time
-    /// between two operations at the highest rate, and at least 1 ms.
+    /// Maximum delay in µs at which an operation still counts as on time: the interval at the highest rate, and at
+    /// least 1 ms.
     pub(crate) fn lateness_allowed_us(&self) -> u64 {
         let fastest = self.ramp.from.max(self.ramp.to) / self.batch as f64;
         ((1e6 / fastest) as u64).max(1000)

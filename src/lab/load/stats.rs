@@ -75,7 +75,7 @@ pub(super) struct Stats {
     pub requests: u64,
     /// Readings and other operations that were sent.
     pub sent: u64,
-    /// Those of them that succeeded.
+    /// Readings and other operations that succeeded.
     pub ok: u64,
     /// Requests that were sent too late.
     pub missed: u64,
@@ -127,11 +127,11 @@ impl Stats {
 pub(super) struct Convergence {
     /// Number of gateways that were watched.
     pub watched: usize,
-    /// Readings that all of them showed. A newer reading of the same channel counts as well.
+    /// Readings that all watched gateways showed. A newer reading of the same channel counts as well.
     pub seen_by_all: u64,
-    /// Acknowledged readings that at least one of them did not show in time.
+    /// Acknowledged readings that at least one watched gateway did not show in time.
     pub unseen: u64,
-    /// Number of changes that were too fast to be observed.
+    /// Number of changes that the watchers missed because they lagged.
     pub gaps: u64,
     /// Time from when a reading was due until the last gateway showed it.
     pub to_all: Latency,

@@ -89,7 +89,7 @@ struct SweepReport {
     violations: Vec<FailedSeed>,
     faults: std::collections::BTreeMap<&'static str, u64>,
     spread: Option<Spreading>,
-    /// Most memory that this process has used, in MiB; `None` if the system does not say.
+    /// Peak memory of this process in MiB; `None` if unavailable.
     memory_max_mib: Option<u64>,
 }
 
@@ -100,7 +100,7 @@ struct Spreading {
     updates: u64,
     /// Average number of copies of an update that reached a gateway by push. Without the first readings of an origin.
     copies: Option<f64>,
-    /// The same for the first readings of an origin, from which gateways learn by which links to send.
+    /// Like `copies`, for an origin's first readings, which build its broadcast tree.
     learning_copies: Option<f64>,
     repaired: u64,
     /// Entries that arrived half a second or more after they were written.
@@ -115,7 +115,7 @@ struct Spreading {
     top_bytes_per_s: Option<f64>,
     /// Messages and bytes that a gateway sent per second, by type, with heartbeats.
     by_type: std::collections::BTreeMap<&'static str, ByType>,
-    /// Time from the end of a process until another gateway calls it dead.
+    /// Time from the end of a process until another gateway declares it dead.
     dead_p50_ms: Option<f64>,
     dead_p99_ms: Option<f64>,
     dead_max_ms: Option<f64>,

@@ -34,9 +34,9 @@ pub(super) struct SweepArgs {
     give_up_after: usize,
 }
 
-/// Larger scenarios, and those of days, run only if they are named, since each of their seeds takes long.
+/// Larger scenarios, and those that simulate days, run only if they are named, since each of their seeds takes long.
 const SMALL_NODES_MAX: usize = 12;
-/// One of this many seeds runs twice, to check that both runs are equal.
+/// One in this many seeds runs twice, to check that both runs are equal.
 const COMPARED: u64 = 16;
 
 fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
@@ -46,7 +46,7 @@ fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
         .ok_or_else(|| "write seeds as A..B, with A below B".into())
 }
 
-/// What was found in several scenarios.
+/// The results of several scenarios.
 #[derive(Serialize)]
 struct Sweeps {
     schema: &'static str,

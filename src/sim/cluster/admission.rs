@@ -126,7 +126,7 @@ impl Cluster {
         None
     }
 
-    /// A newcomer is let in. Some answers are lost, and some tokens are tried a second time.
+    /// Handles a gateway's admission. Some responses are lost, and some tokens are reused.
     fn on_welcome(&mut self, entry: Entry, welcome: &Welcome) {
         let m = entry.member;
         let lost = self.phase == Phase::Faults && self.rng.chance(0.3);
@@ -199,7 +199,7 @@ impl Cluster {
         }
     }
 
-    /// Every second gateway that comes later is an outpost.
+    /// Every second gateway that joins later is an outpost.
     fn is_outpost(&self, m: usize) -> bool {
         let number = self.members[m].id.as_str().strip_prefix("new-").and_then(|number| number.parse::<usize>().ok());
         number.is_some_and(|number| number % 2 == 1)
@@ -253,7 +253,7 @@ impl Cluster {
         true
     }
 
-    /// Checks that a gateway uses no link of a key that its own roster does not have.
+    /// Checks that a gateway uses no link whose peer key is missing from its roster.
     pub(super) fn check_access(&mut self, m: usize) {
         if !self.plan.scenario.closed {
             return;

@@ -24,7 +24,7 @@ const ABOVE: f64 = 25.0;
 const UNTIL: f64 = 22.0;
 /// An excursion must be notified if it is longer than this: the delay of the rule, and two evaluations.
 const NOTIFIED_FROM: Duration = Duration::from_secs(3);
-/// It is warm for this long, and then cold, in microseconds.
+/// Length of each warm and each cold period, in microseconds.
 const HALF_PERIOD_US: u64 = 8_000_000;
 /// Mean time until a message is sent, and until its gateway knows that it was, in microseconds.
 const SENDING_US: f64 = 100_000.0;
@@ -87,7 +87,7 @@ impl Cluster {
         if self.plan.scenario.week {
             return self.notify_receiver(m, notification);
         }
-        // In every other run the first sender lives and never reaches its receiver.
+        // In every other run the first sender stays alive but never reaches its receiver.
         if self.plan.seed % 2 == 1 && self.members[m].id.as_str().ends_with("gw-1") {
             return self.step(m, Event::Told { letter: notification, outcome: Err("no route".to_owned()) });
         }

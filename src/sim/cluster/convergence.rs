@@ -21,7 +21,7 @@ use sensorctl_core::view::Liveness;
 const COMMITS_AFTER: u64 = 2;
 /// Maximum gateways whose membership view is checked. Checking all would take too long in a large cluster.
 const VIEWS_CHECKED_MAX: usize = 128;
-/// Among more regions than these, observers fetch no global documents (H16).
+/// With more regions than this, observers fetch no global documents (H16).
 const FEW_REGIONS: usize = 8;
 /// Number of gateways described in the report of a broken rule.
 const DESCRIBED: usize = 12;
@@ -99,7 +99,8 @@ impl Cluster {
         !self.members[m].params.uplink.metered && (votes || self.plan.scenario.regions <= FEW_REGIONS)
     }
 
-    /// A metered region that votes at the top, has other links than one to a hub, or shares too little with the others.
+    /// Finds a metered region that votes at the top, has any link besides one to a hub, or shares too little with the
+    /// others.
     fn metering_violation(&self, nodes: &[(usize, &Node)]) -> Option<String> {
         let (sites, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|(m, _)| self.members[*m].params.uplink.metered);
         let (_, hub): &(usize, &Node) = others.first()?;
@@ -193,7 +194,7 @@ impl Cluster {
         self.members.iter().find_map(|member| {
             let node = member.node.as_ref()?;
             let mut stored = node.footprint();
-            // A batch of signatures stays while an entry that it signs is held, so each other entry explains one.
+            // A signature batch is retained while an entry that it signs is stored, so allow one batch per other entry.
             let batches = node.replica().iter().filter(|(key, _)| key.channel.as_str().starts_with(SIGNED)).count();
             stored.entries -= batches.min(stored.entries / 2);
             let why = memory::within(size, &stored).err()?;

@@ -14,10 +14,9 @@ use sensorctl_core::notice::Notice;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::view::Liveness;
 
-/// For this long after a process has started, others may still say that the gateway is dead: they mean the process
-/// before.
+/// For this long after a restart, others may still report the previous incarnation as dead.
 const DISSEMINATION_US: u64 = 1_000_000;
-/// After a longer pause it is no mistake to call a gateway dead.
+/// After a longer pause, declaring a gateway dead is not a false positive.
 const PAUSE_TOLERATED_US: u64 = 1_000_000;
 
 impl Gateway {
@@ -41,8 +40,8 @@ impl Cluster {
             && self.queue.now() >= self.warm_at
     }
 
-    /// True if a death at this time counts. It does not before the warm-up is over, since the gateways may not know
-    /// each other yet, nor so late that the faults end before all others had the time to notice.
+    /// True if a death at this time is measured. Excludes the warm-up, when gateways may not know each other yet, and
+    /// deaths too close to the end of the faults for all others to detect.
     fn counts_death_at(&self, died: u64) -> bool {
         let scenario = &self.plan.scenario;
         let seen_by = died + scenario.expect.dead_within_ms.map_or(0, |ms| (ms * 1e3) as u64);
@@ -82,7 +81,7 @@ impl Cluster {
         }
     }
 
-    /// True if the time within which others must notice the last death of this gateway is not over.
+    /// True until the deadline for detecting this gateway's last death.
     fn may_yet_be_seen(&self, m: usize) -> bool {
         let within_us = self.plan.scenario.expect.dead_within_ms.map_or(0, |ms| (ms * 1e3) as u64);
         self.queue.now() < self.members[m].died + within_us
@@ -115,7 +114,7 @@ impl Cluster {
         self.oracles.arrivals.written(now, m, key, entry);
     }
 
-    /// Counts the arrivals of updates that have been followed for long enough.
+    /// Counts the arrivals of updates that have been tracked for long enough.
     pub(super) fn settle_arrivals(&mut self) {
         let location =
             |member: &'_ Gateway| (member.params.region.clone(), member.node.is_some().then_some(member.born));

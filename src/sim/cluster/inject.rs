@@ -1,4 +1,4 @@
-//! Faults: draws when each strikes, does the damage, and ends the faults that last for a while.
+//! Faults: schedules them randomly, injects them, and ends the lasting ones.
 
 use crate::cluster::members::key_of;
 use crate::cluster::state::{Cluster, Phase, Undo, exponential};
@@ -17,7 +17,7 @@ const JOINERS_MAX: usize = 3;
 const LINGER_MAX_US: usize = 30_000;
 
 impl Cluster {
-    /// Draws when each fault strikes first.
+    /// Schedules the first occurrence of each fault at a random time.
     pub(super) fn start_faults(&mut self) {
         let rates = &self.plan.rates;
         self.net.mangling = Mangling {
@@ -39,7 +39,7 @@ impl Cluster {
         }
     }
 
-    /// A fault strikes, and the time of the next one of its kind is drawn.
+    /// Injects a fault and schedules the next one of its kind.
     pub(super) fn on_fault(&mut self, fault: Fault) {
         if self.phase != Phase::Faults {
             return;
@@ -57,7 +57,7 @@ impl Cluster {
         self.schedule_fault(fault);
     }
 
-    /// Does the damage. Returns false if there was nothing to damage, for instance no open connection.
+    /// Injects the fault. Returns false if it had no target, for instance no open connection.
     pub(super) fn strike(&mut self, fault: Fault, rng: &mut Rng) -> bool {
         let n = self.members.len();
         let m = rng.below(n);
@@ -340,8 +340,8 @@ impl Cluster {
         true
     }
 
-    /// A gateway dies and comes back under another address. The first gateway never moves: new gateways need an address
-    /// that stays good.
+    /// A gateway dies and comes back under another address. The first gateway never moves: new gateways need a stable
+    /// address.
     fn move_one(&mut self, m: usize) -> bool {
         let may = m > 0 && self.crash_for_a_while(m, true);
         if may {

@@ -17,7 +17,7 @@ pub(super) const CLIENT_CHANNELS: usize = 4;
 /// An acknowledged write is first looked for in this many newest committed checkpoints.
 const CHECKPOINTS_READ: usize = 3;
 
-/// Share of the readings that come late, where a history is kept, and how late.
+/// Fraction of readings that arrive late in scenarios with a history, and their delay.
 const LATE: f64 = 0.1;
 const LATE_MS_MAX: usize = 40 * 24 * 3_600_000;
 

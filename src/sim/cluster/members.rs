@@ -32,7 +32,7 @@ const WATCHED: usize = 32;
 /// In a region with more observers than this, each of them first contacts two random gateways of its region instead of
 /// all voters.
 const MANY_OBSERVERS: usize = 16;
-/// Regions that the settings name in a cluster that was founded before the run.
+/// Number of regions listed in the settings of a cluster founded before the run.
 const FIRST_REGIONS: usize = 3;
 const CLUSTER: &str = "sim";
 
@@ -56,7 +56,7 @@ impl Cluster {
         }
     }
 
-    /// The first voters of all regions. The settings of a founded cluster name only some of them.
+    /// The initial voters of all regions. The settings of a founded cluster name only some of them.
     pub(super) fn initial_voters(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         let scenario = &self.plan.scenario;
         let mut initial: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
@@ -166,7 +166,7 @@ impl Cluster {
         params.consensus.voters_max = timing.voters_max;
         params.consensus.bodies_kept = timing.bodies_kept;
         let top = &self.plan.scenario.top;
-        // The traffic of an uplink is measured with a block an hour, as gateways make them.
+        // Uplink traffic is measured with one block per hour, as in production.
         if scenario.history && scenario.expect.uplink_mb_per_day_max.is_none() {
             params.history = past::params();
         }
@@ -193,8 +193,8 @@ impl Cluster {
         initial.values().flatten().filter(|id| *id != own).map(|id| format!("{id}:7400").into()).collect()
     }
 
-    /// Helps gateways that belong to no cluster yet and were given only addresses that other gateways have left: they
-    /// could never join. As an operator would, it gives them a good address; they start again with that.
+    /// Restarts unjoined gateways with a valid bootstrap address, as an operator would, if all of theirs are stale.
+    /// They could never join otherwise.
     pub(super) fn redirect_strangers(&mut self) {
         let good = self.members[0].addr.clone();
         for m in 0..self.members.len() {
@@ -283,8 +283,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends the process of a gateway. Of the writes that its disk has not confirmed, a random number of the first ones
-    /// is kept. With `fin` the host closes the connections; without, other gateways get no answer any more.
+    /// Kills a gateway's process. A random prefix of its unconfirmed writes survives. With `fin` the host closes the
+    /// connections; otherwise peers just get no response.
     pub(super) fn crash(&mut self, m: usize, fin: bool) {
         if self.members[m].node.is_none() {
             return;

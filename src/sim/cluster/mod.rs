@@ -87,7 +87,7 @@ pub fn run_watched(plan: &Plan, trace: Trace, on_progress: &mut dyn FnMut(Progre
     cluster.report()
 }
 
-/// How far a run is.
+/// The progress of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
     /// Virtual time, in microseconds.
@@ -101,7 +101,7 @@ pub struct Progress {
 /// Steps between two reports of progress.
 const PROGRESS_EVERY: u64 = 1 << 14;
 
-/// A gateway that is woken more often than this at one instant would go on for ever.
+/// Maximum wake-ups of a gateway at one instant. More indicate an endless loop.
 const SPINS_MAX: u32 = 1_000;
 
 impl Cluster {
@@ -277,7 +277,7 @@ impl Cluster {
         }
     }
 
-    /// Gives one event to a gateway and does what the gateway asks for.
+    /// Passes one event to a gateway and executes the resulting effects.
     fn step(&mut self, m: usize, event: Event) {
         let at = self.queue.now();
         let counting = self.is_counting();
@@ -300,8 +300,8 @@ impl Cluster {
             if self.violation.is_some() || self.members[m].node.is_none() {
                 break;
             }
-            // A crash stops what was still to be sent or written. The memory has changed all the same, and the oracles
-            // count on knowing that.
+            // A crash drops the remaining sends and writes. The in-memory state has still changed, which the oracles
+            // must know.
             if cut.is_none_or(|cut| i < cut) || matches!(effect, Effect::Changed { .. }) {
                 self.perform(m, effect);
             }
@@ -448,8 +448,8 @@ impl Cluster {
         exponential(&mut self.rng, self.members[m].disk_us as f64) + 30
     }
 
-    /// How long work takes that a gateway does outside its main task: mostly no time. While faults strike, a checkpoint
-    /// sometimes takes so long that the leader who wanted it is replaced and elected again meanwhile.
+    /// Duration of a gateway's background work, usually zero. During faults, a checkpoint sometimes takes so long that
+    /// the requesting leader is replaced and re-elected meanwhile.
     fn computing_us(&mut self, work: &Work) -> u64 {
         let is_long = self.phase == Phase::Faults && matches!(work, Work::Checkpoint(_));
         let most = match self.rng.below(64) {

@@ -14,7 +14,7 @@ use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::Wall;
 
-/// Readings in a request, and requests of each lane for a plan. They are few, so that backlogs outlast seals and faults.
+/// Readings per request, and requests per lane and plan. Both are small, so that backlogs outlast seals and faults.
 const REQUEST_SIZE: usize = 4;
 const WEEK_REQUEST_SIZE: usize = 400;
 const REQUESTS: usize = 5;
@@ -23,15 +23,15 @@ const LIVE_AGE_MS: u64 = 2_000;
 /// A gateway tries a database that is down again after this time.
 const RETRY: Duration = Duration::from_secs(3);
 
-/// The database, and the gateways' deliveries to it.
+/// The output database, and the gateways' deliveries to it.
 #[derive(Debug, Default)]
 pub(super) struct Target {
-    /// The readings that it has taken.
+    /// The readings that the database has accepted.
     pub has: Times,
-    /// When it last got each reading, and the estimates of each checkpoint.
+    /// When the database last received each reading, and the estimates of each checkpoint.
     arrivals: BTreeMap<(Source, Wall), u64>,
     pub estimates: BTreeMap<(RegionId, Index), u64>,
-    /// Until when it is down for one gateway, or for all.
+    /// Until when the database is down for one gateway, or for all.
     down: BTreeMap<Option<usize>, u64>,
     deliveries: BTreeMap<usize, Delivery>,
 }
@@ -71,7 +71,7 @@ impl Cluster {
         if self.members[m].life != incarnation {
             return;
         }
-        // A gateway takes readings as soon as it has its first stamp.
+        // A gateway accepts readings as soon as it has its first stamp.
         let pause = if node.start().is_some() { PLAN_INTERVAL.as_micros() as u64 } else { 1_000 };
         self.queue.at(self.next_plan(self.queue.now() + pause), SimEvent::Output { member: m, life: incarnation });
         self.deliver(m);

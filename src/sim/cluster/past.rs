@@ -17,7 +17,7 @@ use sensorctl_core::time::Wall;
 /// Every reading must be held by this many gateways in the end: by its own and by two others.
 const HOLDERS: usize = 3;
 
-/// With these, a block is sealed every few seconds.
+/// History settings that seal a block every few seconds.
 pub(super) fn params() -> HistoryParams {
     HistoryParams { keep_interval: Duration::from_secs(5), tail_bytes_max: 600, try_again: Duration::from_secs(2) }
 }
@@ -48,7 +48,7 @@ impl Cluster {
         seq
     }
 
-    /// A process has died: some of the first writes that its disk has not confirmed become durable all the same.
+    /// A process has died: a prefix of its unconfirmed history writes still becomes durable.
     pub(super) fn interrupt_history_writes(&mut self, m: usize) {
         let unkept = self.members[m].disk.unkept();
         if unkept > 0 {
@@ -59,7 +59,7 @@ impl Cluster {
         }
     }
 
-    /// The readings of a gateway whose payload no other has. Only these can be lost with it.
+    /// A gateway's readings whose payload is stored on no other gateway. Only these can be lost with it.
     pub(super) fn at_risk_with(&self, m: usize) -> Times {
         if !self.plan.scenario.history {
             return Times::new();
@@ -109,7 +109,7 @@ impl Cluster {
         self.oracles.history.acknowledged(request, group.voters().iter().count());
     }
 
-    /// A gateway has lost its memory or its disk. `lost` is what was at risk with it.
+    /// A gateway has lost its memory or its disk. `lost` is the readings that were not replicated.
     pub(super) fn check_loss(&mut self, m: usize, mut lost: Times) {
         let now = self.queue.now();
         if self.plan.scenario.history {

@@ -196,9 +196,9 @@ impl Cluster {
         regions.values().all(|voters| 2 * voters.iter().filter(|v| takes_part(v)).count() > voters.len())
     }
 
-    /// True if the healthy members are no quorum of a newer document's voters, while all gateways together are one. If
-    /// even all gateways are none, since stores of its voters are lost, the document cannot be in force. Another quorum
-    /// would not help then, and the search for one would never end.
+    /// True if the healthy members are not a quorum of a newer document's voters, but all gateways together are. If
+    /// lost stores leave no quorum at all, the document cannot be in force, and searching for another quorum would
+    /// never end.
     fn is_outvoted(&self) -> bool {
         let healthy = |voter: &Voter| self.goal.healthy.iter().any(|m| self.members[*m].voter == *voter);
         let present = |voter: &Voter| self.members.iter().any(|member| member.voter == *voter);

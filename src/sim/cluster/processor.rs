@@ -8,7 +8,7 @@ use crate::queue::SimEvent;
 use sensorctl_core::event::Event;
 
 impl Cluster {
-    /// Returns the event if it may happen now. Otherwise it comes again when the processor has got to it.
+    /// Returns the event if it may happen now. Otherwise requeues it for when the processor reaches it.
     pub(super) fn wait_for_processor(&mut self, event: SimEvent) -> Option<SimEvent> {
         let now = self.queue.now();
         let message_us = self.plan.scenario.load.message_us;

@@ -11,7 +11,7 @@ use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
 use sensorctl_core::view::Liveness;
 
-/// The share of readings that a query follows.
+/// Fraction of readings that trigger a query.
 const SHARE: f64 = 0.3;
 
 /// All queries of a run.

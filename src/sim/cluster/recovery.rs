@@ -8,7 +8,7 @@ use sensorctl_core::id::{GroupId, Index};
 use sensorctl_core::rng::Rng;
 
 impl Cluster {
-    /// Most gateways of the last region lose their disks at once, or all.
+    /// Most or all gateways of the last region lose their disks at once.
     pub(super) fn wipe_last_region(&mut self, rng: &mut Rng) -> bool {
         if self.members.iter().any(|member| member.disk.store().cluster.is_none()) {
             return false;
@@ -24,14 +24,14 @@ impl Cluster {
         true
     }
 
-    /// Asks the top's leader for a new epoch, if the last region has voters of which no quorum has its disks.
+    /// Asks the top's leader for a new epoch, if no quorum of the last region's voters still has its disks.
     pub(super) fn recover_last_region(&mut self) {
         if self.plan.scenario.recovery {
             self.recover_region_of(self.plan.scenario.nodes() - 1);
         }
     }
 
-    /// The same for the region of any gateway.
+    /// Like `recover_last_region`, for the region of gateway `m`.
     pub(super) fn recover_region_of(&mut self, m: usize) {
         let region = self.members[m].params.region.clone();
         let group = GroupId::Region(region.clone());

@@ -102,7 +102,7 @@ pub(super) struct Entry {
     pub issuer: usize,
     /// Hash of the token.
     pub token: Hash,
-    /// The key that is proved: the member's own, or a thief's.
+    /// The key used to authenticate: the member's own, or an attacker's.
     pub key: Hash,
 }
 
@@ -119,8 +119,8 @@ pub(super) struct Gateway {
     pub disk: Disk,
     /// Mean time of a write, in microseconds.
     pub disk_us: u64,
-    /// Number of processes started so far. Events carry it, so that a new process is not given what was meant for the
-    /// one before.
+    /// The incarnation: the number of processes started so far. Events carry it, so that a new process gets none that
+    /// were meant for its predecessor.
     pub life: u32,
     /// The running process; `None` while the gateway is down.
     pub node: Option<Node>,
@@ -162,9 +162,9 @@ pub(super) struct Cluster {
     pub phase: Phase,
     /// Virtual time from which messages, updates and deaths are counted, in microseconds.
     pub warm_at: u64,
-    /// When the processor has handled all that waits for it, in microseconds.
+    /// When the processor's queue will be empty, in microseconds.
     pub busy_until: u64,
-    /// Draws everything except what the network and the faults draw.
+    /// Random generator for everything except the network and the faults.
     pub rng: Rng,
     /// One generator for each kind of fault: without one kind, the others still strike at the same times.
     pub fault_rng: Vec<Rng>,
@@ -192,7 +192,7 @@ pub(super) struct Cluster {
     pub entries: BTreeMap<u64, Entry>,
     /// Removed gateways that are still running.
     pub expelled: BTreeSet<usize>,
-    /// Connections on which both ends prove their keys, until they are accepted.
+    /// Connections on which both ends authenticate with keys, until they are accepted.
     pub proving: BTreeSet<usize>,
     /// Links of unknown peers, on which nothing may be sent.
     pub strangers: BTreeSet<(usize, LinkId)>,
@@ -263,7 +263,7 @@ impl Cluster {
         self.plan.scenario.regions > 1
     }
 
-    /// Takes the answer of an oracle. The first broken rule ends the run.
+    /// Records the result of an oracle. The first broken rule ends the run.
     pub(super) fn check(&mut self, oracle: &'static str, answer: OracleResult) {
         self.end_on(by_oracle(oracle, answer));
     }

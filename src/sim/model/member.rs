@@ -1,7 +1,7 @@
-//! One gateway of the model: its part in the group, its writes, and what of them is durable.
+//! One gateway of the model: its consensus state, its writes, and which of them are durable.
 //!
-//! At the top, the part in the group is wrapped in the [`Hierarchy`] of the program. A relay forgets everything after
-//! each step, as it may do with time or in a crash. It may pass a question on at any time, even when it does not lead
+//! At the top, the consensus state is wrapped in the [`Hierarchy`] of the program. A relay forgets everything after
+//! each step, as it may do with time or in a crash. It may forward a request at any time, even when it does not lead
 //! its region any more.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +27,7 @@ use sensorctl_core::time::{Mono, Now, Wall};
 use sensorctl_core::view::Role;
 use sensorctl_core::writes::Writes;
 
-/// Each step comes later than any timeout after the step before. So no voter refuses a candidate because it has just
-/// heard from a leader.
+/// Time per step, longer than any timeout, so that no voter refuses a candidate for having just heard from a leader.
 const STEP: Duration = Duration::from_micros(10);
 const TIMEOUT: Duration = Duration::from_micros(1);
 
@@ -112,8 +111,8 @@ impl Machine {
         }
     }
 
-    /// Everything that the gateway wants to send or fetch. A relay passes on the answers that it has, without the
-    /// others of its region: these may never come.
+    /// Everything that the gateway wants to send or fetch. A relay forwards the responses it has without waiting for
+    /// the rest, which may never come.
     fn take_facts(&mut self, cx: &mut Cx<'_>) -> Vec<hierarchy::Fact> {
         match self {
             Self::Region(group) => group.take_facts().into_iter().flat_map(addressed).collect(),
@@ -350,8 +349,8 @@ impl ModelNode {
         Snapshot { taken_at, counts: Counts::default(), contents, rules: None }
     }
 
-    /// Proposes a checkpoint by which this voter does not vote any more. All voters count as having answered just
-    /// before that, even if they are gone now.
+    /// Proposes a checkpoint that removes this voter. All voters count as having answered just before that, even if
+    /// they are gone now.
     pub(super) fn remove(&self, registry: &mut Registry, voter: u8) -> StepResult {
         let unwanted = BTreeSet::from([registry.voters[voter as usize].node.clone()]);
         let others = registry.voters.iter().enumerate().filter(|(index, _)| *index != self.node_index as usize);
@@ -372,9 +371,9 @@ impl ModelNode {
         HeartbeatAck { group, term, round: Round(0), voter: voter.clone(), holds }
     }
 
-    /// Makes `newcomer` a voter. If it holds what is committed and a quorum answers, the leader proposes it; until then
-    /// it only sends it messages. `answers` are the gateways that follow this leader, with what they hold. Returns true
-    /// if the leader has proposed it.
+    /// Makes `newcomer` a voter. The leader proposes it once it has all committed state and a quorum responds, and
+    /// until then only sends it messages. `answers` are the leader's followers, with what they store. Returns true if
+    /// the leader proposed it.
     pub(super) fn add(
         &self,
         registry: &mut Registry,
@@ -479,7 +478,7 @@ fn addressed(fact: Fact) -> Vec<hierarchy::Fact> {
     }
 }
 
-/// Numbers of the messages that follow from what a gateway wants. The model ignores some of them.
+/// The ids of the messages that result from a gateway's `fact`. The model ignores some messages.
 fn route(registry: &mut Registry, index: u8, fact: hierarchy::Fact) -> Vec<u32> {
     match fact {
         hierarchy::Fact::Send { to, message: Message::Agreement(message) } => {

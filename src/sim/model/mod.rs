@@ -45,25 +45,25 @@ pub use walk::walk;
 pub struct Bounds {
     /// Number of regions. With one, the model is the group of that region; with several, it is the top.
     pub regions: usize,
-    /// Number of first voters in each region.
+    /// Number of initial voters in each region.
     pub voters: usize,
     /// Highest term in which a voter campaigns.
     pub terms: u64,
     /// Highest index at which a leader proposes.
     pub checkpoints: u64,
-    /// Most crashes on one path.
+    /// Maximum crashes on one path.
     pub crashes: u8,
-    /// Most steps on one path whose writes become durable later. With 0, a crash loses nothing but memory.
+    /// Maximum steps on one path whose writes become durable later. With 0, a crash loses nothing but memory.
     pub late_writes: u8,
-    /// Most voters added on one path. An observer waits to become one.
+    /// Maximum voters added on one path. An observer waits to become one.
     pub additions: u8,
-    /// Most voters removed on one path.
+    /// Maximum voters removed on one path.
     pub removals: u8,
-    /// How often a region may get another leader on one path.
+    /// Maximum region leader changes on one path.
     pub region_leaders: u8,
     /// Whether the top may begin a new epoch with any gateway as its voter, at any step and even if all voters still run.
     pub recovery: bool,
-    /// Most steps on one path.
+    /// Maximum steps on one path.
     pub depth: u32,
     /// Number of states after which the search stops, complete or not.
     pub states: u64,

@@ -39,7 +39,7 @@ pub(super) struct Registry {
     pub voters: Vec<Voter>,
     /// The group that the model searches.
     pub group: GroupId,
-    /// Number of regions, and of the first voters in each.
+    /// Number of regions, and of initial voters in each.
     regions: usize,
     voters_each: usize,
     /// Everything that was ever sent.
@@ -55,7 +55,7 @@ pub(super) struct Registry {
 }
 
 impl Registry {
-    /// A registry with `voters` first voters in each region, and `others` gateways that do not vote at first. The
+    /// A registry with `voters` initial voters in each region, and `others` gateways that do not vote at first. The
     /// regions can be renamed to each other, and so can the voters within a region. With several regions, the first
     /// voter of each keeps its place, since it leads the region at the start.
     pub(super) fn new(regions: usize, voters: usize, others: usize) -> Self {
@@ -179,7 +179,7 @@ impl Registry {
         committed.chain(leaders).collect()
     }
 
-    /// Number of something that is sent.
+    /// The id of a packet.
     pub(super) fn packet(&mut self, to: u8, payload: Payload) -> u32 {
         let mut encoder = self.encoder();
         match &payload {
@@ -206,7 +206,7 @@ impl Registry {
         })
     }
 
-    /// Creates the first document, by which all first voters vote.
+    /// Creates the genesis document, which lists all initial voters.
     pub(super) fn genesis(&mut self) -> Document {
         let of = |n: usize| (region(n), self.voters[n * self.voters_each..][..self.voters_each].to_vec());
         let first: BTreeMap<_, _> = (0..self.regions).map(of).collect();

@@ -16,7 +16,7 @@ use sensorctl_core::message::agreement::{CheckpointAck, ElectionVote};
 
 /// Number of states between two reports of progress.
 const REPORT_EVERY: u64 = 1 << 16;
-/// Number of results of steps that are remembered. Then all are forgotten, to bound the memory.
+/// Maximum cached step results. The cache is cleared when full, to bound memory.
 const REMEMBERED: usize = 12_000_000;
 
 /// A state of the whole model. Gateways, messages and histories are given by their numbers.
@@ -208,7 +208,7 @@ impl<'a> Walk<'a> {
             steps.push(Step::Crash);
         }
         if self.registry.is_top() {
-            // An old leader may learn of its successor only much later. Until then two gateways take themselves for the
+            // An old leader may learn of its successor only much later. Until then two gateways consider themselves the
             // leader of the region.
             let mut others = self.registry.neighbours(index).filter(|other| *other != index);
             match member.leads() {
@@ -593,7 +593,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// The message in a parcel, whether it was relayed or not.
+/// The message in a payload, whether it was relayed or not.
 fn message_in(payload: &Payload) -> Option<&AgreementMessage> {
     match payload {
         Payload::Message(message) | Payload::Relayed { message, .. } | Payload::Answer { message, .. } => Some(message),

@@ -1,4 +1,4 @@
-//! Alarms against the truth: what sensors have measured, which gateways were dead, and what receivers have got.
+//! Checks alarms against the ground truth: sensor measurements, gateway deaths and received notifications.
 //!
 //! Each measured value is unique, so a notification shows which measurement it rests on.
 
@@ -21,15 +21,15 @@ pub(crate) struct Measurement {
     pub time: Wall,
     pub value: f64,
     pub is_beyond_limit: bool,
-    /// Counts the processes of the sensor's gateway. `None` if none ran that knew the rule.
+    /// Incarnation of the sensor's gateway. `None` if no running process knew the rule.
     pub process: Option<u32>,
 }
 
-/// The time for which a receiver knows of an alarm.
+/// The period during which a receiver knows of an alarm.
 #[derive(Debug)]
 struct Notified {
     since: Wall,
-    /// The newest measurement beyond the limit that it was sent.
+    /// The newest measurement beyond the limit that was sent to the receiver.
     evidence: Option<Wall>,
     until: Option<Wall>,
 }
@@ -51,7 +51,7 @@ impl AlarmTruth {
         self.measured.get(sensor)?.iter().rfind(|it| it.is_beyond_limit).map(|it| it.time)
     }
 
-    /// A receiver has got a notification. `dead_since` is when the gateway died that it is about, if that is dead now.
+    /// A receiver has got a notification. `dead_since` is when the alarm's subject gateway died, if it is still dead.
     ///
     /// # Errors
     /// If it names a value that was not measured, or is an all-clear without newer evidence.

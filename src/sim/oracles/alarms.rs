@@ -1,7 +1,7 @@
 //! Alarms: each receiver is notified, and not twice.
 //!
-//! A message may come twice if its gateway died after it had sent the first, or seemed dead to the others. Each region has
-//! numbers of its own.
+//! A message may come twice if its gateway died after it had sent the first, or seemed dead to the others. Alarm
+//! numbers are per region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,10 +72,11 @@ impl Alarms {
         Ok(())
     }
 
-    /// A process has sent a message about an alarm of `region`. `is_excused` says whether an earlier one may have seemed dead before this.
+    /// A process has sent a message about an alarm of `region`. `is_excused` says whether an earlier sender may have
+    /// seemed dead before this.
     ///
     /// # Errors
-    /// If another has sent it, and nothing excuses that.
+    /// If another process already sent the message, and the duplicate is not excused.
     pub fn sent(
         &mut self,
         notification: &Notification,
@@ -105,7 +106,7 @@ impl Alarms {
         }
     }
 
-    /// Whether an alarm only gives a number to the unconfirmed one that its receiver has (W13).
+    /// Whether an alarm only assigns a number to an unconfirmed alarm that its receiver already got (W13).
     fn is_resumed(&self, due: &(Number, String)) -> bool {
         let (number, to) = due;
         self.done[due].1 == 1 && self.unconfirmed.contains(&(number.0.clone(), self.named[number].clone(), to.clone()))

@@ -1,16 +1,16 @@
 //! How long updates take from their origin to the other gateways, within a region and across regions. Only gateways
 //! that run all the time count.
 //!
-//! To cost little time, only some updates are followed: a new one whenever there is room.
+//! For speed, only some updates are tracked: a new one whenever a slot is free.
 
 use std::collections::BTreeMap;
 
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::state::entry::{Entry, Key, Scope};
 
-/// Most updates that are followed at the same time, of each scope.
+/// Maximum updates tracked at the same time, per scope.
 const FOLLOWED_MAX: usize = 64;
-/// How long an update is followed, in microseconds.
+/// How long an update is tracked, in microseconds.
 const FOLLOW_US: u64 = 10_000_000;
 
 /// Times of arrival, and the number of gateways that were not reached in time.
@@ -37,7 +37,7 @@ impl Times {
     }
 }
 
-/// What matters here of a gateway.
+/// The gateway state that this oracle needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     pub region: &'a str,
@@ -45,7 +45,7 @@ pub struct Origin<'a> {
     pub born: Option<u64>,
 }
 
-/// An update that is being followed.
+/// An update that is being tracked.
 #[derive(Clone, Debug)]
 struct Followed {
     stamp: Hlc,
@@ -57,7 +57,7 @@ struct Followed {
     arrived: BTreeMap<usize, u64>,
 }
 
-/// Updates that are being followed, and the times of earlier ones.
+/// Updates that are being tracked, and the times of earlier ones.
 #[derive(Clone, Debug, Default)]
 pub struct Arrivals {
     followed: BTreeMap<Key, Followed>,
@@ -87,12 +87,12 @@ impl Arrivals {
         }
     }
 
-    /// True if one of the updates has been followed for long enough.
+    /// True if one of the updates has been tracked for long enough.
     pub fn is_due(&self, now: u64) -> bool {
         self.followed.values().any(|followed| followed.at + FOLLOW_US <= now)
     }
 
-    /// Takes the times of all updates that have been followed for long enough.
+    /// Records the arrival times of all updates that have been tracked for long enough.
     pub fn settle(&mut self, now: u64, locations: &[Origin<'_>]) {
         let due: Vec<Key> =
             self.followed.iter().filter(|(_, f)| f.at + FOLLOW_US <= now).map(|(k, _)| k.clone()).collect();

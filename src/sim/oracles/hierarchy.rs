@@ -98,7 +98,7 @@ impl Hierarchy {
         Err(format!("{} leads {group} in term {term} without a quorum of votes by {voters:?}", actor.voter.node))
     }
 
-    /// A gateway takes this document for the first of an epoch, which a committed global document must have.
+    /// A gateway treats this document as the first of an epoch. A committed global document must contain it.
     pub(super) fn begins_epoch(&self, region: &RegionId, first: Hash, ledger: &Ledger) -> OracleResult {
         let mut committed =
             self.documents.values().filter(|it| ledger.is_committed(&GroupId::Top, it.header().index, it.hash()));

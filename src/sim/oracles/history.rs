@@ -1,7 +1,7 @@
 //! History: a gateway's readings are retained, by it or by replicas, and never altered.
 //!
-//! A death or a lost disk may take a reading with it that was taken less than two seconds before. It may take more if
-//! another fault struck shortly before, since copies may then be missing. It never takes what others still hold.
+//! A crash or disk loss may lose readings less than two seconds old. It may lose more if another fault struck shortly
+//! before, since copies may then be missing. It never loses readings that other gateways still store.
 //!
 //! An acknowledged reading survives all faults that its level names, however new it is and whatever struck before. In the
 //! end its own gateway holds it, and the database of the outputs has it.
@@ -30,11 +30,11 @@ const COPIED_WITHIN_US: u64 = 2_000_000;
 /// fetched.
 const DISTURBED_US: u64 = 16_000_000;
 
-/// A reading as its sensor gave it. If there were several at one time, each of their values.
+/// A reading as its sensor reported it, with all values if several share a timestamp.
 #[derive(Debug, Default)]
 struct SensorReading {
     values: Vec<Option<f64>>,
-    /// When the last of them was given, in virtual microseconds.
+    /// When the last value was reported, in virtual microseconds.
     at: u64,
 }
 
@@ -50,7 +50,7 @@ struct Write {
 }
 
 impl Write {
-    /// True if no more has happened than its level promises to survive.
+    /// True if the write's ack level covers all faults since the write.
     fn must_survive(&self) -> bool {
         let origin = self.readings.first().map(|((node, _), _)| node);
         let has_own_disk = origin.is_some_and(|origin| !self.wiped.contains(origin));
@@ -72,7 +72,7 @@ pub struct History {
     requested: BTreeMap<u64, Write>,
     /// Writes that were acknowledged as safe.
     promised: Vec<Write>,
-    /// Readings that were refused, or could be lost and were.
+    /// Readings that were refused, or whose loss was permitted.
     excused: Times,
     /// Id of every block that was durable anywhere.
     sealed: BTreeMap<(Voter, u64), Hash>,
@@ -107,12 +107,12 @@ impl History {
         }
     }
 
-    /// A gateway has refused what a client gave it.
+    /// A gateway has refused a client's write.
     pub fn refused(&mut self, request: u64) {
         self.excused.extend(self.requested.remove(&request).unwrap_or_default().readings);
     }
 
-    /// A gateway of a region with this many voters has acknowledged what a client gave it.
+    /// A gateway of a region with this many voters has acknowledged a client's write.
     pub fn acknowledged(&mut self, request: u64, voters: usize) {
         self.promised.extend(self.requested.remove(&request).map(|write| Write { voters, ..write }));
     }
@@ -124,13 +124,13 @@ impl History {
         }
     }
 
-    /// The acknowledged readings that no fault could excuse so far.
+    /// The acknowledged readings that must have survived all faults so far.
     fn lasting(&self) -> impl Iterator<Item = (&(Source, Wall), Ack)> {
         let writes = self.promised.iter().filter(|write| write.must_survive());
         writes.flat_map(|write| write.readings.iter().map(|reading| (reading, write.ack)))
     }
 
-    /// An acknowledged reading of this gateway that is not among those that it holds.
+    /// An acknowledged reading of this gateway that is missing from `stored`.
     pub(crate) fn lacking_at(&self, node: &NodeId, stored: &Times) -> Option<String> {
         let (((_, channel), time), ack) = self.lasting().find(|(it, _)| it.0.0 == *node && !stored.contains(*it))?;
         Some(format!("{node} lacks its {channel} of {time:?}, which it has acknowledged as {ack:?}"))
@@ -155,7 +155,7 @@ impl History {
     /// A disk has persisted these items in addition to `past`.
     ///
     /// # Errors
-    /// If no sensor has reported it, or a block does not fit into its chain.
+    /// If no sensor reported one of the readings, or a block does not fit into its chain.
     pub fn kept(&mut self, past: &MemoryHistory, items: &[Keep]) -> OracleResult {
         let mut previous = None;
         for item in items {
@@ -180,7 +180,7 @@ impl History {
         Ok(())
     }
 
-    /// The disk of `keeper` has written these.
+    /// The history replica `keeper` has persisted these items.
     pub(crate) fn copied(&mut self, keeper: &Voter, items: &[Keep]) {
         for item in items {
             if let Keep::Copy { chain, pieces } = item {
@@ -207,7 +207,7 @@ impl History {
         }
     }
 
-    /// A reading that the chain of `store` has more often than its sensor gave it.
+    /// A reading that the chain of `store` has more often than its sensor reported it.
     pub(crate) fn duplicate(&self, store: &Voter, past: &MemoryHistory) -> Option<String> {
         let blocks = || past.blocks.values().filter(|block| block.chain() == *store && block.header.kind == Kind::Raw);
         let covered = blocks().map(|block| block.covers).max().unwrap_or_default();
@@ -221,7 +221,7 @@ impl History {
         Some(format!("the chain of {} has {origin}/{channel} of {time:?} {count} times", store.node))
     }
 
-    /// `previous` is the block before it in the same write.
+    /// Checks that a block fits its chain. `previous` is the preceding block in the same write.
     fn fits(&mut self, past: &MemoryHistory, header: &Header, previous: Option<Hash>) -> OracleResult {
         let chain = Voter { node: header.node.clone(), store: header.store };
         let number = header.number;
@@ -241,7 +241,7 @@ impl History {
     /// those positions.
     ///
     /// # Errors
-    /// If there is another one, or none.
+    /// If the block at such a position differs or is missing.
     pub fn named(&self, document: &Document) -> OracleResult {
         for Chain { node, store, number, id } in &document.header().history {
             let sealed = self.sealed.get(&(Voter { node: node.clone(), store: *store }, *number));
@@ -267,7 +267,7 @@ impl History {
     /// A gateway has lost its memory or its disk, and with it these readings, which nobody else holds.
     ///
     /// # Errors
-    /// If others had to hold them.
+    /// If the readings should have been replicated by then.
     pub fn lost<'a>(
         &mut self,
         now: u64,
@@ -295,7 +295,7 @@ impl History {
         Ok(())
     }
 
-    /// A reading that fewer gateways hold than must. `stored` is what each of them holds.
+    /// Finds a reading with fewer than `copies` copies. `stored` has the readings of each gateway.
     pub fn lacking(&self, stored: &[Times], copies: usize) -> Option<String> {
         let holders = |reading| stored.iter().filter(|stored| stored.contains(reading)).count();
         let mut required = self.given.keys().filter(|reading| !self.excused.contains(*reading));

@@ -1,6 +1,6 @@
-//! What receivers have got over days, against what sensors have measured.
+//! Checks the notifications of a multi-day run against the sensor measurements.
 //!
-//! A value holds the virtual time of its measurement, so evidence is compared without trusting any gateway's clock.
+//! A value encodes the virtual time of its measurement, so evidence is compared without trusting any gateway's clock.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const WARM: f64 = 30.0;
 /// A value rises by one in this many microseconds.
 const VALUE_SCALE: f64 = 1e13;
 
-/// Readings of one process in a row that are all too warm, or all not. Times are virtual microseconds.
+/// Consecutive readings of one process, either all too warm or all normal. Times are virtual microseconds.
 #[derive(Debug)]
 struct Spell {
     process: u32,
@@ -53,7 +53,7 @@ impl Measured {
         if uploads.last().is_some_and(|(_, earlier)| good.from <= earlier.to) {
             return None;
         }
-        // No other reading has such a time.
+        // The offset makes the timestamp unique.
         let from = good.from + length + 7_000_000;
         let to = from + length;
         uploads.push((now, Spell { process: good.process, is_warm: true, from, to, is_due: true }));
@@ -91,7 +91,7 @@ impl Measured {
         }
     }
 
-    /// Whether a sensor is too warm, if this process has measured the same for that long.
+    /// Whether a sensor is too warm, provided that this process has measured the same state for `length`.
     pub(crate) fn steady_state(&self, member: usize, process: u32, length: u64) -> Option<bool> {
         let last = self.spells.get(&member)?.last()?;
         (last.process == process && last.from + length <= last.to).then_some(last.is_warm)
@@ -102,7 +102,7 @@ impl Measured {
         self.spells.get(&member)?.iter().find(|it| it.is_due && it.from + length <= it.to).map(|it| it.from)
     }
 
-    /// The same of the excursions that were uploaded before this time.
+    /// Like `missed`, for the excursions uploaded before this time.
     pub(crate) fn missed_upload(&self, member: usize, before: u64) -> Option<u64> {
         let mut uploads = self.uploads.get(&member)?.iter();
         uploads.find(|(uploaded, spell)| spell.is_due && *uploaded < before).map(|(_, spell)| spell.from)

@@ -16,7 +16,7 @@ pub struct Ledger {
     chains: Vec<(GroupId, BTreeMap<Index, Hash>)>,
     /// For each document, its parent (the document before it) and the time at which it was taken.
     documents: BTreeMap<Hash, (Option<Hash>, Hlc)>,
-    /// By how much clocks may differ, if the run has wrong ones. A document may then be earlier than its parent by more.
+    /// The maximum clock skew, in runs with wrong clocks. A document may then precede its parent by more than this.
     pub skew_max: Option<Duration>,
     /// The newest committed index on each disk.
     newest: BTreeMap<(StoreId, GroupId), Index>,

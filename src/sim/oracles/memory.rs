@@ -22,9 +22,9 @@ pub struct ClusterSize {
 /// Channels on which a gateway publishes something about itself or its region. Further ones are about one other gateway
 /// each.
 const OWN_SYSTEM_CHANNELS: usize = 6;
-/// Most links of a gateway within its region: 12 neighbours, if many chose it, and 4 to other voters.
+/// Maximum links of a gateway within its region: 12 neighbours, if many chose it, and 4 to other voters.
 const LINKS_NEAR: usize = 12 + 4;
-/// Most links of a voter to other regions, besides those among region leaders.
+/// Maximum links of a voter to other regions, besides those among region leaders.
 const REMOTE_LINKS: usize = 6;
 /// Temporary links.
 const LINKS_WANTED: usize = 4;

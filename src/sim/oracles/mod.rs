@@ -3,7 +3,7 @@
 //!
 //! An oracle sees only what a real observer could see: what is on disks, which messages are sent, the notices of
 //! gateways, and the answers to clients. Of the memory of a gateway it sees only the size. Each oracle is small, and
-//! its own test shows it a broken rule.
+//! its own test checks that it detects a violation.
 
 pub mod terms;
 pub mod votes;

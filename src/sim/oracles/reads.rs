@@ -29,7 +29,7 @@ impl Reads {
         }
     }
 
-    /// A read is answered with a checkpoint, or with the word that there is none.
+    /// A read is answered with a checkpoint, or with `None` if there is none.
     ///
     /// # Errors
     /// If a newer checkpoint was committed before the client asked.

@@ -25,7 +25,8 @@ impl AgreedRules {
     /// A document is committed. No gateway has fusion rules of its own.
     ///
     /// # Errors
-    /// If its number means another set elsewhere or has fallen, or its estimates were made with other rules.
+    /// If the document's rule set number identifies another set elsewhere or has decreased, or its estimates used other
+    /// rules.
     pub fn committed(&mut self, document: &Document) -> OracleResult {
         let header = document.header();
         let set = header.rules.clone().unwrap_or_default();
@@ -48,7 +49,7 @@ impl AgreedRules {
     /// A gateway uses this set.
     ///
     /// # Errors
-    /// If that is not committed, or its store has used a newer one, in this incarnation or an earlier one.
+    /// If the set is not committed, or the gateway's store has used a newer one, in this incarnation or an earlier one.
     pub fn in_use(&mut self, store: &Voter, set: &RuleSet) -> OracleResult {
         let highest = self.used.get(store).copied().unwrap_or_default();
         if set.number < highest {

@@ -1,5 +1,5 @@
 //! Measures how updates and news of deaths spread, and compares that with the limits of the scenario: copies of
-//! updates, traffic, time until a death is noticed, and gateways called dead by mistake.
+//! updates, traffic, time until a death is noticed, and gateways declared dead by mistake.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,7 @@ use sensorctl_core::id::{Channel, GroupId, NodeId};
 use sensorctl_core::message::{GossipMessage, Message};
 use sensorctl_core::time::Wall;
 
-/// With fewer copies than this, updates were lost or replaced by newer ones on the way, and the measurement says
-/// nothing.
+/// With fewer copies than this, updates were lost or replaced by newer ones on the way, and the measurement is invalid.
 const COPIES_MIN: f64 = 0.95;
 
 /// Number of readings after which the tree of an origin is learned, that is, the links by which its updates are sent.
@@ -35,7 +34,7 @@ pub struct Spread {
     pub updates: u64,
     /// Number of copies of these entries that arrived by push.
     pub pushed: u64,
-    /// The same two numbers for origins whose trees are not learned yet.
+    /// `updates` and `pushed` for origins whose trees are not learned yet.
     pub learning: (u64, u64),
     /// Number of readings that each origin has written since it started, even before the measurement began.
     pub wrote: BTreeMap<NodeId, u32>,
@@ -45,16 +44,16 @@ pub struct Spread {
     pub late: u64,
     /// Messages and bytes sent, by type.
     pub sent: BTreeMap<&'static str, (u64, u64)>,
-    /// The same bytes by who sent them.
+    /// Bytes sent, by sender.
     #[doc(hidden)]
     pub traffic: Traffic,
-    /// Times from the end of a process until another gateway called it dead, in microseconds.
+    /// Times from the end of a process until another gateway declared it dead, in microseconds.
     pub deaths_us: Vec<u64>,
-    /// How many of these times there should be: one for each death and each other gateway that had to notice it.
+    /// Expected number of detections: one for each death and each other gateway that had to detect it.
     pub deaths_expected: u64,
-    /// How often a gateway was called dead while it ran.
+    /// How often a gateway was declared dead while it ran.
     pub false_deaths: u64,
-    /// Most entries that waited in one gateway to be sent.
+    /// Maximum entries that waited in one gateway to be sent.
     pub waiting_max: u64,
     /// For each group, the time of its last commit and the longest time between two commits, in microseconds.
     pub commits: BTreeMap<GroupId, (u64, u64)>,
@@ -80,7 +79,7 @@ impl Spread {
         }
     }
 
-    /// An origin has written an entry while that is measured.
+    /// An origin has written an entry during the measurement.
     pub fn updated(&mut self, origin: &NodeId) {
         if self.has_learned(origin) {
             self.updates += 1;
@@ -139,12 +138,12 @@ impl Spread {
         self.copies_of(self.updates, self.pushed)
     }
 
-    /// The same for origins whose trees are not learned yet.
+    /// Like `copies`, for origins whose trees are not learned yet.
     pub fn learning_copies(&self) -> Option<f64> {
         self.copies_of(self.learning.0, self.learning.1)
     }
 
-    /// Average number of messages of push that each other gateway received for an update.
+    /// Average number of push messages that each other gateway received for an update.
     pub fn messages(&self) -> Option<f64> {
         let (messages, _) = self.sent.get("SENSOR_UPDATE")?;
         self.copies_of(self.updates + self.learning.0, *messages)

@@ -1,5 +1,4 @@
-//! C1: the term on a disk never falls, not even after a restart, and no leader goes on in a term that its disk has
-//! left.
+//! C1: the stored term never decreases, even after a restart, and no leader acts in a term below its stored one.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Who sends how much: observers, the top's leader, and each region to the others.
+//! Traffic sent by observers, by the top's leader, and between regions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct Party<'a> {
     pub leads_top: bool,
 }
 
-/// The bytes of a run.
+/// The byte counts of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Traffic {
     /// Frames that observers have sent, and the number of observers at the end.

@@ -17,7 +17,7 @@ impl Turns {
     /// A gateway gets the lease `at` this time. It expires after `longest`.
     ///
     /// # Errors
-    /// If another of its region is away by a turn of its own.
+    /// If another gateway of the region is offline under its own lease.
     pub fn taken(&mut self, gateway: usize, region: &RegionId, at: u64, longest: u64) -> OracleResult {
         self.away.retain(|_, (_, since)| at < *since + longest);
         self.taken += 1;

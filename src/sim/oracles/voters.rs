@@ -22,7 +22,7 @@ pub struct Configurations {
 }
 
 impl Configurations {
-    /// A store now holds that `at` is committed.
+    /// A store has recorded that `at` is committed.
     pub fn holds(&mut self, store: StoreId, group: &GroupId, at: Position) {
         let stored = self.stored.entry((store, group.clone())).or_default();
         *stored = at.index.max(*stored);
@@ -51,7 +51,7 @@ impl Configurations {
         if self.documents.insert(document.hash(), document.clone()).is_some() {
             return Ok(());
         }
-        // The top gives an epoch any voters (H17).
+        // The top may choose any voters for a new epoch (H17).
         let index = document.header().index;
         if index.epoch() > 0 && index == index.epoch_start() {
             return Ok(());

@@ -32,7 +32,7 @@ use sensorctl_shell::config::{self, Span, alarms};
 use sensorctl_shell::history::Record;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Step where single readings matter: the same as a leader's live evaluation interval.
+/// Step length when replaying individual readings: the leader's live evaluation interval.
 const FINE: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -69,7 +69,7 @@ struct Row {
     until: Option<String>,
     rang_ms: u64,
     cause: String,
-    /// The value when it began.
+    /// The value when the alarm began.
     value: Option<f64>,
     sigma: Option<f64>,
     unit: Option<String>,
@@ -84,7 +84,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let (gateways, rules): (Vec<_>, Vec<_>) = rules.into_iter().partition(Checked::watches_gateways);
     let skipped: Vec<String> = gateways.iter().map(|rule| rule.rule().name.clone()).collect();
     let client = cx.client()?;
-    // A group that one region of several lacks is no alarm there.
+    // With several regions, a group that is missing from one region raises no alarm there.
     let status: Status = client.get("/v1/status", TIMEOUT).await?;
     let is_flat = status.regions.len() < 2;
     let rules: Vec<Checked> =
@@ -197,7 +197,7 @@ impl<'a> Past<'a> {
         Ok(joined(surveys.into_values().flat_map(Survey::finish).collect()))
     }
 
-    /// Hands over the readings of a period that the rules watch, in the order of time.
+    /// Fetches a period's readings that the rules watch, in time order.
     async fn fetch(
         &mut self,
         period: Range<Wall>,

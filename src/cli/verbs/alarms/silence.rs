@@ -49,7 +49,7 @@ pub(super) struct UnsilenceArgs {
     id: String,
 }
 
-/// Elsewhere a duration means that long ago, which makes no sense here.
+/// Parses the start time. Elsewhere a duration means a time in the past, which makes no sense for a silence.
 fn start(text: &str) -> Result<Timestamp, String> {
     let time = Some(text)
         .filter(|text| text.parse::<Span>().is_err() && text.parse::<jiff::Span>().is_err())

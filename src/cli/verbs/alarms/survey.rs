@@ -1,4 +1,4 @@
-//! Finds the minutes of the past in which single readings matter to alarms, so that only those are fetched.
+//! Finds the minutes in which individual readings can affect alarms, so that only those are fetched.
 //!
 //! A minute is skipped if the rules give the same verdict for its minimum, maximum and initial values.
 
@@ -26,7 +26,7 @@ pub(super) struct Survey<'a> {
     rules: &'a [Checked],
     fused: &'a Rules,
     region: RegionId,
-    /// The readings at the start of the minute, and when that ends.
+    /// The readings at the start of the minute, and the minute's end time.
     before: Readings,
     end: Wall,
     /// The last reading of each sensor in the minute, with its lowest and highest value.
@@ -47,7 +47,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Takes the last reading of a minute, whose time is the minute's end, and its extremes. They come in the order of time.
+    /// Adds a minute's last reading, stamped with the minute's end, and its extremes. Calls are in time order.
     pub(super) fn put(&mut self, key: Key, last: Reading, extremes: [Option<f64>; 2]) {
         if last.time != self.end {
             self.close_minute();
@@ -56,7 +56,7 @@ impl<'a> Survey<'a> {
         self.minute.push((key, last, extremes));
     }
 
-    /// The minutes that matter.
+    /// The minutes whose individual readings are needed.
     pub(super) fn finish(mut self) -> Vec<Range<Wall>> {
         self.close_minute();
         self.found
@@ -71,7 +71,7 @@ impl<'a> Survey<'a> {
             self.verdicts(self.before.clone().into_iter().chain(self.minute.iter().map(extreme)).collect()) != at_start
         };
         if differs(0) || differs(1) {
-            // To the end of the minute, also if the period ends within it.
+            // Cover the whole minute, even if the period ends within it.
             let start = Wall::from_millis((self.end.as_millis() - 1) / 60_000 * 60_000);
             self.found.push(start..start + MINUTE);
         }

@@ -1,4 +1,4 @@
-//! What becomes of a sensor's baseline and records when it is moved, replaced, renamed or forgotten.
+//! Updates a sensor's baseline and records when it is moved, replaced, renamed or forgotten.
 
 use jiff::Timestamp;
 use reqwest::Method;
@@ -20,7 +20,7 @@ use sensorctl_shell::api::model::Readings;
 #[derive(Serialize)]
 struct Changed {
     sensor: String,
-    /// When its calibration record has ended, if it had one and was replaced.
+    /// When the replacement ended the sensor's calibration record, if it had one.
     record_ended: Option<String>,
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
         let older = || CliError::failed("this gateway runs an older version").hint("upgrade the gateways first");
         let known = records(&client, &sensor).await?.ok_or_else(older)?;
         let from = args.from.or(known.time.parse().ok()).unwrap_or_else(Timestamp::now);
-        // With an earlier time, a replacement that was declared already is dated back.
+        // An earlier time backdates a replacement that was already declared.
         let has_record = is_calibrated(&known) || args.from.is_some() && !known.records.is_empty();
         let record_ended = (args.replaced && has_record).then(|| date_text(from));
         if let Some(ended) = &record_ended {
@@ -65,7 +65,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     output::print_with(cx.format, &report, &rows, |_| rows.iter().map(line).collect::<Vec<_>>().join("\n"))
 }
 
-/// The sensors that a pattern names. Without a wildcard that must be one.
+/// The sensors that match a pattern. A pattern without a wildcard must match exactly one.
 async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliError> {
     let found: Readings = client.get(&format!("/v1/readings?pattern={}", encode(pattern)), TIMEOUT).await?;
     let rows = found.readings.iter().filter(|row| !row.channel.starts_with('@'));
@@ -87,7 +87,7 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
     }
 }
 
-/// Gives a renamed sensor, `NODE:CHANNEL`, the records of its old name, and names the other rules that it leaves.
+/// Gives a renamed sensor, `NODE:CHANNEL`, the records of its old name, and lists the rules that no longer match it.
 ///
 /// # Errors
 /// If it has records, and the rules cannot be changed.
@@ -114,7 +114,7 @@ pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Resu
     Ok(())
 }
 
-/// Says so if a forgotten sensor has a record, which would also apply to another one of the same name.
+/// Warns if a forgotten sensor has a calibration record, which would apply to a new sensor of the same name.
 pub(crate) async fn note_record(client: &Client, sensor: &str) {
     if records(client, sensor).await.ok().flatten().is_some_and(|known| is_calibrated(&known)) {
         print_note(&format!(

@@ -35,10 +35,10 @@ pub(super) use crate::verbs::calibrate::changes::{follow_rename, note_record};
 pub use crate::verbs::calibrate::report::describe;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Spans are the longest of these, in seconds, of which the period has at least so many.
+/// Candidate span lengths in seconds. The default is the longest that fits `SPANS_MIN` times into the period.
 const SPANS_S: [i64; 5] = [3600, 600, 60, 10, 1];
 const SPANS_MIN: i64 = 200;
-/// Characters of an origin.
+/// Maximum length of a record's origin, in characters.
 const ORIGIN_MAX: usize = 100;
 
 #[derive(Args)]
@@ -122,7 +122,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
         let mut sensors = BTreeMap::new();
         let names = group.contributions.iter().map(|part| format!("{}:{}", part.node, part.channel));
         for name in names.filter(|name| Some(name) != report.against.as_ref()) {
-            // What another sensor has measured under the same name says nothing about this one.
+            // Ignore the readings of an earlier sensor with the same name.
             let since = changes::replaced_at(&client, &name).await?.map_or(period.since, |at| at.max(period.since));
             if since >= period.until {
                 sensors.insert(name, Series { unit: group.unit.clone(), ..Series::default() });
@@ -203,7 +203,7 @@ fn past_moment(text: &str) -> Result<Timestamp, String> {
     if is_past { Ok(time) } else { Err("it must be between 1970 and now".to_owned()) }
 }
 
-/// What a fit has left out, for people.
+/// A note on what the fit excluded.
 fn note(fitted: &Fitted) -> Option<String> {
     let model = match fitted.model {
         Model::Unchanged => Some("no correction is better than its raw values".to_owned()),
@@ -304,7 +304,7 @@ fn group_matching_reference(mut groups: Vec<EstimateRow>, reference: &Reference)
     }
 }
 
-/// Fits the sensors of one group in its unit, and adds them to the report in their own.
+/// Fits a group's sensors in the group's unit, and reports each in its own unit.
 fn fit_group(
     report: &mut Report,
     group: &EstimateRow,

@@ -16,7 +16,7 @@ pub(super) struct Report {
     pub until: String,
     /// The length of the spans whose means are compared.
     pub every_ms: i64,
-    /// The reference; null against the peers.
+    /// The reference; null if the sensors are compared with their peers.
     pub against: Option<String>,
     pub sensors: Vec<SensorRow>,
     /// Errors of the sensors' mean against the reference.
@@ -33,7 +33,7 @@ pub(super) struct SensorRow {
     /// Its `[[fusion.sensor]]` table, if it gets one.
     pub record: Option<SensorRule>,
     pub errors: Option<Errors>,
-    /// Why it gets none.
+    /// Why the sensor gets no record.
     pub note: Option<String>,
 }
 
@@ -73,7 +73,7 @@ impl Report {
     }
 }
 
-/// A sensor's record and whether it holds, on one line.
+/// A sensor's record and whether it is valid, on one line.
 pub fn describe(row: &CalibrationRow) -> String {
     let provenance: Vec<&str> = [&row.date, &row.origin].into_iter().flatten().map(String::as_str).collect();
     let provenance = if provenance.is_empty() { String::new() } else { format!(" ({})", provenance.join(", ")) };

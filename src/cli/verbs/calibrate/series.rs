@@ -21,11 +21,11 @@ pub(super) struct Period {
 /// The values of one sensor.
 #[derive(Default)]
 pub(super) struct Series {
-    /// The unit that it had last, which is that of all values.
+    /// The sensor's latest unit. All values are in this unit.
     pub unit: Option<String>,
-    /// The standard uncertainty that it stated last.
+    /// The sensor's latest reported standard uncertainty.
     pub sigma: Option<f64>,
-    /// By the number of their span since 1970.
+    /// Values by span index, counted from the Unix epoch.
     pub values: BTreeMap<i64, f64>,
 }
 

@@ -67,12 +67,12 @@ struct Group {
 }
 
 impl Group {
-    /// The query for it, beginning with `first`.
+    /// The `group` query parameter, prefixed with the separator `first`.
     fn query(&self, first: char) -> String {
         self.group.as_ref().map(|group| format!("{first}group={}", encode(group))).unwrap_or_default()
     }
 
-    /// A client that asks nodes of that region.
+    /// A client for the nodes of the selected region.
     async fn client(&self, cx: &Context) -> Result<Client, CliError> {
         let client = cx.client()?;
         let Some(region) = self.group.as_deref().filter(|group| *group != "top") else { return Ok(client) };

@@ -21,7 +21,7 @@ pub(super) struct Regions {
     status: Option<Status>,
     /// Regions whose readings are unavailable, with the reason.
     without: BTreeMap<RegionId, String>,
-    /// Those of them in which no node responds.
+    /// The regions in `without` in which no node responds.
     silent: BTreeSet<RegionId>,
 }
 
@@ -86,7 +86,7 @@ impl Regions {
         })
     }
 
-    /// The summary of a region's checkpoint; none of one without readings.
+    /// The summary of a region's checkpoint; `None` if it has no readings.
     async fn summary(
         &mut self,
         status: &Status,
@@ -116,7 +116,7 @@ impl Regions {
         summarize_again(fused, stored, region, index, at).map(Some).map_err(wrong)
     }
 
-    /// A region's document and its readings, from the first of some of its nodes that holds both.
+    /// Fetches a region's document and its readings, trying a few nodes until one has both.
     async fn fetch(
         &mut self,
         status: &Status,

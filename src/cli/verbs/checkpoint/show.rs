@@ -29,7 +29,7 @@ struct CheckpointDetails<'a> {
     taken_at: String,
     proposer: String,
     readings: u64,
-    /// Its header, word for word.
+    /// The document's header, verbatim.
     document: &'a Header,
 }
 

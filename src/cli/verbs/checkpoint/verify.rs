@@ -77,7 +77,7 @@ pub struct CheckpointId {
     pub taken_at: String,
 }
 
-/// A ledger without a break.
+/// A ledger whose hash chain is intact.
 pub struct Ledger {
     /// Its newest checkpoint.
     pub newest: Option<CheckpointId>,
@@ -234,7 +234,7 @@ async fn check(
         Ok(document) => document,
         Err(error) => return Ok(Err(format!("checkpoint {row_index}: {error}"))),
     };
-    // A region that came later begins with the global document that added it, whose own index is another.
+    // The ledger of a region added later begins with the global document that added it, whose global index differs.
     let group: Option<GroupId> = row.group.parse().ok();
     let index = group.as_ref().and_then(|group| document.index_in(group));
     if index != Some(Index(row_index)) {
@@ -246,7 +246,7 @@ async fn check(
         return Ok(Err(why));
     }
     let stored = match (bodies && row.body_held, document.header().body) {
-        // The oldest readings go at each commit, so these may have gone since the list was made.
+        // Each commit prunes the oldest readings, so these may have been deleted since the listing.
         (true, Some(body)) => {
             let bytes = client.get_unless_pruned(&format!("/v1/checkpoints/{}/body", row.hash), TIMEOUT).await?;
             bytes.map(|bytes| (body, bytes))

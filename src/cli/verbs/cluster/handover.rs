@@ -1,4 +1,4 @@
-//! Before a gateway is removed: waits until other gateways hold the history that it holds.
+//! Before a gateway is removed: waits until its history is replicated to other gateways.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,7 +53,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
 }
 
 impl Unreplicated {
-    /// What a gateway holds, except for the readings of the `remaining` gateways, which have their own.
+    /// The history stored on a gateway, except for the readings of the `remaining` gateways, which have their own.
     async fn stored_on(gateway: &Client, remaining: &[&NodeStatus]) -> Result<Self, CliError> {
         let is_at_risk = |origin: &str| remaining.iter().all(|node| node.id != origin);
         // Tails first, so that a segment that is sealed meanwhile is found in its block.
@@ -72,7 +72,7 @@ impl Unreplicated {
         Ok(Self { blocks, segments: segment_ids(&tails) })
     }
 
-    /// Drops what this gateway holds.
+    /// Removes the blocks and segments that `gateway` stores from this set.
     async fn subtract(&mut self, gateway: &Client) {
         if !self.segments.is_empty() {
             match gateway.get_if_known("/v1/history/tails", REQUEST_TIMEOUT).await {

@@ -65,7 +65,7 @@ pub(super) async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
         lines.extend(text.lines().map(|line| Line { node: &node.id, line: line.to_owned() }));
     }
     let logs = Logs { schema: "sensorctl/cluster-logs/v1", lines: by_time(lines) };
-    // With --follow it is a stream, whose first line comes before its last is known.
+    // With --follow the lines are streamed, so they cannot be collected first.
     if args.follow || cx.format.is_for_people() {
         let mut out = std::io::stdout().lock();
         logs.lines.iter().try_for_each(|line| writeln!(out, "{}", format_line(cx.format, line, nodes.len())))?;
@@ -97,7 +97,7 @@ pub(super) async fn run(cx: &Context, args: LogsArgs) -> Result<(), CliError> {
     }
 }
 
-/// A line of a stream.
+/// Formats one line of streamed output.
 fn format_line(format: Format, line: &Line<'_>, nodes: usize) -> String {
     match format {
         Format::Json | Format::Ndjson => json_line("sensorctl/cluster-logs/v1", line),
@@ -107,7 +107,7 @@ fn format_line(format: Format, line: &Line<'_>, nodes: usize) -> String {
     }
 }
 
-/// Lines of several gateways as they were written. One without a time belongs to the line before it.
+/// Sorts the lines of several gateways by time. A line without a timestamp belongs to the line before it.
 fn by_time(lines: Vec<Line<'_>>) -> Vec<Line<'_>> {
     let mut last = (String::new(), "");
     let mut timed = Vec::new();

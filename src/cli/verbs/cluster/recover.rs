@@ -43,7 +43,7 @@ pub struct RecoverArgs {
     named: ClusterName,
 }
 
-/// Begins with a file that has a checkpoint and its readings.
+/// Recovers from a file with a checkpoint and its readings.
 pub(crate) fn from_file(
     cx: &Context,
     file: &Path,
@@ -121,7 +121,7 @@ fn print_rejoin_steps(roster: &Roster) {
     }
 }
 
-/// The roster of the new cluster: all that the disk and the backup know, with this gateway's present key.
+/// The roster of the new cluster: the entries of the disk and the backup, with this gateway's current key.
 fn roster_of(config: &NodeConfig, mut roster: Roster, contents: Option<&Contents>) -> Result<Roster, CliError> {
     let dir = data_dir(config)?;
     roster.merge(seed::read(dir)?.into_lines());
@@ -147,7 +147,8 @@ fn roster_of(config: &NodeConfig, mut roster: Roster, contents: Option<&Contents
     Ok(roster)
 }
 
-/// Makes the gateway the only voter of a new cluster, and returns the roster of that. `contents` are those of the file `from`.
+/// Makes the gateway the only voter of a new cluster, and returns the new roster. `contents` are those of the file
+/// `from`.
 fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Result<Roster, CliError> {
     let region = &config.params.region;
     if contents.is_some_and(|contents| contents.regions.contains(region)) {

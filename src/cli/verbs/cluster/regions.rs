@@ -24,7 +24,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(65);
 /// Timeout for all gateways to learn of new nodes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often a command is repeated while another gateway takes the lead.
+/// Maximum attempts of a command during a leader change.
 const ATTEMPTS_MAX: u32 = 50;
 
 #[derive(Args)]
@@ -131,7 +131,7 @@ async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(
     }
 }
 
-/// Gateways of a region that run.
+/// The live gateways of a region.
 fn alive_in(status: &Status, region: &str) -> Vec<String> {
     let in_region = status.nodes.iter().filter(|node| node.region == region && node.is_alive());
     in_region.map(|node| node.id.clone()).collect()
@@ -142,7 +142,7 @@ async fn start(cx: &Context, args: &AddRegionArgs, client: &Client) -> Result<Ve
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     let mut in_region: Vec<String> =
         cluster.nodes.iter().filter(|node| node.region == args.region).map(|node| node.id.clone()).collect();
-    // A second attempt goes on with the gateways of the first.
+    // A retry reuses the gateways that the first attempt started.
     while in_region.len() < usize::from(args.nodes) {
         let node = nodes::add_one(cx, &mut cluster, Some(&args.region)).await?;
         in_region.push(node.id);

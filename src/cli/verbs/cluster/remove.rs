@@ -1,4 +1,4 @@
-//! `sensorctl cluster remove-node`: take a gateway out for good, on this machine or on others.
+//! `sensorctl cluster remove-node`: removes a gateway permanently, on this machine or on others.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -50,7 +50,7 @@ pub async fn run(cx: &Context, args: RemoveArgs) -> Result<(), CliError> {
     let mut cluster = cx.local_cluster(args.named.name.as_deref())?;
     must_run_as_processes(&cluster)?;
     let Ok(node) = cluster.node(&args.node_id).cloned() else {
-        // Others of this machine's cluster may run on other machines.
+        // A local cluster may have further gateways on other machines.
         return remove_remote(&client(&cluster), &args).await;
     };
     if !args.force {
@@ -103,7 +103,7 @@ async fn remove_remote(client: &Client, args: &RemoveArgs) -> Result<(), CliErro
     Ok(())
 }
 
-/// The gateways of a closed cluster; none of an open one.
+/// The gateways of a closed cluster; empty for an open cluster.
 pub(super) async fn roster(client: &Client) -> Result<Vec<GatewayKey>, CliError> {
     let roster = client.get_if_known::<GatewayKeys>("/v1/roster", GONE_TIMEOUT).await?;
     Ok(roster.filter(|roster| roster.closed).map(|roster| roster.gateways).unwrap_or_default())
@@ -167,7 +167,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
         return Ok(());
     }
     let path = format!("/v1/gateways/{id}");
-    // First, since the gateway that answers may be the one that is removed.
+    // List the tokens first, since the responding gateway may be the one being removed.
     let issued = tokens::made_by(client, id).await?;
     if let Err(error) =
         client.try_command::<serde_json::Value>(Method::DELETE, &path, None::<&()>, VOTERS_TIMEOUT).await
@@ -175,7 +175,7 @@ pub(super) async fn revoke_key(client: &Client, id: &str) -> Result<(), CliError
     {
         return Err(error.into());
     }
-    // Its tokens for gateways end with it. Programs may depend on the others.
+    // The gateway's join tokens are invalidated with it. Its other tokens stay, since programs may depend on them.
     let retained: Vec<String> =
         issued.iter().filter(|row| row.may != "join").map(|row| format!("{} ({})", row.name, row.may)).collect();
     if !retained.is_empty() {
@@ -258,7 +258,7 @@ fn set_aside(node: &LocalNode) -> Result<PathBuf, CliError> {
     }
 }
 
-/// Folders, for people.
+/// Formats a list of folders.
 pub(crate) fn format_folders(folders: &[PathBuf]) -> String {
     folders.iter().map(|dir| dir.display().to_string()).collect::<Vec<_>>().join(", ")
 }

@@ -1,4 +1,4 @@
-//! `sensorctl config example`: the files of `configs/`, out of the program itself.
+//! `sensorctl config example`: the files of `configs/`, embedded in the program.
 
 use std::fs;
 use std::io::Write as _;
@@ -98,7 +98,7 @@ fn list() -> Result<(), CliError> {
     Ok(())
 }
 
-/// Writes all files or none: one that exists is found before the first is written.
+/// Writes all files or none: checks for existing files before writing any.
 fn write(files: &[(&str, &str)], folder: &Path, force: bool) -> Result<(), CliError> {
     let paths: Vec<PathBuf> = files.iter().map(|(name, _)| folder.join(name)).collect();
     if let Some(path) = paths.iter().find(|path| path.exists() && !force) {

@@ -57,7 +57,7 @@ struct EffectiveConfig {
     config: serde_json::Value,
 }
 
-/// What was found in all files.
+/// The results of checking all files.
 #[derive(Serialize)]
 struct Report {
     schema: &'static str,

@@ -1,4 +1,4 @@
-//! The baselines and the reasons for marks in `fuse --explain`. Only a sensor's own gateway knows them.
+//! The baselines and the reasons for fault flags in `fuse --explain`. Only a sensor's own gateway knows them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) async fn add(client: &Client, estimates: &mut Estimates) {
     }
 }
 
-/// A sensor's usual offset from its peers, give or take its limit. The unit is named if it is not that of the group.
+/// Formats a sensor's baseline offset from its peers ± its limit. The unit is shown if it differs from the group's.
 pub(super) fn baseline_text(row: &DiagnosisRow, group_unit: Option<&str>) -> Option<String> {
     let baseline = row.baseline.as_ref()?;
     let limit = baseline.limit.map(two_digits);

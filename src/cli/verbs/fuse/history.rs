@@ -14,7 +14,7 @@ use crate::print::{fields, flat, output, time};
 use crate::verbs::fuse::{estimate_text, interval, notes};
 use sensorctl_shell::api::model::{PastEstimate, PastEstimates};
 
-/// Long times are read from disk.
+/// Request timeout. Long periods are read from disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Clone)]

@@ -1,4 +1,4 @@
-//! `sensorctl fuse`: one value from many sensors, how sure it is, and which sensors were rejected.
+//! `sensorctl fuse`: one value from many sensors, its uncertainty, and which sensors were rejected.
 
 mod diagnosis;
 pub mod history;
@@ -140,7 +140,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
     output::print_rows(cx.format, estimates, (&columns, &flat(estimates)), |_| unreachable!("CSV has no table"))
 }
 
-/// What to do where nothing was fused.
+/// Prints a hint if nothing was fused.
 fn hint(estimates: &[EstimateRow]) {
     if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
         eprintln!(
@@ -155,7 +155,7 @@ fn hint(estimates: &[EstimateRow]) {
     }
 }
 
-/// Whether it is a mean whose uncertainty lacks the error that its sensors share.
+/// Whether the estimate is a mean whose uncertainty excludes the error common to its sensors.
 fn is_uncalibrated(row: &EstimateRow) -> bool {
     let is_mean = matches!(row.kind.as_str(), "amount" | "direction") && row.used > 1 && row.sigma.is_some();
     is_mean && row.shared_sigma.is_none() && !row.reference
@@ -302,7 +302,7 @@ pub fn notes(row: &EstimateRow) -> String {
     notes.join("; ")
 }
 
-/// Rejected sensors that a line has room for.
+/// Maximum rejected sensors listed per line.
 const LISTED_MAX: usize = 4;
 
 /// Why there is no estimate.
@@ -316,7 +316,7 @@ fn no_estimate_reason(row: &EstimateRow) -> &'static str {
     }
 }
 
-/// Why a sensor takes no part, in words that do not need the documentation.
+/// Why a sensor is excluded, in words that do not need the documentation.
 fn reason(reason: &str, off: Option<f64>, row: &EstimateRow) -> String {
     let unit = row.unit.as_deref().map(|unit| format!(" {unit}")).unwrap_or_default();
     match (reason, off) {
@@ -336,7 +336,7 @@ fn reason(reason: &str, off: Option<f64>, row: &EstimateRow) -> String {
     }
 }
 
-/// Ends to as many digits as the estimate's uncertainty has.
+/// Formats the interval's bounds to the precision of the estimate's uncertainty.
 fn interval_text((lo, hi): (f64, f64), sigma: Option<f64>) -> String {
     let sigma = sigma.filter(|sigma| *sigma > 0.0 && sigma.is_finite()).unwrap_or((hi - lo).abs() / 8.0);
     range_text((lo, hi), sigma)
@@ -357,10 +357,10 @@ fn line(row: &EstimateRow) -> String {
     )
 }
 
-/// A sensor's part in an estimate, and that estimate.
+/// A sensor's contribution to an estimate, and that estimate.
 type Part<'a> = (&'a ContributionRow, &'a EstimateRow);
 
-/// How many sigma a value is away.
+/// Formats a residual in units of sigma.
 fn residual_text(residual: f64) -> String {
     if residual.abs() < 1e6 { format!("{residual:+.1} sigma") } else { format!("{residual:+.1e} sigma") }
 }

@@ -53,7 +53,7 @@ impl Subject {
         Ok(self.clone())
     }
 
-    /// The end of a message about a subject without estimates.
+    /// Suggestions to append to the message about a subject without estimates.
     pub(crate) async fn suggestions(&self, client: &Client) -> Option<String> {
         let Estimates { estimates, .. } = client.get("/v1/fuse", TIMEOUT).await.ok()?;
         let names = estimates.iter().flat_map(|row| row.quantity.split('/').chain([&*row.quantity, &*row.group]));

@@ -1,4 +1,4 @@
-//! `get --since`: readings of the past, page by page as they come.
+//! `get --since`: prints historical readings as each page arrives.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -34,7 +34,7 @@ pub struct PastArgs {
     pub every: Option<String>,
 }
 
-/// Pages of the past, one after the other.
+/// A paginated history query.
 pub struct Pages<'a> {
     client: &'a Client,
     question: String,
@@ -69,7 +69,7 @@ impl<'a> Pages<'a> {
         Ok(Some(page))
     }
 
-    /// The silent gateways for people, each with the time from which on its readings may be missing.
+    /// Lists the unresponsive gateways, each with the time from which its readings may be missing.
     pub fn missing(&self) -> String {
         let describe = |name: &String| match self.missing_since.get(name) {
             Some(since) => format!("{name} since {}", time::date_time(since)),
@@ -148,7 +148,7 @@ pub(super) async fn conclude(pages: &Pages<'_>, pattern: &str, is_empty: bool) -
     Err(CliError::silent(Kind::Unreachable))
 }
 
-/// The columns of a table with this first page. If more pages follow, all that they may need.
+/// The table columns for this first page. If more pages follow, includes every column that they may need.
 fn columns_of(first: &HistoryPage) -> Vec<Column<HistoryRow>> {
     if first.every_ms.is_none() {
         return COLUMNS.to_vec();

@@ -1,4 +1,4 @@
-//! `sensorctl get`: the latest readings, those of a committed checkpoint, or what was measured in a time.
+//! `sensorctl get`: the latest readings, those of a committed checkpoint, or those of a past period.
 
 pub mod history;
 mod pivot;
@@ -18,7 +18,7 @@ use crate::verbs::get::history::PastArgs;
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_shell::api::model::{ReadingRow, Readings};
 
-/// Other regions that are listed with the number of their readings.
+/// Maximum other regions listed with their reading counts.
 const REGIONS_LISTED: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -68,7 +68,7 @@ pub async fn run(cx: &Context, args: GetArgs) -> Result<(), CliError> {
         rows.sort_by(|a, b| natural(&a.node, &b.node).then_with(|| natural(&a.channel, &b.channel)));
         output::table(COLUMNS, rows, wide)
     })?;
-    // Of many regions, only those that are missing are worth a line.
+    // With many regions, only the missing ones are listed.
     let is_listed = cx.format.is_for_people() && readings.forwarded.len() <= REGIONS_LISTED;
     for route in readings.forwarded.iter().filter(|route| is_listed || route.node.is_none()) {
         let age = route.newest_age_ms.map(|age| format!(", the newest {} old", duration_ms(age))).unwrap_or_default();
@@ -108,7 +108,7 @@ pub const COLUMNS: &[Column<ReadingRow>] = &[
     text("note", |row| row.note.clone().unwrap_or_default()),
 ];
 
-/// The gateway; in brackets its state if it is not alive, because its readings may look good and are old.
+/// The gateway's name, with its state in brackets unless it is alive: its readings may look good but be stale.
 fn gateway_label(reading: &ReadingRow) -> String {
     match reading.liveness.as_deref() {
         None | Some("alive") => reading.node.clone(),

@@ -23,7 +23,7 @@ use sensorctl_shell::api::model::{HistoryRow, Status};
 use sensorctl_shell::formats::json::PushReading;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// Bytes of a request: one that is passed on to another gateway has 64 KiB at most.
+/// Maximum bytes per request. A request forwarded to another gateway is limited to 64 KiB.
 const PART_BYTES: usize = 48 << 10;
 
 #[derive(Args)]
@@ -159,7 +159,7 @@ impl Selection<'_> {
     }
 }
 
-/// Sends the parts of one correction to the gateways whose channels they are.
+/// Sends the parts of one correction to the gateways that own the channels.
 struct Corrector<'a> {
     client: &'a Client,
     what: &'a str,
@@ -309,7 +309,7 @@ pub(crate) async fn rename(cx: &Context, args: RenameArgs) -> Result<(), CliErro
     Ok(())
 }
 
-/// Fails if `target` has other readings at the times of these.
+/// Fails if `target` has other readings at the timestamps of `rows`.
 async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> Result<(), CliError> {
     let time = |row: Option<&HistoryRow>| row.and_then(|row| row.time.parse::<Timestamp>().ok());
     let (Some(since), Some(last)) = (time(rows.first()), time(rows.last())) else { return Ok(()) };

@@ -21,7 +21,7 @@ pub(super) struct BrokenBlock {
     pub block: u64,
     /// Its earliest time according to its header; null if the block is missing.
     pub from: Option<String>,
-    /// The latest.
+    /// The block's latest time.
     pub to: Option<String>,
     /// The mismatch.
     pub why: String,
@@ -48,7 +48,7 @@ impl BrokenBlock {
 pub(super) struct Proof {
     /// Its blocks, newest first, and the first checkpoint that proves each.
     pub blocks: Vec<(Header, Option<CheckpointId>)>,
-    /// Those that are missing or altered.
+    /// The missing or altered blocks.
     pub broken: Vec<BrokenBlock>,
 }
 

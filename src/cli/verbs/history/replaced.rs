@@ -1,6 +1,6 @@
 //! Finds the readings that later writes have replaced, in the blocks and tails themselves.
 //!
-//! Two samples of one time can only be where the times of two payloads overlap, so only those are read.
+//! Two samples can share a timestamp only where the time ranges of two payloads overlap, so only those ranges are read.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,7 +13,7 @@ use sensorctl_core::series::{self, Header, Series};
 use sensorctl_core::time::Wall;
 use sensorctl_shell::api::rfc3339;
 
-/// Samples that are compared at a time, if they are spread evenly.
+/// Samples compared per pass, assuming they are spread evenly over time.
 const PART_SAMPLES: u64 = 500_000;
 
 /// The replaced readings of one channel.
@@ -28,7 +28,7 @@ pub(super) struct Replaced {
 
 /// A block or a tail segment.
 pub(super) struct Payload {
-    /// In milliseconds.
+    /// The time range in milliseconds.
     times: Range<u64>,
     count: u64,
     content: Content,
@@ -45,7 +45,7 @@ impl Payload {
         Self { times, count: header.count, content: Content::Block(Box::new(header.clone())) }
     }
 
-    /// `None` if it has no wanted samples.
+    /// `None` if the segment has no selected samples.
     pub(super) fn piece(bytes: &[u8], wanted: impl Fn(&NodeId, &Channel) -> bool) -> Option<Self> {
         let samples = series::unpack(bytes, wanted).ok()?;
         let times = || samples.values().flatten().map(|sample| sample.time.as_millis());
@@ -57,7 +57,7 @@ impl Payload {
     }
 }
 
-/// Looks through the payloads of one gateway, which are in the order of writing. `fetch` gets that of a block.
+/// Scans one gateway's payloads, which are in write order. `fetch` gets a block's payload.
 pub(super) async fn find(
     payloads: &[Payload],
     period: Range<Wall>,
@@ -65,7 +65,7 @@ pub(super) async fn find(
     fetch: impl AsyncFn(&Header) -> Result<Option<Vec<u8>>, CliError>,
 ) -> Result<Vec<Replaced>, CliError> {
     let mut found = BTreeMap::new();
-    // The blocks that later times may need again.
+    // Cache of blocks that later time ranges may need.
     let mut fetched = BTreeMap::<usize, Vec<u8>>::new();
     let within = |times: Range<u64>| {
         payloads.iter().enumerate().filter(move |(_, it)| it.times.start < times.end && times.start < it.times.end)
@@ -87,7 +87,7 @@ pub(super) async fn find(
                         &*fetched.entry(index).or_insert(fetch(header).await?.unwrap_or_default())
                     }
                 };
-                // What is deleted or cannot be read is reported by the check of the hashes.
+                // Hash verification reports deleted or unreadable payloads.
                 let _ = series::each_samples(
                     bytes,
                     &wanted,
@@ -115,7 +115,7 @@ pub(super) async fn find(
     Ok(rows.collect())
 }
 
-/// The times that are within two payloads or more, in order.
+/// The time ranges covered by two or more payloads, in order.
 fn overlaps(payloads: &[Payload]) -> Vec<Range<u64>> {
     let mut all: Vec<&Range<u64>> = payloads.iter().map(|payload| &payload.times).collect();
     all.sort_by_key(|times| times.start);

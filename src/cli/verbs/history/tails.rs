@@ -1,4 +1,4 @@
-//! Collects the readings of a region that are in no block yet.
+//! Collects the readings of a region that are not yet sealed into a block.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! `sensorctl history verify`: compute the hashes of all sealed readings again, and compare them with what checkpoints
-//! name.
+//! `sensorctl history verify`: recomputes the hashes of all sealed readings and compares them with the checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
@@ -60,9 +59,9 @@ struct Verified {
     broken: Vec<BrokenBlock>,
     /// Gateways whose blocks could not be fetched.
     silent: Vec<String>,
-    /// The corrections that were made since the beginning of the time.
+    /// The corrections made since the start of the period.
     corrections: BTreeSet<ListedCorrection>,
-    /// The wanted readings that a later write has given another value.
+    /// The selected readings that a later write replaced with another value.
     replaced: Vec<Replaced>,
 }
 
@@ -85,20 +84,20 @@ fn corrections(samples: &[u8]) -> impl Iterator<Item = ListedCorrection> + use<>
     })
 }
 
-/// What was found of the wanted readings in one chain.
+/// The verification result for the selected readings of one chain.
 #[derive(Default, Serialize)]
 struct Row {
     node: String,
     store: String,
-    /// Blocks that hold wanted readings and are proved to be unaltered.
+    /// Blocks that contain selected readings and are proved to be unaltered.
     blocks: u64,
     readings: u64,
-    /// The first checkpoint that proves all of them.
+    /// The first checkpoint that proves all these blocks.
     unaltered_since: Option<CheckpointId>,
-    /// Blocks with wanted readings that no checkpoint names yet.
+    /// Blocks with selected readings that no checkpoint references yet.
     unnamed_blocks: u64,
     unnamed_readings: u64,
-    /// Blocks of that time of which only the header is still kept.
+    /// Blocks in the period of which only the header is retained.
     headers_only: u64,
 }
 
@@ -118,7 +117,7 @@ struct Selection {
     pattern: Pattern,
     since: Wall,
     until: Wall,
-    /// The region of each gateway, and that of all others.
+    /// The region of each gateway. Unlisted gateways default to `home`.
     regions: HashMap<String, String>,
     home: String,
 }
@@ -144,7 +143,7 @@ impl Selection {
         !channel.is_system() && self.pattern.matches(region, node.as_str(), &channel.written())
     }
 
-    /// Number of wanted readings in a payload.
+    /// Number of selected readings in a payload.
     fn count(&self, payload: &[u8]) -> Result<u64, series::SeriesError> {
         let samples = series::unpack(payload, |node, channel| self.names(node, channel))?;
         let times = samples.values().flatten().filter(|sample| !sample.is_struck()).map(|sample| sample.time);
@@ -192,7 +191,8 @@ pub(crate) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     }
 }
 
-/// Checks the chains of one region, `None` for the own one, against its ledger. Returns the newest checkpoint of that ledger.
+/// Checks the chains of one region, `None` for the local one, against its ledger. Returns the newest checkpoint of that
+/// ledger.
 async fn verify_region(
     cx: &Context,
     client: &Client,
@@ -204,7 +204,7 @@ async fn verify_region(
     verified
         .corrections
         .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
-    // Their newest corrections may be missing.
+    // The newest corrections of unresponsive gateways may be missing.
     let silent = incomplete(client, &wanted.home).await;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
@@ -293,7 +293,7 @@ pub(crate) async fn headers(client: &Client, chain: &Voter) -> Result<Vec<Header
     Ok(headers)
 }
 
-/// Checks the payloads of the wanted time, and counts the wanted readings in them.
+/// Verifies the payloads of the selected period, and counts the selected readings in them.
 async fn check(
     client: &Client,
     wanted: &Selection,
@@ -304,12 +304,12 @@ async fn check(
     let mut row = Row { node: chain.node.to_string(), store: chain.store.to_string(), ..Row::default() };
     let newest = proof.blocks.first().map_or(0, |(header, _)| header.number);
     let (blocks, others): (Vec<_>, Vec<_>) = proof.blocks.into_iter().partition(|(header, _)| wanted.overlaps(header));
-    // A correction is recorded when it is made, which is after the time that it is about.
+    // A correction is recorded when it is made, which is after the period that it corrects.
     for (header, _) in others.iter().filter(|(header, _)| header.kind == Sort::Raw && header.to >= wanted.since) {
         let payload = client.get_unless_pruned(&format!("{}/{}", path(chain), header.number), TIMEOUT).await?;
         listed.extend(payload.iter().filter(|payload| header.holds(payload)).flat_map(|payload| corrections(payload)));
     }
-    // An old loss does not matter to what came later. The block just before may have been moved out of the time.
+    // Ignore broken blocks before the period, except the block just before it, whose times may have been altered.
     let first = blocks.last().map_or(newest.saturating_add(1), |(header, _)| header.number.saturating_sub(1));
     broken.extend(proof.broken.into_iter().filter(|broken| broken.block >= first));
     let progress = Progress::new();

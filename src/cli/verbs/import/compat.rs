@@ -16,7 +16,7 @@ use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
 
-/// Rows that are sent together.
+/// Rows per batch.
 const BATCH: usize = 1000;
 
 /// Reads the file into batches of lines. Returns how many rows cannot be read.
@@ -54,7 +54,7 @@ pub(super) async fn send_lines(cx: &Context, batches: mpsc::Receiver<Vec<u8>>) -
     lines::send(cx, &format!("ack={ack}&timeout_ms={}", DISK_TIMEOUT.as_millis()), DISK_TIMEOUT, rows).await
 }
 
-/// The level at which rows survive the loss of any one disk, if the gateway knows it.
+/// The ack level at which rows survive the loss of any one disk, if the gateway supports it.
 ///
 /// Needed for the first and second 0.1.0, which have no `ack=mirrored`.
 async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
@@ -68,7 +68,7 @@ async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     Ok("mirrored")
 }
 
-/// A reading as the gateway takes it. For a value that is null, the gateway would add a note of its own.
+/// A reading in the gateway's input format. For a value that is null, the gateway would add a note of its own.
 #[derive(Serialize)]
 struct Line<'a> {
     time: &'a str,

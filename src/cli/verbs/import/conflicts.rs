@@ -1,7 +1,7 @@
 //! Finds two different readings for one channel and time, of which a history would keep only one.
 //!
-//! A channel whose rows are sorted by time needs no memory. The others are read again and sorted, a share of their times
-//! at once, so that memory stays bounded whatever the size of the table.
+//! A channel whose rows are sorted by time needs no memory. The others are read again and sorted, a subset of their
+//! timestamps per pass, so that memory stays bounded whatever the size of the table.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,14 +12,14 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_shell::api::rfc3339;
 
-/// Readings that are sorted at once, of 16 bytes each.
+/// Maximum readings sorted per pass, 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;
-/// So many conflicts come from several sensors in one channel, and are not skipped.
+/// Limit on skipped conflicts. This many indicate several sensors in one channel, so the import fails.
 const SKIPPED_MAX: usize = 10_000;
-/// Further columns that a message names.
+/// Maximum further columns listed in a message.
 const LISTED_MAX: usize = 3;
 
-/// What the rows of a table have shown so far.
+/// Conflict detection state for the rows read so far.
 #[derive(Default)]
 pub(super) struct Conflicts {
     channels: Lookup<Channel, Sequence>,
@@ -37,7 +37,7 @@ struct Sequence {
 }
 
 impl Conflicts {
-    /// Looks at the next row. Returns the number of its channel, in the order in which channels first appear.
+    /// Checks the next row. Returns the number of its channel, in the order in which channels first appear.
     pub(super) fn add(&mut self, row: &Row) -> usize {
         let index = self.channels.position(&row.channel).unwrap_or_else(|| {
             self.channels.insert(row.channel.clone(), Sequence::default());
@@ -63,7 +63,7 @@ impl Conflicts {
     /// Ends the search, after all rows were added. Returns the conflicts, if the source may skip them.
     ///
     /// # Errors
-    /// Which lines are in conflict, and the way out; or why the file cannot be read.
+    /// Which lines are in conflict, and how to resolve it; or why the file cannot be read.
     pub(super) fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, String> {
         if self.found.is_empty() || source.skips_conflicts {
             self.found.extend(self.among_unsorted(source, SORTED_MAX)?);
@@ -135,7 +135,7 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
     ))
 }
 
-/// A number that is the same for equal readings.
+/// A hash of the reading, for equality checks.
 fn fingerprint(row: &Row) -> u32 {
     let reading = &row.reading;
     // Adding zero makes -0 the same as 0.

@@ -37,11 +37,11 @@ use source::Source;
 
 /// Batches that are read ahead.
 const AHEAD: usize = 8;
-/// How long the gateway's disk may take.
+/// Timeout for the gateway's disk writes.
 const DISK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum unreadable rows that are listed individually.
 const LISTED_MAX: u64 = 20;
-/// Clocks may be this much ahead of this one.
+/// Maximum time by which a logger's clock may be ahead of the local clock.
 const FAST_MAX_MS: i64 = 10_000;
 
 #[derive(Args)]

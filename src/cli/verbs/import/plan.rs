@@ -1,4 +1,4 @@
-//! The check of a whole table before anything is written, and what `import --dry-run` shows of it.
+//! Validates a whole table before anything is written, and prints the result for `import --dry-run`.
 
 use std::ops::Range;
 
@@ -21,13 +21,13 @@ pub(super) struct Plan {
     schema: &'static str,
     /// Number of readings.
     readings: u64,
-    /// Time of the earliest and of the latest one.
+    /// Times of the earliest and the latest reading.
     first: Option<String>,
     last: Option<String>,
     /// The zone of the times, if it had to be assumed.
     assumed_timezone: Option<String>,
     channels: Vec<Planned>,
-    /// Columns in no channel.
+    /// Columns that map to no channel.
     left_out: Vec<SkippedColumn>,
     /// Channels whose integers are rounded, a sentence each.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -68,8 +68,8 @@ const COLUMNS: &[Column<Planned>] = &[
 ];
 
 impl Plan {
-    /// Reads a whole table. What cannot be read is given to `refuse`. Conflicts that may be skipped are noted in `source`,
-    /// and count from the next call on.
+    /// Reads a whole table. Unreadable rows are passed to `refuse`. Conflicts that may be skipped are noted in
+    /// `source`, and count from the next call on.
     ///
     /// # Errors
     /// If the file cannot be read, or has two values for one channel and time.
@@ -126,7 +126,7 @@ impl Plan {
         })
     }
 
-    /// The time of its readings.
+    /// The period that the readings cover.
     pub(super) fn period(&self) -> Option<Range<Timestamp>> {
         let last: Timestamp = self.last.as_ref()?.parse().ok()?;
         Some(self.first.as_ref()?.parse().ok()?..last + SignedDuration::from_millis(1))
@@ -147,7 +147,7 @@ impl Plan {
         self.readings == 0
     }
 
-    /// Prints it.
+    /// Prints the plan.
     ///
     /// # Errors
     /// If stdout cannot be written.

@@ -9,15 +9,15 @@ use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
 
 pub(super) use sensorctl_shell::formats::logger::Row;
 
-/// Columns that a remark names.
+/// Maximum columns listed in a remark.
 const LISTED_MAX: usize = 20;
 
 /// A table of readings.
 pub(super) struct Source {
     logger: Logger,
-    /// Whether different readings of one channel and time count as unreadable, and do not refuse the table.
+    /// Whether conflicting readings of one channel and time count as unreadable instead of failing the import.
     pub skips_conflicts: bool,
-    /// Those that were found.
+    /// The conflicts found so far.
     pub conflicts: BTreeSet<(i64, Channel)>,
 }
 
@@ -69,7 +69,7 @@ impl Source {
         self.logger.assumed_zone()
     }
 
-    /// What is in no channel.
+    /// The input that maps to no channel.
     pub(super) fn left_out(&self) -> Vec<LeftOut> {
         self.logger.left_out()
     }

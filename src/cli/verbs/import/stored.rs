@@ -13,7 +13,7 @@ use crate::verbs::get::history::{Pages, PastArgs};
 use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::undo::Imported;
 
-/// Channels that are read and named one by one.
+/// Maximum channels that are read and listed individually.
 const CHANNELS_MAX: usize = 20;
 
 /// The channels of which a gateway has readings around this time.

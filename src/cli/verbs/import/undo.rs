@@ -52,7 +52,7 @@ impl Imported {
     }
 
     fn has(&self, row: &HistoryRow) -> bool {
-        // A mean stands for readings that cannot be compared any more, and makes the correction stop.
+        // A rollup's readings can no longer be compared. Selecting the rollup aborts the correction.
         (row.count.is_some() && self.0.contains_key(&row.channel)) || self.index_of(row).is_some()
     }
 
@@ -61,7 +61,7 @@ impl Imported {
         self.0.get(&row.channel)?.binary_search(&(correct::millis(row)?, bits(row.value))).ok()
     }
 
-    /// The first time, and the one after the last.
+    /// The table's time range, with an exclusive end.
     pub(super) fn span(&self) -> Option<(Timestamp, Timestamp)> {
         let first = self.0.values().filter_map(|rows| rows.first()).min()?.0;
         let last = self.0.values().filter_map(|rows| rows.last()).max()?.0;

@@ -12,7 +12,7 @@ use sensorctl_shell::api::import::ImportBatch;
 use sensorctl_shell::api::model::StreamReply;
 
 const PATH: &str = "/v1/history/import";
-/// Longer than the gateway waits for its disks.
+/// Request timeout, longer than the gateway's disk timeout.
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The next batch follows after this time without an answer, so that a slow disk or link is kept busy.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
@@ -23,7 +23,7 @@ pub(crate) async fn is_supported(client: &Client) -> bool {
     attempt(client, &ImportBatch::default().take_json()).await.is_ok()
 }
 
-/// Returns the last answer, with the number of all readings.
+/// Returns the last response, with the total number of readings.
 pub(super) async fn send(client: &Client, mut batches: mpsc::Receiver<Vec<u8>>) -> Result<StreamReply, CliError> {
     let reconnect = Reconnect::default();
     let deliver = async |body: Vec<u8>| match attempt(client, &body).await {

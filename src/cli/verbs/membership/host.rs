@@ -11,7 +11,8 @@ pub(super) enum Host {
 }
 
 impl Host {
-    /// The address itself if it is loopback, else all addresses of this machine: a name may lead to a router in front of it.
+    /// The address to bind: the host if it is loopback, else all interfaces, since a name may resolve to a router in
+    /// front of this machine.
     pub(crate) fn listens_on(&self) -> IpAddr {
         match self {
             Self::Ip(ip) if ip.is_loopback() => *ip,
@@ -39,7 +40,7 @@ impl FromStr for Host {
         let is_label = |label: &str| {
             (1..=63).contains(&label.len()) && label.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
         };
-        // Digits alone at the end are a mistyped IP address (RFC 1123, section 2.1).
+        // An all-numeric last label is a mistyped IP address (RFC 1123, section 2.1).
         let ends_in_digits = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|c| c.is_ascii_digit()));
         if name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
             Ok(Self::Name(text.to_ascii_lowercase()))

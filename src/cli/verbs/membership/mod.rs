@@ -1,6 +1,7 @@
 //! Sets up gateways one per machine: `init` creates a closed cluster, and `join` adds a gateway to it.
 //!
-//! Each is a cluster of one gateway to this machine, so that `cluster stop`, `cluster logs` and the others work on it.
+//! Each gateway is registered as a local cluster of one node, so that `cluster stop`, `cluster logs` and the others
+//! work on it.
 
 pub mod first;
 mod host;
@@ -38,7 +39,7 @@ const API_PORT_OFFSET: u16 = 100;
 struct Gateway {
     /// The join response; the first gateway creates its own.
     welcome: Welcome,
-    /// Where others reach it.
+    /// The host at which other gateways reach this one.
     host: Host,
     /// The first port to try.
     port: Option<u16>,
@@ -70,7 +71,7 @@ impl Gateway {
     fn install(self, cx: &Context) -> Result<LocalNode, CliError> {
         let Self { welcome, host, port, data, metered } = self;
         let name = &welcome.cluster;
-        // A second gateway on one machine belongs to the same cluster there.
+        // A second gateway on one machine belongs to the same local cluster.
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;
 
         let (listen, api) = free_ports(host.listens_on(), port)?;
@@ -128,7 +129,7 @@ pub(super) fn install_from(cx: &Context, backup: &RosterBackup, region: RegionId
     Gateway { welcome, host, port, data, metered: false }.install(cx).map(drop)
 }
 
-/// Says where sensors are added.
+/// Prints where to configure sensors.
 fn print_location(node: &LocalNode) {
     let file = node.config_file();
     print_note(&format!("its sensors: add them to {}, then `sensorctl reload`", file.display()));
@@ -168,7 +169,7 @@ pub(crate) fn free_ports(ip: IpAddr, wanted: Option<u16>) -> Result<(u16, u16), 
     })
 }
 
-/// The cluster as this machine sees it, without any gateway here.
+/// The cluster's local configuration, without any local gateway yet.
 fn cluster_of(welcome: &Welcome, first_port: u16) -> ClusterConfig {
     let list = |names: Vec<String>| Value::from(names.into_iter().map(Value::from).collect::<Vec<_>>());
     let names = |nodes: &Vec<NodeId>| list(nodes.iter().map(ToString::to_string).collect());

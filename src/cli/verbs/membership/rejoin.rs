@@ -46,7 +46,7 @@ pub(crate) async fn ask(
 ) -> Result<Readmission, JoinError> {
     let name = || Some(params.node.clone());
     let mut joined = transport::join(token, name(), Some(params.region.clone()), new).await;
-    // Only a token with its name replaces a key.
+    // Only a token bound to the gateway's name can replace its key.
     let keeps_key = matches!(joined, Err(JoinError::NotAdmitted(NotAdmitted::NameTaken(_))));
     if keeps_key {
         joined = transport::join(token, name(), None, old).await;
@@ -138,7 +138,8 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     Ok(())
 }
 
-/// What the new store begins with: latest readings, missed excursions, the progress of outputs, and the region's alarms.
+/// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, and the region's
+/// alarms.
 fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
     let stamp = stored.clock_mark.max(Hlc::new(Clock::new(0).now().wall, 0));
     let headers = stored.documents.iter().map(|document| document.header());
@@ -146,7 +147,7 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
         headers.filter(|header| matches!(header.group, GroupId::Region(_))).max_by_key(|header| header.taken_at.time);
     let mut entries = stored.own;
     if let Some((alarms, cluster)) = newest.and_then(|header| header.alarms.as_ref()).zip(stored.cluster) {
-        // Those of an earlier restore are in the document by now.
+        // Entries carried over by an earlier restore are in the document by now.
         entries.retain(|entry| !entry.channel.as_str().starts_with(carried::PREFIX));
         for (channel, value) in alarms.to_carry(cluster) {
             entries

@@ -1,4 +1,4 @@
-//! Warns when a write makes a second sensor of a channel that another gateway has, as after a failover.
+//! Warns when a write duplicates a channel that another gateway has, as after a failover.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The gateways that had each channel before the write.
 pub(super) struct Duplicates {
-    /// `None` if they could not be listed.
+    /// `None` if the gateways could not be listed.
     owners: Option<BTreeMap<String, Vec<ReadingRow>>>,
     /// Whether the write may go to one of several gateways.
     may_fail_over: bool,
@@ -59,7 +59,7 @@ impl Duplicates {
         }
     }
 
-    /// The same for a line of `put --lines`.
+    /// Like `check`, for a line of `put --lines`.
     pub(crate) fn check_line(&mut self, line: &Line) {
         #[derive(Deserialize)]
         struct Named {

@@ -1,4 +1,4 @@
-//! `put --lines` and `import`: lines on their way to a gateway, which may restart meanwhile.
+//! `put --lines` and `import`: sends lines to a gateway, which may restart meanwhile.
 //!
 //! Lines are sent in ordered batches, and an unacknowledged batch is resent. That is idempotent, because a line without
 //! a time is stamped when it is read here.
@@ -33,13 +33,13 @@ use sensorctl_shell::formats::lines::{Line, Lines};
 
 /// Bytes that are read at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Bytes of a batch, more or less.
+/// Approximate batch size in bytes.
 const BATCH_BYTES: usize = 1 << 20;
 /// If a batch is not acknowledged within this time, the next is sent concurrently.
 const PIPELINE_AFTER: Duration = Duration::from_millis(100);
-/// Batches that may wait to be confirmed.
+/// Maximum unacknowledged batches.
 const WAITING_MAX: usize = 16;
-/// How much longer an answer may take than the gateway may wait for its acknowledgement.
+/// Time allowed for a response beyond the gateway's acknowledgement timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The gateway reports its time to the second. Within this difference the local clock may be more accurate.
 const CLOCK_SKEW_MS: i64 = 2000;
@@ -62,7 +62,7 @@ struct Batch {
     numbers: Vec<u64>,
 }
 
-/// What became of a batch.
+/// The result of sending a batch.
 struct BatchOutcome {
     refused: Vec<RefusedLines>,
     reply: StreamReply,
@@ -91,14 +91,14 @@ pub(super) async fn run(cx: &Context, query: &str, timeout: Duration) -> Result<
     outcome
 }
 
-/// Sends lines of any origin. The gateway may take so long to acknowledge them.
+/// Sends lines from any input. The timeout limits the wait for the gateway's acknowledgement.
 pub async fn send(
     cx: &Context,
     query: &str,
     timeout: Duration,
     input: impl Stream<Item = io::Result<Vec<u8>>>,
 ) -> Result<(), CliError> {
-    // All lines go to one gateway: their channels are its own.
+    // All lines go to one gateway, since a channel belongs to the gateway that writes it.
     let (client, answer) = cx.client()?.pinned().await?;
     let path = format!("/v1/readings/stream?{query}");
     let reconnect = Reconnect::default();
@@ -132,12 +132,12 @@ pub async fn send(
                     let timed = assign_times(lines.by_ref().collect(), &mut arrivals, batch_sender.now()).await;
                     if let Err((line, error)) = batch.add(timed) {
                         total.refuse(&RefusedLines { line, to: None, error });
-                        // A program that ends no line would be read for ever.
+                        // Stop here: input without a newline would be read forever.
                         (total.ended, has_ended) = (Some("a line was too long".to_owned()), true);
                     }
                 }
                 None => {
-                    // What is left is shorter than the longest line.
+                    // Cannot fail: the remainder is below the line length limit.
                     let _ = batch.add(assign_times(lines.end().into_iter().collect(), &mut arrivals, batch_sender.now()).await);
                     has_ended = true;
                 }
@@ -155,7 +155,7 @@ impl Batch {
     /// Adds lines up to the first that is too long.
     ///
     /// # Errors
-    /// That one's number, and what is wrong with it.
+    /// The number of the overlong line, and the error message.
     fn add(&mut self, lines: Vec<(Line, Wall)>) -> Result<(), (u64, String)> {
         for (line, time) in lines {
             let text = line.text.map_err(|why| (line.number, why))?;
@@ -166,7 +166,7 @@ impl Batch {
         Ok(())
     }
 
-    /// The number in the input of a line of this batch.
+    /// Maps a line number in this batch to its number in the input.
     fn number(&self, line: u64) -> u64 {
         let index = usize::try_from(line).unwrap_or(usize::MAX).saturating_sub(1);
         self.numbers.get(index).copied().unwrap_or(line)
@@ -179,7 +179,7 @@ struct BatchSender {
     path: String,
     timeout: Duration,
     reconnect: Reconnect,
-    /// How far the clock here is ahead of the gateway's.
+    /// How far the local clock is ahead of the gateway's.
     ahead_ms: Cell<i64>,
 }
 
@@ -192,7 +192,7 @@ impl BatchSender {
     fn compare_clocks(&self, answer: &Response) {
         let date = answer.headers().get(DATE).and_then(|date| rfc2822::parse(date.to_str().ok()?).ok());
         let ahead = date.map_or(0, |date| Timestamp::now().as_millisecond() - date.timestamp().as_millisecond());
-        // Following each rounding error would assign the same timestamps again.
+        // Ignore small changes: adjusting for each rounding error would reuse timestamps.
         if (ahead - self.ahead_ms.get()).abs() > CLOCK_SKEW_MS {
             self.ahead_ms.set(if ahead.abs() > CLOCK_SKEW_MS { ahead } else { 0 });
         }
@@ -254,12 +254,12 @@ fn is_transient_refusal(error: &str) -> bool {
     error == AskError::Stopped.to_string() || error == RefusedCommand::DiskBehind.to_string()
 }
 
-/// What became of all lines.
+/// The combined result of all batches.
 #[derive(Default)]
 struct Total {
     taken: u64,
     refused: u64,
-    /// Why not all was read.
+    /// Why reading stopped before the end of the input.
     ended: Option<String>,
     /// The last answer.
     reply: Option<StreamReply>,
@@ -286,7 +286,7 @@ impl Total {
     }
 }
 
-/// Prints what became of all readings, and fails if some were refused.
+/// Prints the totals, and fails if some readings were refused.
 pub(crate) fn report(cx: &Context, reply: &StreamReply) -> Result<(), CliError> {
     let StreamReply { taken, refused, .. } = *reply;
     if cx.format.is_for_people() {

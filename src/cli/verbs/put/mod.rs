@@ -136,7 +136,7 @@ fn confirmation(reading: &PushReading, reply: &PutReply) -> String {
     printable(&format!("{}:{} = {value}{unit}, {safe}", reply.node, reading.channel))
 }
 
-/// Query of a write.
+/// The query string of a write request.
 fn write_query(args: &PutArgs) -> String {
     format!("ack={}&timeout_ms={}", encode(&args.ack), Duration::from_secs_f64(args.timeout).as_millis())
 }

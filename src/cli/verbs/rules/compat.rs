@@ -1,4 +1,4 @@
-//! Does for a released gateway what newer ones do themselves. `system::compat` of the core names the releases.
+//! Client-side fallbacks for released gateways. `system::compat` of the core names the releases.
 
 use reqwest::Method;
 

@@ -18,7 +18,7 @@ impl Account {
     /// The user running this program.
     pub(crate) const CALLER: Self = Self(None);
 
-    /// The user, who is made if there is none.
+    /// Finds the user, or creates it.
     pub(crate) fn find_or_make(machine: &Machine) -> Result<Self, CliError> {
         let users = machine.path("etc/passwd");
         if !users.exists() {
@@ -34,7 +34,8 @@ impl Account {
         })
     }
 
-    /// Gives a file or folder to the user; `by_root` keeps it root's, and lets the user's group read it.
+    /// Makes the user the owner of a file or folder. With `by_root`, root stays the owner and the user's group may
+    /// read.
     pub(super) fn own(self, path: &Path, by_root: bool) -> io::Result<()> {
         match self.0 {
             Some((user, group)) => chown(path, Some(if by_root { 0 } else { user }), Some(group)),
@@ -65,13 +66,13 @@ impl EffectiveUser {
 
 impl Drop for EffectiveUser {
     fn drop(&mut self) {
-        // SAFETY: as above. The process was root's, and may always go back to that.
+        // SAFETY: as above. The process started as root, and may always switch back.
         let back = unsafe { libc::seteuid(0) == 0 && libc::setegid(0) == 0 };
         assert!(back, "the process started as root");
     }
 }
 
-/// The ids of the user in this list of users.
+/// The user's uid and gid in this passwd file.
 fn find(users: &Path) -> Result<Option<(u32, u32)>, CliError> {
     let text = fs::read_to_string(users);
     let text = text.map_err(|error| CliError::because(format!("cannot read {}", users.display()), &error))?;

@@ -27,11 +27,11 @@ use sensorctl_runtime::transport;
 use sensorctl_runtime::transport::JoinError;
 use sensorctl_shell::config::joined;
 
-/// The name of a cluster that a gateway begins by itself.
+/// The name of a cluster that a gateway founds alone.
 const CLUSTER: &str = "sensors";
 /// Subfolder with the key and join response of a gateway that is about to move to another cluster.
 const JOINING: &str = "joining";
-/// The file in that folder with the answer to a gateway that joins again, and so keeps its other files.
+/// The file in `JOINING` with the response to a rejoining gateway, which keeps its other files.
 const READMISSION: &str = "readmission.json";
 /// The standalone gateway's history, which moves to the new cluster.
 const HISTORY: &str = "history";
@@ -48,7 +48,7 @@ pub(super) struct DataDir {
 }
 
 impl DataDir {
-    /// The directory, which is made if there is none.
+    /// Finds the data directory, or creates it.
     pub(crate) fn find_or_make(machine: &Machine, account: Account) -> Result<Self, CliError> {
         let path = machine.path(DATA_DIR);
         if !path.is_dir() {
@@ -69,7 +69,7 @@ impl DataDir {
         self.path.join(JOINED).exists()
     }
 
-    /// Begins a closed cluster of this gateway alone, if it belongs to none.
+    /// Founds a closed cluster of this gateway alone, if it belongs to none.
     pub(super) fn found(&self, machine: &Machine) -> Result<(), CliError> {
         if self.is_founded() {
             return Ok(());
@@ -103,7 +103,7 @@ impl DataDir {
         let staging_dir = self.path.join(JOINING);
         let identity = self.write(|| Identity::open(&staging_dir).map_err(|error| CliError::failed(chain(&error))))?;
         let joined = match transport::join(token, Some(name), None, &identity).await {
-            // The token says which name it is for.
+            // The token is bound to another name, so retry without a name.
             Err(JoinError::NotAdmitted(NotAdmitted::Other(_))) => transport::join(token, None, None, &identity).await,
             joined => joined,
         };
@@ -172,7 +172,7 @@ impl DataDir {
         }
     }
 
-    /// Writes into the directory what belongs to the user of the gateway.
+    /// Runs `write` so that the files it creates belong to the gateway's user.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, CliError>) -> Result<T, CliError> {
         if !self.is_image {
             return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
@@ -195,7 +195,7 @@ fn persist_membership(dir: &Path, mut welcome: Welcome, metered: bool) -> io::Re
     joined::write_with(dir, &welcome, metered)
 }
 
-/// Moves the key of a gateway that joins again, so that [`switch_cluster`] sets nothing aside.
+/// Moves the key of a gateway that joins again, so that [`switch_cluster`] archives nothing.
 fn readmit(dir: &Path) -> Result<(), CliError> {
     let staging_dir = dir.join(JOINING);
     let Some(welcome) = read_json(&staging_dir.join(READMISSION))? else { return Ok(()) };
@@ -208,7 +208,7 @@ fn readmit(dir: &Path) -> Result<(), CliError> {
 
 fn switch_cluster(dir: &Path) -> io::Result<()> {
     let staging_dir = dir.join(JOINING);
-    // The key moves first: without it there, all else in the directory is of the new cluster.
+    // The key moves first: once it has left the staging folder, the directory has only files of the new cluster.
     if staging_dir.join(KEY).exists() {
         let aside = (1..)
             .map(|n| dir.join(format!("before-{n}")))

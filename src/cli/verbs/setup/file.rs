@@ -21,7 +21,7 @@ use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const FOLDER: &str = "etc/sensorctl";
 const FILE: &str = "gateway.toml";
-/// Root writes it, and the gateway reads it: there may be passwords in it.
+/// File permissions: only root writes and the gateway reads, since the file may contain passwords.
 const MODE: u32 = 0o640;
 
 pub(super) struct ConfigFile {
@@ -57,7 +57,7 @@ impl ConfigFile {
         Ok((file, true))
     }
 
-    /// Reads and checks it as the gateway will.
+    /// Loads and validates the file as the gateway will.
     pub(super) fn load(&self) -> Result<NodeConfig, CliError> {
         let loaded = NodeConfig::load(&self.path, &self.overrides);
         loaded.map_err(|error| CliError::new(Kind::Config, error.to_string()))
@@ -79,7 +79,7 @@ impl ConfigFile {
         Ok(table.contains_key("cluster") || has_token)
     }
 
-    /// Why a gateway that was set up otherwise does not join by `setup`.
+    /// The error for a gateway that was configured by other means and so cannot join through `setup`.
     pub(crate) fn is_of_another_kind(&self) -> CliError {
         let path = self.path.display();
         CliError::failed(format!("{path} already sets the cluster of this gateway"))
@@ -145,7 +145,7 @@ pub(super) fn is_loopback(listen: &str) -> bool {
 /// Reads the address of a machine, without a port.
 ///
 /// # Errors
-/// What to write.
+/// A message that shows the expected format.
 pub(super) fn host(text: &str) -> Result<String, String> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     match text.parse::<IpAddr>() {

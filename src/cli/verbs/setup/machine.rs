@@ -1,4 +1,4 @@
-//! The machine that is set up: this one, or one whose files stand in a folder.
+//! The machine to set up: this one, or an image in a folder.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use crate::error::CliError;
 use sensorctl_core::id::{Hash, NodeId};
 use sensorctl_runtime::entropy;
 
-/// Letters of a host name that become part of a gateway's name.
+/// Maximum characters of the host name used in a gateway's name.
 const HOST_LENGTH_MAX: usize = 50;
-/// Digits that tell apart machines of one name.
+/// Number of digits that distinguish machines with the same host name.
 const DIGITS: usize = 4;
 
 pub(super) struct Machine {
     root: PathBuf,
-    /// Whether it is another than the one that this program runs on.
+    /// Whether the target is an image rather than the running machine.
     pub is_image: bool,
     /// Whether its gateway is started, too.
     pub is_started: bool,
@@ -30,12 +30,12 @@ impl Machine {
         Ok(Self { is_image: root != Path::new("/"), root, is_started: false })
     }
 
-    /// Where a file of it is.
+    /// Resolves a path against the machine's root.
     pub(super) fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// The folder with all its files.
+    /// The machine's root directory.
     pub(super) fn root(&self) -> &Path {
         &self.root
     }
@@ -68,7 +68,7 @@ fn name_from_host(host: &str, digits: &str) -> NodeId {
     NodeId::new(&format!("{host}-{}", &digits[..DIGITS])).expect("the name has only valid characters")
 }
 
-/// Where it is on every machine.
+/// The data directory, the same on every machine.
 pub(crate) const DATA_DIR: &str = "/var/lib/sensorctl";
 
 #[cfg(test)]

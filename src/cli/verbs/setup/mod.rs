@@ -104,7 +104,7 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     Ok(print_next_steps(&config, runs)?)
 }
 
-/// Reads the token, also out of the whole line that was printed with it.
+/// Parses the token, alone or within the full line that was printed with it.
 fn gateway_token(text: &str) -> Result<Token, CliError> {
     let text = if text == "-" { &read_token(Path::new("-"))? } else { text };
     let word = text.split_whitespace().last().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The unit `sensorctl.service`, where systemd runs.
+//! Manages the unit `sensorctl.service` on machines with systemd.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -18,16 +18,16 @@ use crate::verbs::setup::machine::Machine;
 const UNIT: &str = "sensorctl.service";
 /// The unit file, for machines where no package installed it.
 const TEXT: &str = include_str!("../../sensorctl.service");
-/// Where the program is that it starts.
+/// Path of the program that the unit starts.
 const PROGRAM: &str = "/usr/bin/sensorctl";
 /// Directory for the administrator's units (`systemd.unit(5)`).
 const OWN_UNITS: &str = "/etc/systemd/system";
-/// There if and only if systemd runs (`sd_booted(3)`).
+/// Exists if and only if systemd runs (`sd_booted(3)`).
 const SYSTEMD_RUNS: &str = "/run/systemd/system";
 /// How long the gateway may take until it is ready.
 const READY_WITHIN: Duration = Duration::from_secs(10);
 
-/// The gateway as systemd knows it, if that runs here.
+/// The gateway's systemd service, if systemd is running.
 pub(super) struct Service {
     has_systemd: bool,
 }
@@ -37,7 +37,7 @@ impl Service {
         Self { has_systemd: machine.is_started && Path::new(SYSTEMD_RUNS).is_dir() }
     }
 
-    /// Ends the gateway, and waits for that.
+    /// Stops the gateway and waits for it to exit.
     pub(super) async fn stop(&self) -> Result<(), CliError> {
         if !self.has_systemd || self.property("LoadState").await? == "not-found" {
             return Ok(());
@@ -70,7 +70,7 @@ impl Service {
             await_turn(api).await?;
         }
         let verb = if changed || runs_another { "restart" } else { "start" };
-        // Its type is notify: this ends when the gateway is ready.
+        // The unit has `Type=notify`, so the command returns when the gateway is ready.
         let log_command = "sudo journalctl -u sensorctl -n 20";
         match timeout(READY_WITHIN, systemctl(&[verb, UNIT])).await {
             Ok(done) => match done? {
@@ -95,8 +95,8 @@ impl Service {
     }
 }
 
-/// Waits until the others can spare the gateway, since they may be upgraded at the same time. Versions without restart
-/// leases do not wait.
+/// Waits for the restart lease, since other gateways may be upgraded at the same time. Versions without restart leases
+/// do not wait.
 async fn await_turn(api: &str) -> Result<(), CliError> {
     let client = Client::new(Target { addrs: vec![api.to_owned()], cluster: None });
     match client.command::<serde_json::Value>(Method::POST, "/v1/turn", None::<&()>, TURN_TIMEOUT).await {
@@ -126,7 +126,7 @@ fn runs_other_binary(pid: &str) -> bool {
     pid != "0" && running.is_some() && running != file("/proc/self/exe".to_owned())
 }
 
-/// Writes the unit for this program, wherever it lies.
+/// Writes a unit that starts this program from its current path.
 fn write_unit() -> Result<(), CliError> {
     let program = std::env::current_exe()?;
     let path = Path::new(OWN_UNITS).join(UNIT);

@@ -1,6 +1,6 @@
-//! `sensorctl source add`: from the address of a device to a running source, and a room.
+//! `sensorctl source add`: creates a running source, and a room, from a device's address.
 //!
-//! Invariant: the gateway's file is only appended to, and is as before if the gateway refuses the result.
+//! Invariant: the gateway's file is only appended to, and is restored if the gateway refuses the result.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -28,7 +28,7 @@ use sensorctl_shell::api::model::{ReadingRow, Readings};
 use sensorctl_shell::config::units::UnitRules;
 use sensorctl_shell::config::{RawNode, SourceConfig, sources};
 
-/// What the sensors of a room have in common, unlike batteries and loads.
+/// Quantities that a room's sensors share, unlike battery levels and loads.
 const ROOM_QUANTITIES: [&str; 3] = ["temperature", "humidity", "co2"];
 
 #[derive(Args)]
@@ -66,7 +66,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     let trial = Trial { config: &edit.source, timeout, wanted: &args.channels };
     let port = port_of(&edit.source);
     let tried = match &client {
-        // Devices can be pointed only at a port that is open, and the gateway's access rules must let them in.
+        // Test on the gateway: devices need an open port, and must pass the gateway's access rules.
         Some(client) if port.is_some() || !edit.is_new() => {
             if let Some(port) = port
                 && edit.is_new()
@@ -115,7 +115,7 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
     }
 }
 
-/// The readings of the other gateways. A group takes a channel from all that have it.
+/// The readings of the other gateways. A group includes a channel from every gateway that has it.
 async fn readings_elsewhere(client: &Client) -> Result<Vec<ReadingRow>, CliError> {
     let Readings { answered_by, mut readings, .. } = client.get("/v1/readings?pattern=**", API_TIMEOUT).await?;
     readings.retain(|row| row.node != answered_by);
@@ -162,7 +162,7 @@ async fn find_gateway(cx: &Context, requested: Option<&Path>) -> Result<(PathBuf
     requested.map(|path| (path.to_owned(), None)).ok_or(failure)
 }
 
-/// A gateway's file, without and with a source.
+/// A gateway's configuration file before and after adding a source.
 struct Edit {
     path: PathBuf,
     raw: RawNode,
@@ -238,7 +238,7 @@ impl Edit {
         }
     }
 
-    /// Keeps the owner and the permissions of the file, and a link to it.
+    /// Replaces the file, preserving its owner, its permissions and any symlink to it.
     fn replace(&self, old: &str, new: &str) -> Result<(), CliError> {
         let write = || {
             let path = self.path.canonicalize()?;

@@ -46,7 +46,7 @@ pub struct TryArgs {
     wait: WaitArgs,
 }
 
-/// What all sources have delivered.
+/// The results of trying all sources.
 #[derive(Serialize)]
 struct Tried {
     schema: &'static str,
@@ -64,7 +64,7 @@ struct Source {
     /// What was left out of the input.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     skipped: Vec<SkippedInput>,
-    /// Numbers of Modbus devices in every type and order.
+    /// Modbus registers, decoded in every data type and byte order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     registers: Vec<Register>,
 }

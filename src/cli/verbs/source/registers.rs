@@ -1,4 +1,4 @@
-//! Registers of Modbus devices in every type and order, so that the right one is seen.
+//! Shows Modbus registers in every data type and byte order, so that the user can pick the right one.
 
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ pub(super) struct Register {
     channel: String,
     table: &'static str,
     address: u32,
-    /// The numbers there, of 16 bits each.
+    /// The 16-bit words at that address.
     words: Vec<u16>,
     values: Vec<Value>,
     #[serde(skip)]
@@ -31,11 +31,11 @@ struct Value {
     #[serde(rename = "type")]
     kind: Type,
     order: Order,
-    /// With scale and offset; null if it is not a number.
+    /// The value after scale and offset; null if it is not a number.
     value: Option<f64>,
 }
 
-/// Reads all numbers of a device.
+/// Reads all numeric registers of a device.
 pub(super) async fn read_all(config: &ModbusSource) -> Vec<Register> {
     modbus::look(config).await.into_iter().map(register).collect()
 }
@@ -54,7 +54,7 @@ fn register(seen: RegisterDump) -> Register {
 }
 
 impl Register {
-    /// A row for each type, a column for each order.
+    /// A row for each data type, a column for each byte order.
     pub(super) fn table(&self, source: &str) -> String {
         let (kind, order) = self.chosen;
         let unit = if self.unit.is_empty() { String::new() } else { format!(" in {}", self.unit) };
@@ -80,7 +80,7 @@ fn columns<'a>() -> [Column<&'a [Value]>; 5] {
     ]
 }
 
-/// A number as short as it can be recognised.
+/// Formats a number compactly.
 pub(super) fn short(value: f64) -> String {
     match value.abs() {
         0.0 => "0".to_owned(),

@@ -55,7 +55,7 @@ impl SettingsArgs {
         Ok(table)
     }
 
-    /// A value as the setting takes it: as TOML, as a text, or as a list of one.
+    /// Parses a value in the form that the setting accepts: TOML, a string, or a one-element list.
     fn value(&self, key: &str, text: &str) -> Value {
         let fits = |value: &Value| {
             let source = [("kind".to_owned(), self.kind.as_str().into()), (key.to_owned(), value.clone())];
@@ -106,7 +106,7 @@ pub(super) fn complete(kind: &str, table: &mut Table) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Names files of the working directory by their whole paths: the gateway has another one.
+/// Makes relative file paths absolute, since the gateway has a different working directory.
 fn make_absolute(value: &mut Value) {
     match value {
         Value::Array(paths) => paths.iter_mut().for_each(make_absolute),

@@ -28,7 +28,7 @@ const POLL: Duration = Duration::from_millis(200);
 const INBOX: usize = 100;
 /// Minimum listening time for sources whose sensors push readings.
 const LISTEN_MIN: Duration = Duration::from_secs(10);
-/// Longest wait for such a device, a little above Tasmota's period, and for a polled one.
+/// Timeouts for a pushing device (slightly above Tasmota's period) and for a polled one.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(330);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the other messages of a device may take after its first measurement.
@@ -68,11 +68,11 @@ pub(super) fn api_in(file: &Path) -> Option<String> {
     Some(api.replace("0.0.0.0", "127.0.0.1"))
 }
 
-/// A source, and what is waited for.
+/// A source under test, and the readings to wait for.
 pub(super) struct Trial<'a> {
     pub config: &'a SourceConfig,
     pub timeout: Option<Duration>,
-    /// Channels of which one must report; any if there are none.
+    /// One of these channels must report. If empty, any channel will do.
     pub wanted: &'a [Pattern],
 }
 
@@ -89,13 +89,13 @@ impl Trial<'_> {
                 while let Some(Sensed { mut readings, question, .. }) = sensed.recv().await {
                     units.apply(&mut readings);
                     last.extend(readings);
-                    // Devices wait for their acknowledgements until then.
+                    // Devices get their acknowledgements only after this reply.
                     if let Some(SourceQuery::Past(taken)) = question {
                         let _ = taken.send(());
                     }
                 }
             };
-            // Taken first, so that the readings which it counts have arrived.
+            // Read the status first, so that the readings it counts have already arrived.
             let is_over = wait.is_over(&running.status()[0]);
             let _ = timeout(POLL / 4, receive).await;
             if is_over {
@@ -120,7 +120,7 @@ impl Trial<'_> {
         source
     }
 
-    /// The gateway that runs this source, if its port is taken: that of the file, or the one that commands ask.
+    /// The gateway that runs this source, if its port is in use: the file's gateway, or the selected one.
     pub(crate) async fn gateway_on_its_port(&self, cx: &Context, file: &Path) -> Option<Client> {
         let error = std::net::TcpListener::bind(port_of(self.config)?).err()?;
         if error.kind() != std::io::ErrorKind::AddrInUse {
@@ -164,7 +164,7 @@ impl Trial<'_> {
         Ok(self.outcome(rows.collect(), status))
     }
 
-    /// The name of a gateway, and how the source is doing there.
+    /// A gateway's name, and the source's status on it.
     async fn status_at(&self, client: &Client) -> Result<(String, SourceStatus), CliError> {
         let Sources { node, sources, .. } = client.get("/v1/sensors", API_TIMEOUT).await?;
         let name = self.config.name();

@@ -7,7 +7,7 @@ use crate::print::output::{self, Column, duration_ms, number, or_dash, text};
 use sensorctl_shell::api::model::{NodeStatus, RegionStatus, Status};
 use sensorctl_shell::api::uplink::UplinkStatus;
 
-/// Regions that are shown with all their gateways.
+/// Maximum number of regions for which all gateways are shown.
 const REGIONS_IN_FULL: usize = 8;
 /// Maximum further names listed for one cause.
 const LISTED_MAX: usize = 8;
@@ -40,7 +40,7 @@ pub(super) fn regions(status: &Status) -> String {
     format!("{}\n`-o wide` lists all gateways and all causes", output::table(&columns[..column_count], &rows, false))
 }
 
-/// What a metered uplink carries in a day, as far as that is known.
+/// The daily traffic of a metered uplink, if known.
 pub(super) fn traffic(uplink: &UplinkStatus) -> String {
     uplink.bytes_per_day.map_or_else(|| "metered".to_owned(), |bytes| format!("{:.1} MB a day", bytes as f64 / 1e6))
 }
@@ -65,7 +65,7 @@ fn state(status: &Status, region: &RegionStatus, nodes: &[&NodeStatus]) -> Strin
     }
 }
 
-/// The reasons, with those that differ only in names and numbers as one.
+/// The reasons, merging those that differ only in names and numbers.
 pub(super) fn grouped(status: &Status) -> Vec<String> {
     let nodes = status.nodes.iter().map(|node| node.id.as_str());
     group(&status.reasons, &nodes.chain(status.regions.iter().map(|region| region.id.as_str())).collect())

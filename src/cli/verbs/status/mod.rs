@@ -50,7 +50,7 @@ pub async fn run(cx: &Context, args: StatusArgs) -> Result<(), CliError> {
         ticks.tick().await;
         let response = ask_at(&client, WITH_REJECTED).await;
         if cx.format.is_for_people() && std::io::stdout().is_terminal() {
-            // Home, then clear to the end: less flicker than clearing first.
+            // Move the cursor home, then clear to the end: less flicker than clearing first.
             std::io::Write::write_all(&mut std::io::stdout(), b"\x1b[H\x1b[J")?;
         }
         match response {
@@ -73,7 +73,7 @@ fn or_stopped(cx: &Context, client: &Client, error: CliError) -> CliError {
     }
 }
 
-/// One node's view, with each node's own part filled in by itself.
+/// Fetches one node's view of the cluster, merged with each node's own report.
 pub async fn ask(client: &Client) -> Result<Status, CliError> {
     ask_at(client, "/v1/status").await
 }
@@ -115,7 +115,7 @@ fn clear_stale_leader(status: &mut Status) {
     let hierarchical = status.mode == "hierarchical";
     let leads =
         |node: &NodeStatus| if hierarchical { node.own.leads_top } else { node.own.role.as_deref() == Some("leader") };
-    // One that is alive and did not answer in time may well lead.
+    // A live node that did not respond in time may still be the leader.
     let silent = |node: &NodeStatus| node.own.role.is_none() && node.is_alive();
     if !status.nodes.iter().any(|node| node.id == leader && (leads(node) || silent(node))) {
         let subject = if hierarchical { "the regions have" } else { "the cluster has" };

@@ -1,4 +1,4 @@
-//! A status for people: within 80 columns, as long as names are short.
+//! Formats the status to fit 80 columns, as long as names are short.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,7 +13,7 @@ use sensorctl_shell::api::model::{NodeStatus, Status};
 
 /// Maximum faulty sensors listed; `sensorctl sensors` lists all of a gateway.
 const FAULTS_LISTED: usize = 8;
-/// Gateways of one region that are listed one by one; beyond, only its leader and those something is wrong with.
+/// Maximum gateways listed per region. Larger regions list only the leader and gateways with problems.
 const LISTED: usize = 12;
 /// Maximum neighbours listed; `-o json` lists all.
 const NEIGHBOURS_LISTED: usize = 8;
@@ -176,7 +176,7 @@ fn tree(status: &Status, wide: bool) -> String {
     text
 }
 
-/// Who leads, since when, and how far agreement and repair have come.
+/// The leader, since when it leads, and the progress of consensus and repair.
 fn summary(status: &Status) -> String {
     let id = status.cluster.id.as_ref().map_or_else(|| "not formed yet".to_owned(), |id| short(id).to_owned());
     let hierarchical = status.mode == "hierarchical";

@@ -16,14 +16,14 @@ use crate::verbs::top::{Focus, Top};
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_shell::api::model::{EstimateRow, NodeStatus};
 
-/// Lines for what is wrong.
+/// Maximum lines for problems.
 const REASONS_MAX: usize = 6;
 
 const GREY: Style = Style::new().fg(Color::DarkGray);
 const CHOSEN: Style = Style::new().add_modifier(Modifier::REVERSED);
 
 impl Top {
-    /// Draws all of it.
+    /// Draws the whole screen.
     pub(super) fn draw(&mut self, frame: &mut Frame<'_>) {
         let reasons = self.reasons(frame.area().width.saturating_sub(2).into());
         let gateways = (self.status.nodes.len() as u16 + 2).min(frame.area().height / 3);
@@ -56,7 +56,7 @@ impl Top {
         Line::from(format!(" q quit   ↑ ↓ scroll   Tab {other}   / filter   s sort")).style(GREY)
     }
 
-    /// What is wrong, in as many whole reasons as there is room for.
+    /// The cluster's problems, as many as fit without truncation.
     fn reasons(&self, width: usize) -> Vec<Line<'static>> {
         let problem = self.problem.iter().map(|why| (why, Color::Red));
         let all: Vec<_> = problem.chain(self.status.reasons.iter().map(|why| (why, Color::Yellow))).collect();
@@ -143,7 +143,7 @@ impl Top {
 
     fn draw_readings(&mut self, frame: &mut Frame<'_>, area: Rect) {
         let mut visible = self.readings.visible();
-        // Those of the chosen gateway first.
+        // The selected gateway's problems come first.
         let chosen = if self.focus == Focus::Gateways { self.gateways_at.selected() } else { None };
         let chosen = chosen.and_then(|i| self.status.nodes.get(i)).map(|node| node.id.as_str());
         visible.sort_by_key(|visible| Some(visible.row.node.as_str()) != chosen);
@@ -190,7 +190,7 @@ fn widest<'a>(texts: impl Iterator<Item = &'a str>, least: u16, most: u16) -> u1
     texts.map(|text| text.chars().count() as u16).max().unwrap_or(0).clamp(least, most)
 }
 
-/// Headings; those of numbers stand on the right, as the numbers do.
+/// The header row. Headings of numeric columns are right-aligned.
 fn header<const N: usize>(names: [&'static str; N], numbers: impl IntoIterator<Item = usize>) -> Row<'static> {
     let numbers: Vec<usize> = numbers.into_iter().collect();
     let cell = |(i, name)| if numbers.contains(&i) { right(name) } else { Cell::from(name) };
@@ -247,12 +247,12 @@ fn reading([node, channel, value, unit, age, quality]: [String; 6], trend: &Tren
         Cell::from(unit),
         right(age),
         Cell::from(quality).style(warning_style),
-        // Where it is cut, the newest values stay.
+        // Right-aligned, so that truncation keeps the newest values.
         right(sparkline(&trend.values)).style(Style::default().fg(Color::Cyan)),
     ])
 }
 
-/// Values as bars between their own smallest and largest.
+/// Values as bars, scaled between their minimum and maximum.
 fn sparkline(values: &VecDeque<f64>) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let low = values.iter().copied().fold(f64::INFINITY, f64::min);

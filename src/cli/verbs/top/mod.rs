@@ -24,13 +24,13 @@ use crate::verbs::watch::{Events, WatchEvent};
 use crate::verbs::{fuse, status};
 use sensorctl_shell::api::model::{EstimateRow, Estimates, ReadingRow, Status};
 
-/// Seconds whose readings are counted for the curve.
+/// Length of the reading rate chart, in seconds.
 const RATES_MAX: usize = 96;
-/// Time between two drawings.
+/// Time between redraws.
 const FRAME: Duration = Duration::from_millis(200);
 /// Timeout for the estimates. After a timeout the screen shows none until the next poll.
 const FUSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Seconds over which the rate of readings is taken.
+/// Seconds over which the rate of readings is averaged.
 const RATE_OVER: usize = 5;
 
 #[derive(Args)]
@@ -107,7 +107,7 @@ async fn show(
     }
 }
 
-/// The next change; never, while the stream is broken.
+/// The next change. Stays pending while the stream is disconnected.
 async fn next(events: &mut Option<Events>) -> Result<WatchEvent, CliError> {
     match events {
         Some(events) => events.next().await,
@@ -135,18 +135,18 @@ struct Top {
     status: Status,
     /// Why the last poll failed.
     problem: Option<String>,
-    /// Of groups with several sensors; those with a note first.
+    /// Estimates of groups with several sensors, those with a note first.
     estimates: Vec<EstimateRow>,
     readings: Readings,
     /// The table whose rows the arrow keys move.
     focus: Focus,
     gateways_at: TableState,
     readings_at: TableState,
-    /// Keys go into the filter.
+    /// Whether key presses edit the filter.
     typing: bool,
-    /// Readings since the last second began.
+    /// Number of readings in the current second.
     arrived: u64,
-    /// Readings of the last seconds, newest last.
+    /// Readings per second, newest last.
     rates: VecDeque<u64>,
 }
 
@@ -176,7 +176,7 @@ impl Top {
         }
     }
 
-    /// False if the key ends it.
+    /// Handles a key press. Returns false to quit.
     fn on_key(&mut self, key: event::KeyEvent) -> bool {
         if key.code == KeyCode::Char('c') && key.modifiers.contains(KeyModifiers::CONTROL) {
             return false;

@@ -7,14 +7,14 @@ use crate::print::order::natural;
 use sensorctl_runtime::clock::machine_micros;
 use sensorctl_shell::api::model::ReadingRow;
 
-/// Values remembered of each reading, one a column of its sparkline.
+/// Values retained per channel, one for each column of its sparkline.
 pub(super) const MEMORY: usize = 24;
 
 /// A reading and the values before it.
 pub(super) struct Trend {
-    /// The newest.
+    /// The newest reading.
     pub row: ReadingRow,
-    /// When it came, by the machine's clock.
+    /// When the reading arrived, by the local clock.
     pub received_us: u64,
     /// The last values, newest last.
     pub values: VecDeque<f64>,
@@ -41,12 +41,12 @@ pub(super) enum Sort {
     Value,
     /// Oldest first.
     Age,
-    /// What is not good first.
+    /// Readings whose quality is not good come first.
     Quality,
 }
 
 impl Sort {
-    /// The next one, in a circle.
+    /// The next sort order, wrapping around.
     pub(super) fn next(self) -> Self {
         match self {
             Self::Name => Self::Value,
@@ -71,14 +71,14 @@ impl Sort {
 #[derive(Default)]
 pub(super) struct Readings {
     all: BTreeMap<(String, String), Trend>,
-    /// Shown are those whose name contains this.
+    /// Only readings whose name contains this text are shown.
     pub filter: String,
-    /// Their order.
+    /// The sort order.
     pub sort: Sort,
 }
 
 impl Readings {
-    /// Takes a reading that has come.
+    /// Adds a received reading.
     pub(super) fn add(&mut self, row: ReadingRow) {
         let key = (row.node.clone(), row.channel.clone());
         let fresh = || Trend { row: row.clone(), received_us: 0, values: VecDeque::new() };
@@ -96,7 +96,7 @@ impl Readings {
         self.all.len()
     }
 
-    /// Those to show, in their order.
+    /// The filtered and sorted readings.
     pub(super) fn visible(&self) -> Vec<&Trend> {
         let filter = self.filter.to_lowercase();
         let matches =

@@ -45,7 +45,7 @@ pub struct WebArgs {
     acknowledge: bool,
 }
 
-/// What the page is served with.
+/// State of the local web server.
 #[derive(Clone)]
 struct Web {
     client: Client,
@@ -138,7 +138,7 @@ async fn answer(State(web): State<Web>, ConnectInfo(peer): ConnectInfo<SocketAdd
 }
 
 impl Web {
-    /// Asks the gateway that has answered last, and any other if that one is silent.
+    /// Queries the gateway that responded last, and falls back to the others.
     async fn ask(&self, path: &str) -> Result<reqwest::Response, CliError> {
         let known = self.found.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if let Some(addr) = known

@@ -10,7 +10,7 @@ pub(super) fn is_own(peer: SocketAddr) -> bool {
     owner(&list, peer).is_some_and(|uid| Some(uid) == own || uid == 0)
 }
 
-/// The user whose socket has this address at its own end.
+/// The owner of the socket with this local address.
 fn owner(list: &str, peer: SocketAddr) -> Option<u32> {
     let IpAddr::V4(ip) = peer.ip() else { return None };
     // The kernel writes an address as a number whose bytes are in network order.

@@ -4,10 +4,10 @@ use std::io::Write as _;
 
 use qrcodegen::{QrCode, QrCodeEcc};
 
-/// Light squares around the code, without which no phone finds it.
+/// Width of the quiet zone around the code, which scanners require.
 const MARGIN: i32 = 4;
 
-/// Shows a text. One that is too long for a picture has none.
+/// Prints the text as a QR code, unless it is too long for one.
 pub(super) fn show(text: &str) {
     let Ok(code) = QrCode::encode_text(text, QrCodeEcc::Low) else { return };
     let mut err = anstream::stderr().lock();
@@ -17,7 +17,7 @@ pub(super) fn show(text: &str) {
     }
 }
 
-/// Two rows of squares make one of text: letters are twice as high as wide.
+/// Each text line shows two rows of the code, since characters are twice as high as wide.
 fn lines(code: &QrCode) -> impl Iterator<Item = String> {
     let all = -MARGIN..code.size() + MARGIN;
     all.clone().step_by(2).map(move |y| {

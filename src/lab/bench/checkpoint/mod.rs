@@ -186,7 +186,7 @@ pub(super) async fn run(cx: &Context, args: CheckpointArgs) -> Result<(), CliErr
     figure::check_thresholds(&args.threshold, FIGURES, &measured.collect::<Vec<_>>())
 }
 
-/// How long the workers may send nothing at all.
+/// Idle timeout for worker messages.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two global checkpoints of real processes.
 const INTERVAL_MS: u64 = 500;
@@ -195,7 +195,7 @@ async fn real(args: &CheckpointArgs, progress: &ProgressBar) -> Result<Observed,
     let mut pool = WorkerPool::start(world::pool(args.nodes, args.regions, Some(INTERVAL_MS))).await?;
     let mut notes = Vec::new();
     let mut counted = 0;
-    // The first ones found the groups.
+    // The first checkpoints only establish the groups.
     while counted < args.checkpoints {
         if let (_, WorkerMessage::Marked { node_index, at_us, mark }) = pool.next(TIMEOUT).await? {
             let proposed = matches!(mark, Mark::Proposed { .. });

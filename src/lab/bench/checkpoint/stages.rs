@@ -1,4 +1,4 @@
-//! Splits the time of a global checkpoint into stages. It follows the answers with which the quorum was complete.
+//! Splits the time of a global checkpoint into stages. It follows the responses that completed the quorum.
 
 use serde::Serialize;
 
@@ -9,13 +9,13 @@ use crate::bench::mark::Mark;
 pub(super) struct Stages {
     /// From the proposal until it reached the relay of the region that answered last.
     pub out_us: u64,
-    /// Until it reached the voter whose answer the relay waited for.
+    /// Until the proposal reached the voter whose answer the relay waited for.
     pub in_region_out_us: u64,
     /// Until that voter had written it to disk.
     pub write_us: u64,
     /// Until the relay sent the answers of its region back.
     pub in_region_back_us: u64,
-    /// Until the leader had received them, and so had a quorum.
+    /// Until the leader had received the responses, and so had a quorum.
     pub back_us: u64,
 }
 

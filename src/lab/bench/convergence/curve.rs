@@ -11,7 +11,7 @@ const COLUMNS: usize = 80;
 const ROWS: usize = 16;
 /// Marks of the first curves: a small letter for the median, a capital for p99. Further curves are only on the page.
 const MARKS: &[char] = &['a', 'b', 'c', 'd', 'e', 'f'];
-/// Mark of a place that several points share.
+/// Marker for a cell that several points share.
 const SHARED: char = '*';
 /// Mark of the line between two medians.
 const LINE: char = '·';
@@ -79,7 +79,7 @@ impl Curve<'_> {
     }
 }
 
-/// Median and p99 of the time to all, on logarithmic axes; `None` unless a curve has two points.
+/// Median and p99 of the time to reach all gateways, on logarithmic axes; `None` unless a curve has two points.
 pub(super) fn chart(curves: &[Curve<'_>]) -> Option<String> {
     curves.iter().find(|curve| curve.runs.len() > 1)?;
     let runs = || curves.iter().take(MARKS.len()).flat_map(|curve| &curve.runs);

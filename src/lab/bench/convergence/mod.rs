@@ -181,7 +181,7 @@ async fn measure_all(args: &ConvergenceArgs) -> Result<Vec<Run>, CliError> {
     Ok(runs)
 }
 
-/// Prints the result, and then writes the page: a wrong path does not cost the figures.
+/// Prints the result before writing the page, so that a wrong path does not lose the figures.
 fn show(cx: &Context, report: &Report, baseline: Option<&Report>, args: &ConvergenceArgs) -> Result<(), CliError> {
     let printed = output::print_with(cx.format, report, &report.runs, |wide| table::runs(&report.runs, wide));
     if cx.format.is_for_people() {
@@ -235,7 +235,7 @@ async fn measure(setting: Setting, options: RunOptions, progress: &ProgressBar) 
     } else {
         real::measure(setting, options, progress).await
     };
-    // One setting that fails is not the end of a sweep.
+    // A failed setting does not abort a sweep.
     progress.set_position(begun + real::updates(&setting, options));
     measured.unwrap_or_else(|error| Run::failed(setting, error.message))
 }

@@ -38,23 +38,23 @@ pub(super) struct RunOptions {
 const TURNS: u64 = 4;
 /// The number of rounds in a large cluster, where switching takes as long as a round. The repetitions still alternate.
 const LARGE_CLUSTER_TURNS: u64 = 1;
-/// One of this many updates is also sent over plain TCP.
+/// One in this many updates is also sent over plain TCP.
 const RAW_SHARE: u64 = 4;
-/// Most plain TCP frames in one repetition, summed over all receivers.
+/// Maximum plain TCP frames in one repetition, summed over all receivers.
 const RAW_FRAMES_MAX: u64 = 20_000;
-/// Least number of writes before the measurement begins. With many gateways there are more, since the first updates of
-/// each origin do not count.
+/// Minimum number of writes before the measurement begins. With many gateways there are more, since the first updates
+/// of each origin do not count.
 const WARM_UP: u64 = 100;
-/// Most updates per second that may arrive during the warm-up, summed over all gateways.
+/// Maximum updates per second that may arrive during the warm-up, summed over all gateways.
 const WARM_UP_DELIVERIES: f64 = 30_000.0;
 /// Above this many deliveries a second, gateways on one machine keep up only on their shared tree. They then learn no
 /// trees, so the warm-up begins at once and may be faster.
 const SHARED_DELIVERIES: f64 = 60_000.0;
-/// Most updates per second that may arrive during such a warm-up.
+/// Maximum updates per second that may arrive during such a warm-up.
 const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;
 /// Time until the gateways have chosen their neighbours, if there are too many to be linked with all others.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Time to send an order to all workers before its first write is due.
+/// Time to send a command to all workers before its first write is due.
 const LEAD_TIME_US: u64 = 50_000;
 /// Added to that for each gateway, whose counters a worker reads first.
 const LEAD_TIME_US_PER_NODE: u64 = 100;
@@ -65,8 +65,8 @@ pub(super) fn updates(setting: &Setting, options: RunOptions) -> u64 {
     warm_up + options.writes * options.repetitions as u64
 }
 
-/// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and from that the
-/// gateways learn by which links to send. On a shared tree one is enough.
+/// Number of updates in the warm-up: at least two of each origin. The first one goes over all links, and builds the
+/// origin's broadcast tree. On a shared tree one is enough.
 pub(crate) fn warm_up(setting: &Setting) -> u64 {
     WARM_UP.max(if shares_a_tree(setting) { 1 } else { 2 } * setting.nodes as u64)
 }
@@ -82,7 +82,7 @@ fn shares_a_tree(setting: &Setting) -> bool {
     !setting.transport.is_virtual() && setting.nodes > CROWD && setting.rate * setting.nodes as f64 > SHARED_DELIVERIES
 }
 
-/// Measures a setting, at a lower rate if the machine cannot keep its own.
+/// Measures a setting, at a lower rate if the machine cannot sustain the requested one.
 ///
 /// # Errors
 /// If the gateways do not become one cluster, or an update does not reach all of them.
@@ -122,7 +122,7 @@ pub(super) async fn measure(setting: Setting, options: RunOptions, progress: &Pr
     Ok(if bench.setting.rate < setting.rate { run.lowered_to(bench.setting.rate) } else { run })
 }
 
-/// Most open files of one process: both ends of every link and of every plain TCP connection.
+/// Maximum open files of one process: both ends of every link and of every plain TCP connection.
 fn files(setting: &Setting, options: RunOptions) -> u64 {
     if setting.transport == Transport::Memory {
         return 0;

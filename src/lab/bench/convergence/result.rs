@@ -50,7 +50,7 @@ pub(super) struct Run {
     pub missed_sends: u64,
     /// False if more than 1% of the writes began late at `rate`. Then the figures are those of a lower rate.
     pub kept_schedule: bool,
-    /// The rate of the figures, if `rate` could not be kept and this one could.
+    /// The rate actually used, if `rate` could not be sustained and a lower one could.
     #[serde(default)]
     pub lowered_rate: Option<f64>,
     /// Why there are no figures; `None` if there are.
@@ -63,7 +63,7 @@ pub(super) struct Run {
     pub to_90: Percentiles,
     /// Time until it reached half of them.
     pub to_50: Percentiles,
-    /// Time from when the gateway that wrote it held it until it reached all others.
+    /// Time from the writer accepting an update until it reached all other gateways.
     pub accepted_to_all: Percentiles,
     /// With several regions: time until it reached all gateways of the writer's region.
     pub own_region: Option<Percentiles>,
@@ -92,7 +92,7 @@ pub(super) struct Run {
     pub cdf: Vec<(u64, f64)>,
     /// Mean times from each writer to each receiver, over all repetitions.
     pub heat: HeatMap,
-    /// What only `--live` measures.
+    /// Additional results of `--live`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
 }
@@ -102,13 +102,13 @@ pub(super) struct Run {
 pub(super) struct Live {
     /// The gateway that wrote the probes.
     pub writer: String,
-    /// True if its readings stay in its region, and only that was measured.
+    /// True if the writer's readings stay in its region, so only that region was measured.
     pub regional: bool,
     /// Metered regions, which get no readings of others and were left out.
     pub metered: Vec<String>,
     /// How long each probe waited for answers.
     pub timeout_ms: u64,
-    /// The most by which each percentile of `to_all` differs from the true one.
+    /// The maximum error of each percentile of `to_all`.
     pub error: Percentiles,
     pub regions: Vec<RegionTimes>,
     pub slowest_link: Option<SlowLink>,
@@ -120,7 +120,7 @@ pub(super) struct Live {
     pub repaired: Vec<Repaired>,
 }
 
-/// Time until the last gateway of one region held a probe.
+/// Time until the last gateway of one region received a probe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct RegionTimes {
     pub region: String,
@@ -129,7 +129,7 @@ pub(super) struct RegionTimes {
     pub answered: usize,
     /// `None` if no gateway of the region responded.
     pub to_all: Option<Percentiles>,
-    /// The most by which each percentile differs from the true one.
+    /// The maximum error of each percentile.
     pub error: Option<Percentiles>,
 }
 
@@ -140,7 +140,7 @@ pub(super) struct SlowLink {
     pub to: String,
     /// Number of probes that it carried.
     pub probes: u64,
-    /// Median time from when `from` held a probe until `to` did.
+    /// Median time from a probe's arrival at `from` to its arrival at `to`.
     pub p50_us: u64,
     pub round_trip_p50_us: u64,
 }
@@ -150,7 +150,7 @@ pub(super) struct SlowLink {
 pub(super) struct Missing {
     pub node: String,
     pub region: Option<String>,
-    /// What the cluster knows of it.
+    /// The gateway's state according to the cluster.
     pub state: TargetState,
     /// Number of probes without its answer.
     pub unanswered: u64,
@@ -286,7 +286,7 @@ impl Run {
         }
     }
 
-    /// The same figures, which were measured at `rate` since that of the setting could not be kept.
+    /// Marks the figures as measured at `rate`, since the setting's rate could not be sustained.
     pub(crate) fn lowered_to(self, rate: f64) -> Self {
         Self { kept_schedule: false, lowered_rate: self.kept_schedule.then_some(rate), ..self }
     }
@@ -296,7 +296,7 @@ impl Run {
         Setting { rate: self.lowered_rate.unwrap_or(self.setting.rate), ..self.setting }
     }
 
-    /// A figure by its name, for people; a dash if it was not measured, or does not hold for the setting.
+    /// Formats the named figure; a dash if it was not measured or is invalid for the setting.
     pub(super) fn render(&self, name: &str) -> String {
         if self.invalid_reason().is_some() { NONE.to_owned() } else { figure::render(FIGURES, name, self) }
     }
@@ -314,7 +314,7 @@ impl Run {
         (!self.kept_schedule && self.lowered_rate.is_none()).then_some(why)
     }
 
-    /// Why the figures do not hold for the setting that was asked for; `None` if they do.
+    /// Why the figures are invalid for the requested setting; `None` if they are valid.
     pub(crate) fn caveat(&self) -> Option<String> {
         let lowered = |rate| format!("more than 1% of the writes began late, so it was measured at {rate}/s");
         self.invalid_reason().or(self.lowered_rate.map(lowered))
@@ -341,7 +341,7 @@ fn traffic(repetitions: &[Repetition], per: f64) -> BTreeMap<String, PerNodeUpda
     sum.0.into_iter().map(each).collect()
 }
 
-/// The median; of an even number of values, the upper one in the middle.
+/// The median; for an even count, the upper of the two middle values.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(0.0)

@@ -64,7 +64,7 @@ pub(super) struct Setting {
     /// Mean latency between regions, in ms.
     #[serde(default)]
     pub far_ms: f64,
-    /// A message takes longer than the least latency of its link by up to this share.
+    /// Maximum extra delay of a message, as a fraction of its link's minimum latency.
     #[serde(default)]
     pub jitter: f64,
     /// Share of messages that are lost and sent again by TCP.
@@ -88,17 +88,18 @@ impl fmt::Display for Setting {
     }
 }
 
-/// Most regions of a sweep.
+/// Maximum regions of a sweep.
 const SWEEP_REGIONS_MAX: usize = 10;
 
 impl Setting {
-    /// The same gateways in about as many regions as each has gateways; `None` if they cannot have regions.
+    /// This setting with its n gateways split into about sqrt(n) regions; `None` if they cannot have regions.
     pub(crate) fn in_regions(&self) -> Option<Self> {
         let regions = ((self.nodes as f64).sqrt().round() as usize).clamp(2, SWEEP_REGIONS_MAX);
         (self.nodes > 1 && self.transport != Transport::Model).then_some(Self { regions, ..*self })
     }
 
-    /// The next round rate below this one: 50 after 100, then 20 and 10. `None` from one write a second on.
+    /// The next round rate below this one: 50 after 100, then 20 and 10. `None` once the rate is down to one write a
+    /// second.
     pub(crate) fn lower_rate(&self) -> Option<f64> {
         let round = (0..7).flat_map(|power| [1.0, 2.0, 5.0].map(|digit| digit * 10f64.powi(power)));
         round.take_while(|rate| *rate <= self.rate / 2.0).last()

@@ -42,7 +42,7 @@ const MEASURED: &[Column<Run>] = &[
         let nodes = run.setting.nodes;
         run.live.as_ref().map_or(NONE.to_owned(), |live| format!("{} of {nodes}", nodes - live.missing.len()))
     }),
-    // The times of a probe count from when it was accepted anyway.
+    // Probe times are already measured from acceptance.
     number("accepted p50", |run| if run.live.is_some() { NONE.to_owned() } else { run.render("accepted_p50") }),
     number("plain TCP", |run| run.render("raw_p50")),
     number("ratio", |run| run.render("ratio")),
@@ -54,7 +54,7 @@ const MEASURED: &[Column<Run>] = &[
     wide(number("late", |run| run.render("missed"))),
 ];
 
-/// A setting that a running cluster does not take from this command.
+/// Formats a setting; a dash for a live run, where this command does not control it.
 fn chosen(run: &Run, value: usize) -> String {
     if run.live.is_some() { NONE.to_owned() } else { value.to_string() }
 }
@@ -77,7 +77,7 @@ pub(super) fn note(text: &str) {
     print_note(&wrap::wrap_lines(text, WIDTH).join("\n"));
 }
 
-/// What does not fit into the table.
+/// Notes to print below the table.
 pub(super) fn notes(report: &Report) -> Vec<String> {
     if let [run @ Run { live: Some(live), .. }] = &report.runs[..] {
         return show::notes(run, live);

@@ -23,7 +23,7 @@ pub(crate) struct Times {
     pub to_90: Histogram<u64>,
     /// Time until it reached half of them.
     pub to_50: Histogram<u64>,
-    /// Time from when the gateway that wrote it held it until it reached the last one.
+    /// Time from the writer accepting an update until it reached the last gateway.
     pub accepted_to_all: Histogram<u64>,
     /// With several regions: time until it reached the last gateway of the writer's region.
     pub own_region: Histogram<u64>,
@@ -127,7 +127,7 @@ pub(crate) struct HeatMap {
     cells: Vec<(u64, u64)>,
 }
 
-/// Most rows of the heat map.
+/// Maximum rows of the heat map.
 const BINS_MAX: usize = 32;
 
 impl HeatMap {

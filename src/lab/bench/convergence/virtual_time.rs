@@ -25,7 +25,7 @@ const CONVERGE_TIMEOUT_US: u64 = 300_000_000;
 const SETTLE_US: u64 = 30_000_000;
 /// Virtual time after the last write within which every update must have reached every gateway.
 const DELIVERY_TIMEOUT_US: u64 = 20_000_000;
-/// Most origins whose updates the model spreads.
+/// Maximum origins whose updates the model spreads.
 const ORIGINS: usize = 32;
 
 fn links(setting: &Setting) -> Links {

@@ -12,10 +12,9 @@ use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_runtime::clock::machine_micros;
 
-/// How long the workers may send nothing at all.
+/// Idle timeout for worker messages.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The kill comes at a random time within this time after the cluster is healthy. So it can happen at any moment
-/// between two heartbeats.
+/// Maximum random delay from a healthy cluster to the kill, so that kills fall anywhere between two heartbeats.
 const QUIET_MS: usize = 1000;
 
 /// A cluster in which each gateway is a process with its own store.
@@ -30,7 +29,7 @@ impl Cluster {
     /// Starts the cluster, and waits until every group has committed a checkpoint.
     ///
     /// # Errors
-    /// If a process fails, or the time is over.
+    /// If a process fails, or the timeout expires.
     pub(super) async fn start(plan: PoolPlan, seed: u64) -> Result<Self, CliError> {
         let mut members: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for index in 0..plan.nodes {

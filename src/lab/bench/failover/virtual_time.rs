@@ -17,8 +17,7 @@ use sensorctl_sim::crowd::{Plan, ScaleSim};
 const START_INTERVAL_US: u64 = 1000;
 /// Virtual time within which every group must have committed a checkpoint.
 const READY_US: u64 = 120_000_000;
-/// The kill comes after this much more virtual time, or up to twice as much. So it can happen at any moment between two
-/// checkpoints.
+/// The kill is delayed by one to two times this virtual time, so that it falls anywhere between two checkpoints.
 const QUIET_US: u64 = 10_000_000;
 /// Virtual time within which another leader must have committed.
 const FAILOVER_TIMEOUT_US: u64 = 120_000_000;

@@ -13,7 +13,7 @@ pub(super) struct Baselines {
     pub median: f64,
     /// The mean without the lowest and the highest fifth.
     pub trimmed: f64,
-    /// The mean weighted by inverse variances, without what lies beyond three standard deviations of the rest.
+    /// The mean weighted by inverse variances, excluding values beyond three standard deviations of the rest.
     pub clipped: f64,
     /// The inverse-variance weighted mean, with an added between-sensor variance.
     ///

@@ -3,8 +3,8 @@
 //!
 //! [`synthetic`] uses simulated sensors, whose true value is known. More and more of them are faulty, up to the number
 //! that fusion tolerates and beyond. [`recorded`] uses a recording: it leaves out one sensor at a time, and compares
-//! its values with those of its neighbours. [`rooms`] cuts the recorded place into parts and fuses each part. All call
-//! the same functions as gateways do. [`baselines`] has simpler ways to make one value, for comparison.
+//! its values with those of its neighbours. [`rooms`] splits the recorded site into parts and fuses each part. All call
+//! the same functions as gateways do. [`baselines`] has simpler estimators, for comparison.
 
 mod recorded;
 mod report;

@@ -1,4 +1,4 @@
-//! Measures with a recording of sensors whose places are known: leaves out one sensor at a time, and fuses its
+//! Measures with a recording of sensors whose positions are known: leaves out one sensor at a time, and fuses its
 //! neighbours.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ pub(super) struct Plan {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Recorded {
     sensor: String,
-    /// Number of nodes in the recording with a known place and readings.
+    /// Number of nodes in the recording with a known position and readings.
     nodes: usize,
     /// Number of readings.
     readings: usize,
@@ -90,7 +90,7 @@ struct FaultyNode {
 }
 
 impl Recorded {
-    /// What does not fit into the tables.
+    /// Notes to print below the tables.
     pub(super) fn notes(&self) -> String {
         let sun = self.in_sun.iter().map(|sun| format!("{} ({:+.1} for {} min)", sun.node, sun.most, sun.minutes));
         let faulty = self.condemned.iter().map(|c| format!("{} ({}, {})", c.node, c.fault.as_str(), c.since));
@@ -116,7 +116,7 @@ impl Recorded {
 /// The values of a node, and its neighbours.
 pub(super) struct Node {
     pub name: String,
-    /// Its name in estimates, where not every character is allowed.
+    /// The node's name in estimates, restricted to the allowed characters.
     pub id: String,
     channel: String,
     pub position: (f64, f64),
@@ -262,7 +262,7 @@ fn load(plan: &Plan) -> Result<(Vec<Node>, Vec<String>), CliError> {
     Ok((nodes, left_out.into_iter().flatten().collect()))
 }
 
-/// The first of some names.
+/// Lists the first few names.
 fn first_names(names: &BTreeSet<String>) -> String {
     const LISTED_MAX: usize = 5;
     let listed: Vec<&str> = names.iter().take(LISTED_MAX).map(String::as_str).collect();

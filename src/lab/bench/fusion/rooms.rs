@@ -2,7 +2,7 @@
 //! no faulty nodes and with a quarter faulty, and compared with the baselines.
 //!
 //! The truth is the mean of the middle half of the healthy nodes, smoothed over 25 minutes. A trimmed mean is nearly
-//! that, so it is favoured. Gateways mark what their diagnosis has found; the others get the values as they are.
+//! that, so it is favoured. Fusion gets the fault flags from diagnosis; the baselines get the raw values.
 
 use serde::Serialize;
 
@@ -16,7 +16,7 @@ use sensorctl_core::fusion::partial::Member;
 use sensorctl_core::rng::Rng;
 use sensorctl_core::time::Wall;
 
-/// Nodes in a part, about.
+/// Approximate number of nodes per part.
 const NODES: usize = 17;
 /// Number of random draws of the faulty nodes.
 const DRAWS: u64 = 5;
@@ -80,7 +80,7 @@ impl Errors {
     }
 }
 
-/// Fuses every part of the place, and compares.
+/// Fuses every part of the site, and compares the result with the baselines.
 pub(super) fn run(
     plan: &Plan,
     nodes: &[Node],

@@ -16,7 +16,7 @@ use sensorctl_core::id::{Channel, NodeId, RegionId};
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::time::Wall;
 
-/// Name, rows in an hour, sigma by the data sheet, and the size of a fault that is put in.
+/// Name, rows per hour, data sheet sigma, and the size of an injected fault.
 const TABLES: [(&str, usize, f64, f64); 11] = [
     ("ispra-temp", 6, 0.3, 2.0),
     ("ispra-humidity", 6, 2.0, 8.0),
@@ -31,7 +31,7 @@ const TABLES: [(&str, usize, f64, f64); 11] = [
     ("mast-direction", 6, 3.0, 0.0),
 ];
 
-/// Tables on which no limit of diagnosis is chosen. With `TABLES=tuning` they are left out, with `TABLES=held-out` all
+/// Tables not used to tune the diagnosis limits. With `TABLES=tuning` they are left out, with `TABLES=held-out` all
 /// others are.
 const HELD_OUT: [&str; 5] = ["ispra-humidity", "ispra-co2", "epa-temp", "epa-pm25", "mast-direction"];
 
@@ -85,7 +85,7 @@ fn records_against_the_peers_keep_the_value_when_one_of_three_leaves() {
         let mut fused = Vec::new();
         let mut mean = Vec::new();
         for whole in table.sensors.as_chunks::<3>().0 {
-            // Each is away in turn, for two hours of six.
+            // Every six hours one sensor, in rotation, is offline for two hours.
             let away =
                 |row: usize| (row >= table.first() && row / table.hour % 6 < 2).then_some(row / table.hour / 6 % 3);
             let gaps = |i: usize| {
@@ -155,7 +155,7 @@ fn faults_are_named_and_healthy_sensors_are_not() {
         println!("{kind}: {} of {} named, median {median:.1} h", detected_after.len(), hours[kind].len());
         is_met &= detected_after.len() + missed >= hours[kind].len() && median <= within;
     }
-    // The limits are those of all tables together.
+    // The limits apply only to the full set of tables.
     assert!(is_met || std::env::var_os("TABLES").is_some());
 }
 
@@ -212,7 +212,7 @@ impl Recording {
         format!("s{sensor}/{}", self.name.split('-').next_back().unwrap())
     }
 
-    /// The records that the first two days give.
+    /// The calibration records fitted to the first two days.
     fn records(&self, sensors: &[Column], has_reference: bool) -> Vec<SensorRule> {
         let sensors: Vec<Column> = sensors.iter().map(|column| column[..self.first()].to_vec()).collect();
         let reference = has_reference.then(|| &self.reference[..self.first()]);

@@ -54,8 +54,8 @@ impl Nodes {
         streamed.await.map_err(|error| stopped(&error))
     }
 
-    /// Waits until the gateway of this worker holds this value, or a newer one, of `keys` keys that the first gateway
-    /// has written. Returns what the gateway holds then.
+    /// Waits until this worker's gateway has this value or a newer one for `keys` keys of the first gateway. Returns
+    /// what it has received.
     pub(crate) async fn await_keys(&self, keys: u64, value: u64) -> Result<Kept, CliError> {
         let (Some((_, node)), Some(arrivals)) = (self.nodes.first(), self.received.first()) else {
             return Err(CliError::failed("a worker has no node"));
@@ -156,7 +156,7 @@ impl Nodes {
     }
 }
 
-/// Hands over all readings as fast as the gateway accepts them. Returns when that began.
+/// Submits all readings as fast as the gateway accepts them. Returns when that began.
 async fn write(node: NodeHandle, flood: Flood) -> Result<u64, CliError> {
     let tasks = tokio::runtime::Handle::current();
     let written = pace::on_own_thread(move || {

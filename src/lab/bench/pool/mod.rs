@@ -1,4 +1,4 @@
-//! Starts the workers of a benchmark and gives them orders. A worker runs some of the gateways, in its own process or
+//! Starts the workers of a benchmark and sends them commands. A worker runs some of the gateways, in its own process or
 //! in this one.
 
 pub(super) mod nodes;
@@ -35,9 +35,9 @@ use orders::{WorkerCommand, WorkerMessage};
 use plan::{ClusterPlan, NodePlan, name};
 use worker::Worker;
 
-/// How long a worker may take to answer an order, in addition to the time that the order itself takes.
+/// Timeout for a worker's response, in addition to the duration of the command itself.
 const TIMEOUT: Duration = Duration::from_secs(90);
-/// Added to that for every gateway while all of them join.
+/// Extra timeout per gateway while all gateways join.
 const JOIN_TIMEOUT_PER_NODE: Duration = Duration::from_millis(300);
 
 /// The connection to a worker.
@@ -86,7 +86,7 @@ pub(super) struct PoolPlan {
     pub degree: Option<usize>,
     /// True if gateways with a data directory keep a history. The others would need up to 64 MiB of memory each.
     pub history: bool,
-    /// True if gateways prove keys and speak TLS, as in a closed cluster.
+    /// True if gateways authenticate with keys over TLS, as in a closed cluster.
     pub closed: bool,
 }
 
@@ -151,7 +151,7 @@ impl WorkerPool {
     /// Starts all workers, and waits until all gateways are in one cluster with a checkpoint.
     ///
     /// # Errors
-    /// If a worker fails, or the time is over.
+    /// If a worker fails, or the timeout expires.
     pub(super) async fn start(plan: PoolPlan) -> Result<Self, CliError> {
         Self::start_watched(plan, &mut |_| ()).await
     }
@@ -159,7 +159,7 @@ impl WorkerPool {
     /// Like [`WorkerPool::start`], and calls `joined` from time to time with the number of gateways that have joined.
     ///
     /// # Errors
-    /// If a worker fails, or the time is over.
+    /// If a worker fails, or the timeout expires.
     pub(crate) async fn start_watched(plan: PoolPlan, joined: &mut dyn FnMut(usize)) -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("sensorctl-bench-{}", std::process::id()));
         std::fs::create_dir_all(&dir)?;
@@ -302,7 +302,7 @@ impl WorkerPool {
         self.workers.iter().map(|worker| worker.raw.clone()).cycle().take(self.plan.nodes).collect()
     }
 
-    /// Gives an order to one worker.
+    /// Sends a command to one worker.
     ///
     /// # Errors
     /// If the worker has ended.
@@ -319,7 +319,7 @@ impl WorkerPool {
         }
     }
 
-    /// Gives the same order to all workers.
+    /// Sends the same command to all workers.
     ///
     /// # Errors
     /// If a worker has ended.
@@ -441,7 +441,7 @@ impl WorkerPool {
     /// workers report meanwhile goes to `on_message`.
     ///
     /// # Errors
-    /// If a worker fails, or the time is over.
+    /// If a worker fails, or the timeout expires.
     pub(super) async fn restart(
         &mut self,
         restarted: &[usize],

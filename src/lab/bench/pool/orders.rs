@@ -12,7 +12,7 @@ use sensorctl_core::roster::Change;
 /// How long a flood may take to reach all gateways.
 pub(crate) const FLOOD_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An order to a worker.
+/// A command to a worker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "snake_case")]
 pub(crate) enum WorkerCommand {
@@ -27,15 +27,15 @@ pub(crate) enum WorkerCommand {
     Write { schedule: Schedule },
     /// Send frames to all receivers over plain TCP, and wait for the answer to each. Answered by [`WorkerMessage::WroteRaw`].
     WriteRaw { schedule: Schedule, receivers: Vec<String>, bytes: usize },
-    /// Write many keys as fast as possible, if the gateway to write to is one of the worker. Wait until all gateways of
-    /// the worker hold them. Answered by [`WorkerMessage::Flooded`].
+    /// Write many keys as fast as possible, if the gateway to write to belongs to the worker. Wait until all gateways
+    /// of the worker hold them. Answered by [`WorkerMessage::Flooded`].
     Flood { flood: Flood },
-    /// Write one key as fast as possible for `millis`, with values from `first` on, if the gateway to write to is one
-    /// of the worker. Answered by [`WorkerMessage::HotKeyWritten`].
+    /// Write one key as fast as possible for `millis`, with values from `first` on, if the gateway to write to belongs
+    /// to the worker. Answered by [`WorkerMessage::HotKeyWritten`].
     #[serde(rename = "heat")]
     WriteHotKey { writer: usize, millis: u64, first: u64 },
-    /// Wait until all gateways of the worker hold this value of that key, or a newer one.
-    /// Answered by [`WorkerMessage::HotKeyArrived`].
+    /// Wait until all gateways of the worker hold this value of the hot key, or a newer one. Answered by
+    /// [`WorkerMessage::HotKeyArrived`].
     #[serde(rename = "cool")]
     AwaitHotKey { value: u64 },
     /// Write a stream on a gateway of the worker. Answered by [`WorkerMessage::Streamed`].
@@ -76,7 +76,7 @@ pub(crate) enum WorkerMessage {
     },
     /// A stream was written.
     Streamed { streamed: Streamed },
-    /// What the worker's gateway holds.
+    /// What the worker's gateway has received.
     Kept { kept: Kept },
     /// An election, a commit or a death was observed at a gateway.
     Marked {
@@ -85,7 +85,7 @@ pub(crate) enum WorkerMessage {
         at_us: u64,
         mark: Mark,
     },
-    /// The worker cannot follow an order.
+    /// The worker failed to execute a command.
     Failed { why: String },
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct Flood {
     pub keys: u64,
     /// Number of earlier floods with the same number of keys.
     pub before: u64,
-    /// Number of readings handed over at the same time.
+    /// Number of readings per batch.
     pub batch: usize,
     /// Size of a value in bytes.
     pub payload: usize,
@@ -165,7 +165,7 @@ pub(crate) struct HotKeyWrites {
     pub written: u64,
     /// How long the writing took.
     pub took_us: u64,
-    /// When the last update was handed over.
+    /// When the last update was submitted.
     pub stopped_us: u64,
 }
 
@@ -193,15 +193,15 @@ pub(crate) struct Streamed {
     pub newest: u64,
     /// How long the writing took.
     pub took_us: u64,
-    /// Most memory of the process meanwhile in KiB, measured twice a second.
+    /// Peak memory of the process during the stream, in KiB, measured twice a second.
     pub rss_max_kib: Option<u64>,
 }
 
 /// What a gateway has received so far.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Kept {
-    /// When the gateway was asked, or when it held what was asked for if that was later, in µs of the machine's
-    /// monotonic clock.
+    /// The time of the request or of the awaited values' arrival, whichever is later, in µs of the machine's monotonic
+    /// clock.
     pub at_us: u64,
     /// Number of changes in keys of floods and streams.
     pub changes: u64,

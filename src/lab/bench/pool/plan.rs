@@ -120,8 +120,7 @@ impl Schedule {
         (0..self.count).scan(drawn, move |drawn, i| Some((self.first + i, drawn(i, self.nodes), due(i))))
     }
 
-    /// A write counts as sent in time if it begins no later than this after it was due: one interval, and at least 1
-    /// ms.
+    /// Maximum delay at which a write still counts as on time: one interval, and at least 1 ms.
     pub(crate) fn lateness_allowed_us(self) -> u64 {
         (self.interval_ns / 1000).max(1000)
     }

@@ -1,4 +1,4 @@
-//! The pace at which a worker starts its gateways, and how far the start is.
+//! Paces the start of a worker's gateways, and reports progress.
 //!
 //! Every gateway must learn of each new one. Many join at once, so that their announcements share messages. If all did,
 //! CPU delays would make gateways suspect each other, which adds more work.
@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use crate::bench::pool::nodes::Nodes;
 use crate::bench::pool::orders::WorkerMessage;
 
-/// Bounds of the gateways that have started and are not known to the others yet, on average. Between them it is a quarter of all.
+/// Bounds on the mean number of gateways that have started but are not yet known to the others. Within the bounds, the
+/// limit is a quarter of all gateways.
 const JOINING_MIN: usize = 10;
 const JOINING_MAX: usize = 80;
 /// Poll interval for the gateways' membership.

@@ -1,6 +1,6 @@
 //! A worker of a benchmark: runs gateways, writes updates when they are due, and records when each one arrives.
 //!
-//! In its own process it reads orders from stdin. In the process of the benchmark it gets them through a channel.
+//! In its own process it reads commands from stdin. In the process of the benchmark it gets them through a channel.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ const ARRIVAL_POLL: Duration = Duration::from_millis(5);
 /// Number of gateways that are asked at the same time whether they have joined.
 const POLLS_AT_ONCE: usize = 50;
 
-/// Follows the orders from stdin until that closes.
+/// Executes commands from stdin until it closes.
 ///
 /// # Errors
 /// If stdin or stdout breaks.
@@ -77,7 +77,7 @@ async fn serve_stdin() -> Result<(), CliError> {
     Ok(())
 }
 
-/// Follows orders until the channel closes.
+/// Executes commands until the channel closes.
 pub(crate) async fn serve(
     mut worker: Worker,
     mut orders: mpsc::UnboundedReceiver<WorkerCommand>,

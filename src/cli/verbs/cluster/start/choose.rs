@@ -1,4 +1,4 @@
-//! Which cluster is to be started: from a file, of a shape, one that exists, or the default.
+//! Selects the cluster to start: from a file, from size options, an existing one, or the default.
 
 use crate::context::Context;
 use crate::error::{CliError, Kind};

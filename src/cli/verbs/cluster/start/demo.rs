@@ -21,13 +21,13 @@ use sensorctl_shell::sensors::Simulated;
 
 /// Length of the simulated history, in minutes. Each minute has one reading of each sensor.
 const MINUTES: u64 = 24 * 60;
-/// A source with a shorter period swings to show its alarm. Its history is calm, with this period.
+/// A source with a shorter period oscillates to trigger its alarm. Its simulated history uses this period instead.
 const CALM_PERIOD: Span = Span::secs(4 * 3600);
-/// How much of its amplitude such a source has in its history.
+/// Fraction of such a source's amplitude that its simulated history uses.
 const CALM_SHARE: f64 = 0.3;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Greets again for a demo that is running, after starting those of its gateways that were killed.
+/// Restarts the killed gateways of a running demo, and prints the welcome message again.
 pub(super) async fn resume(cx: &Context, cluster: &LocalCluster) -> Result<(), CliError> {
     print_note(&format!("cluster {} is running already", cluster.name));
     let running = process::running(cluster);

@@ -21,7 +21,7 @@ use sensorctl_shell::api::model::Status;
 use sensorctl_shell::config::{ClusterConfig, NodeConfig, Overrides};
 use sensorctl_shell::gateway::{Gateway, SharedProcess};
 
-/// Open files of a gateway whose links are no sockets: its store, two listeners, and clients.
+/// Open files of a gateway with in-memory links: its store, two listeners, and clients.
 const FILES_PER_GATEWAY: u64 = 8;
 /// Open files of the process itself.
 const FILES_BASE: u64 = 256;
@@ -102,8 +102,8 @@ async fn start_one(
     Ok(gateway)
 }
 
-/// Waits until each of these knows all others of its region and a checkpoint. Some may have peers that are not up yet,
-/// so it gives up after a while.
+/// Waits until each gateway knows a checkpoint and all others of its region. Times out, since some peers may not be up
+/// yet.
 async fn wait_for_membership(gateways: &[Gateway]) {
     let mut regions: BTreeMap<&RegionId, usize> = BTreeMap::new();
     for gateway in gateways {

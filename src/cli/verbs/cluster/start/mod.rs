@@ -78,7 +78,7 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
         if args.demo && is_new {
             demo::add_history(&cluster, &config).await?;
         }
-        // The cluster runs on if nobody reads the greeting, as behind `| head -1`.
+        // The cluster keeps running if stdout is closed, as with `| head -1`.
         let _ = show::welcome(&cluster, status, args.demo);
         Ok(())
     };
@@ -94,7 +94,7 @@ pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     outcome
 }
 
-/// Asks any gateway of the cluster.
+/// A client for any gateway of the cluster.
 fn client(cluster: &LocalCluster) -> Client {
     let addrs = cluster.nodes.iter().map(|node| node.api.clone()).collect();
     Client::new(Target { addrs, cluster: Some(cluster.name.clone()) })

@@ -40,8 +40,8 @@ pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result
             write_node(config, i, node)?;
         }
     }
-    // Gateways of one process are linked within it, and need no keys. Those in other network namespaces are asked from
-    // outside, where a closed cluster would want a token.
+    // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from
+    // outside, where a closed cluster would require a token.
     let are_here = cluster.nodes.iter().all(|node| node.namespace.is_none());
     if !args.in_process {
         keys::enroll(&cluster.nodes, is_new && are_here && !args.open)?;
@@ -71,7 +71,7 @@ fn may_start_again(known: &LocalCluster, config: &str) -> Result<(), CliError> {
     Ok(())
 }
 
-/// A port in use is found before anything is started. Ports in other network namespaces cannot be looked at from here.
+/// Checks that no port is in use before anything starts. Ports in other network namespaces cannot be checked.
 fn ports_are_free(cluster: &LocalCluster) -> Result<(), CliError> {
     for node in cluster.nodes.iter().filter(|node| node.namespace.is_none()) {
         for addr in [&node.listen, &node.api] {

@@ -13,7 +13,7 @@ use crate::signals::terminated;
 use crate::verbs::cluster::start::{show, wait};
 use sensorctl_shell::api::model::Status;
 
-/// How long killed processes may take to be gone.
+/// How long killed processes may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
@@ -63,7 +63,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Says which process has ended by itself, and the end of its log.
+/// Reports which process has exited unexpectedly, with the last lines of its log.
 fn first_ended(children: &mut [Child], nodes: &[&LocalNode]) -> Option<String> {
     let mut ended = children.iter_mut().zip(nodes).filter_map(|(child, node)| Some((node, child.try_wait().ok()??)));
     let (node, status) = ended.next()?;

@@ -14,7 +14,7 @@ use sensorctl_shell::api::model::Status;
 
 /// Poll interval while the cluster runs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Gateways whose addresses are listed.
+/// Maximum gateways whose addresses are listed.
 const LISTED: usize = 10;
 
 /// Prints where the gateways are, and commands to try next.
@@ -45,7 +45,7 @@ pub(super) fn welcome(cluster: &LocalCluster, status: &Status, is_demo: bool) ->
         writeln!(out, "each gateway has a configuration file, such as {}", first.config_file().display())?;
     }
     writeln!(out, "try, in another terminal:")?;
-    // As it was called: a program that cargo has started is not on the path.
+    // Use the name as invoked: a program started by cargo is not on the PATH.
     let program = std::env::args().next().unwrap_or_else(|| "sensorctl".to_owned());
     let kill = format!("cluster kill {leader}");
     // Gateways of one process cannot be killed one by one.

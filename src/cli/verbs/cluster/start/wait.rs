@@ -54,7 +54,7 @@ pub(super) async fn healthy(
             let done = alive + u64::from(status.leader.is_some()) + u64::from(committed);
             progress.show(&format!("{} {stage}", bar(done, all + 2)));
             wrong = status.reasons.join("; ");
-            // More of them may run on other machines.
+            // More gateways may run on other machines.
             if status.healthy && committed && alive >= all {
                 return Ok(status);
             }
@@ -70,7 +70,7 @@ pub(super) async fn healthy(
     })
 }
 
-/// Waits until a gateway of this machine answers, and a moment for the rest of its fleet.
+/// Waits until a gateway of this machine answers, then waits briefly for the rest of its fleet.
 ///
 /// # Errors
 /// If a gateway has ended, or none answers in time.

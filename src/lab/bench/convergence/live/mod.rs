@@ -1,4 +1,4 @@
-//! `--live`: measures a running cluster by probes that the gateway which is asked writes.
+//! `--live`: measures a running cluster with probes written by the queried gateway.
 
 pub(super) mod show;
 mod tally;
@@ -22,9 +22,9 @@ use tally::Tally;
 pub(super) use tally::tests::example;
 
 const PATH: &str = "/v1/probes";
-/// Time that the gateway may take to list the others, and to answer beyond a probe's timeout.
+/// Timeout for listing the gateways, and extra time for a response after a probe's timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// These two are below the limits of a gateway, since requests do not arrive evenly.
+/// Both maximums are below the limits of a gateway, since requests do not arrive evenly.
 const RATE_MAX: f64 = 20.0;
 const OPEN_MAX: u64 = 200;
 const PROBES_MAX: u64 = 10_000;

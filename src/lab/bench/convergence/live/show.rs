@@ -8,10 +8,10 @@ use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
 use sensorctl_shell::api::probes::TargetState;
 
-/// Gateways that one line names.
+/// Maximum gateways listed per line.
 const NAMES_MAX: usize = 20;
 
-/// The time until the last gateway of each region.
+/// Columns of the time to reach the last gateway of each region.
 pub(crate) const REGIONS: &[Column<RegionTimes>] = &[
     text("region", |row| row.region.clone()),
     number("answered", |row| format!("{} of {}", row.answered, row.gateways)),

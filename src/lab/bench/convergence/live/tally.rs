@@ -11,7 +11,7 @@ use crate::bench::convergence::times::Times;
 use crate::bench::{Percentiles, histogram, record};
 use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 
-/// Longer times are recorded as this: an hour, far beyond any timeout.
+/// Times are capped at an hour, far beyond any timeout.
 const US_MAX: u64 = 3_600_000_000;
 
 pub(super) struct Tally {
@@ -20,7 +20,7 @@ pub(super) struct Tally {
     metered: Vec<String>,
     silent_regions: Vec<String>,
     probes: u64,
-    /// The gateways that should answer. One that joins meanwhile counts in the times, and is not missed.
+    /// The gateways that should answer. One that joins meanwhile counts in the times, and is never reported as missing.
     gateways: BTreeMap<String, Gateway>,
     times: Times,
     all: Bounded,
@@ -43,7 +43,7 @@ struct Link {
     round_trips: Vec<u64>,
 }
 
-/// Times until the last of some gateways: as estimated, and the least and greatest that they can be.
+/// Times to reach the last gateway of a set: the estimate, and its lower and upper bounds.
 struct Bounded {
     estimated: Histogram<u64>,
     least: Histogram<u64>,
@@ -122,7 +122,7 @@ impl Tally {
         self.gateways.values().any(|gateway| gateway.answered < self.probes)
     }
 
-    /// Takes over what has since become of the gateways that were online.
+    /// Updates the states of the gateways that were online.
     pub(crate) fn update_states(&mut self, now: &ProbeTargets) {
         for target in &now.gateways {
             if let Some(gateway) = self.gateways.get_mut(&target.node).filter(|it| it.state == TargetState::Online) {
@@ -206,7 +206,7 @@ impl Bounded {
         record_any(&mut self.greatest, last(|it| it.after_us.saturating_add(it.error_us)));
     }
 
-    /// For each percentile, the most by which the true one differs: it lies between those of the two bounds.
+    /// The maximum error of each percentile: the true value lies between the percentiles of the two bounds.
     fn error(&self) -> Percentiles {
         let [estimated, least, greatest] = [&self.estimated, &self.least, &self.greatest].map(Percentiles::of);
         let error = |pick: fn(Percentiles) -> u64| {
