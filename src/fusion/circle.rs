@@ -1,4 +1,4 @@
-//! Angles on a line: the circle is cut where the longest way is between two sensors, and what is left is straight.
+//! Maps angles onto a line, by cutting the circle at the largest gap between two sensors.
 
 /// A circle that is cut open.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -34,10 +34,10 @@ impl Cut {
         Self { first, turn, signed: signed && !beyond }
     }
 
-    /// An angle on the line: from the cut on, less than a turn.
+    /// Maps an angle onto the line, within one turn after the cut.
     pub(crate) fn straight(&self, angle: f64) -> f64 {
         let angle = wrap(angle, self.turn);
-        // What is computed to lie just before the cut is the first angle.
+        // A value just before the cut due to rounding counts as the first angle.
         if angle >= self.first - self.turn * 1e-12 { angle } else { angle + self.turn }
     }
 
@@ -53,7 +53,7 @@ impl Cut {
     }
 }
 
-/// A difference of angles, the shorter way round. Without a `turn` they are no angles, and it stays as it is.
+/// A difference of angles, the shorter way round. Without a `turn`, it is returned unchanged.
 pub(super) fn shortest(difference: f64, turn: Option<f64>) -> f64 {
     turn.map_or(difference, |turn| wrap(difference + turn / 2.0, turn) - turn / 2.0)
 }

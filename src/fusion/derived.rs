@@ -27,7 +27,7 @@ use sensorctl_values::spelling::written;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DerivedRule {
-    /// Its name, which stands where that of a group does.
+    /// The name, used like a group name.
     pub name: String,
     /// How it is computed.
     pub operation: Operation,
@@ -103,7 +103,7 @@ impl Derived {
         self.key.rule.as_deref().unwrap_or_default()
     }
 
-    /// What it is known by among the groups.
+    /// The derived value's group key.
     pub(crate) fn key(&self) -> &GroupKey {
         &self.key
     }
@@ -127,7 +127,7 @@ impl Derived {
         self.inputs.iter().any(|input| input.takes(key))
     }
 
-    /// The derived value of the estimates of all groups that it takes.
+    /// Computes the derived value from the estimates of its input groups.
     pub(crate) fn estimate(
         &self,
         region: Option<&RegionId>,
@@ -237,7 +237,7 @@ fn joint(a: Option<f64>, b: Option<f64>) -> Option<f64> {
     Some((a? * a? + b? * b?).sqrt())
 }
 
-/// The greater of two. It is no surer than the other one may, within two sigma, be greater still.
+/// The greater of two terms. Its uncertainty grows if the other could exceed it within two sigma.
 fn maximum(a: Term, b: Term) -> Term {
     let (high, low) = if b.value > a.value { (b, a) } else { (a, b) };
     let beyond = low.sigma.map_or(0.0, |sigma| sigma - (high.value - low.value) / 2.0);

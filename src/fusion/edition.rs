@@ -16,7 +16,8 @@ impl Edition {
     pub(super) const SHARED_JUMPS: Self = Self(3);
     /// The first in which small groups have limits by quantity, and no uncertainty is zero.
     pub(super) const QUANTITY_LIMITS: Self = Self(4);
-    /// The first in which a record holds from its date on, keeps to the scale, and does not narrow agreement.
+    /// The first in which a calibration record applies from its date, stays within the scale, and does not tighten the
+    /// agreement check.
     pub(super) const DATED_RECORDS: Self = Self(4);
     /// The first in which a sensor that is alone in its group keeps its value under a statistical mark.
     pub(super) const ADVISORY_MARKS: Self = Self(4);

@@ -25,7 +25,7 @@ pub const OUTLIER: &str = "outlier";
 /// Rejection reason for a reading that another gateway has also received from the same device.
 pub const COPY: &str = "copy";
 
-/// What an estimate is of.
+/// The subject of an estimate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Subject {
     /// What is measured: the channel that several gateways have; in a rule's group the last part of the channels' names,
@@ -67,46 +67,46 @@ impl Status {
 /// A fused value. Field order is the order of the bytes in documents.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Estimate {
-    /// What it is of.
+    /// The estimate's subject.
     #[serde(flatten)]
     pub subject: Subject,
     /// What kind of quantity that is.
     #[serde(default, skip_serializing_if = "Kind::is_amount")]
     pub kind: Kind,
-    /// The robust location; of states how many are on, of alarms the highest value. Absent if there is none.
+    /// The robust location; for states the number that are on, for alarms the highest value. Absent if there is none.
     pub value: Option<f64>,
-    /// Its standard uncertainty; states have none, nor has a single sensor that states none.
+    /// The standard uncertainty. Absent for states, and for a single sensor that reports none.
     pub sigma: Option<f64>,
-    /// Holds the truth while at most `tolerates` sensors are wrong, and the value give or take two sigma.
+    /// Contains the true value while at most `tolerates` sensors are wrong, and the value give or take two sigma.
     pub interval: Option<Interval>,
     /// Sensors with a fresh reading, faulty ones included.
     pub n: u64,
     /// Sensors whose values are part of `value`.
     pub used: u64,
-    /// Those with a fresh reading that are not, by name; of a sketch, those that are known to be faulty.
+    /// Sensors with a fresh reading that were excluded, by name; for a sketch, those known to be faulty.
     pub rejected: Vec<Rejected>,
-    /// Rejected ones beyond those that are named.
+    /// Number of rejected sensors not listed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unnamed: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
-    /// So many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
+    /// How many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
     /// outlier of three.
     pub tolerates: u64,
     /// Whether it is trustworthy.
     pub status: Status,
-    /// How far `value` may be from what all single values would give, if a sketch took their place.
+    /// If a sketch was used: the maximum difference between `value` and the exact result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approximate: Option<f64>,
     /// By how much the sensors disagree more than they claim; 1 if they do not.
     pub inflation: f64,
-    /// When the oldest reading was taken that takes part.
+    /// The time of the oldest contributing reading.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest: Option<Wall>,
-    /// When the newest was.
+    /// The time of the newest contributing reading.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub newest: Option<Wall>,
-    /// The sensor whose value it is, if it is that of one: of alarms the highest.
+    /// The source sensor, if the value comes from a single one; for alarms, the highest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<Sensor>,
     /// The part of `sigma` that the sensors have in common. Absent if it is not known for all of them: `sigma` then only
@@ -144,10 +144,10 @@ pub struct Contribution {
     pub time: Wall,
     /// Its share of the estimate; all shares add up to 1.
     pub weight: f64,
-    /// How many of its own uncertainties it lies from the estimate.
+    /// The distance from the estimate, in multiples of the sensor's uncertainty.
     pub residual: Option<f64>,
-    /// Why it is no part of it: `stale`, `outlier`, or what is wrong with it. A sensor beside a reference has no weight, and
-    /// no reason.
+    /// Why the sensor is excluded: `stale`, `outlier`, or what is wrong with it. A sensor beside a reference has no
+    /// weight, and no reason.
     pub reason: Option<String>,
 }
 
@@ -162,7 +162,7 @@ pub(super) struct Part<'a> {
     pub weight: f64,
     /// How far its value lies from the estimate.
     pub off: Option<f64>,
-    /// Why it is no part of it.
+    /// Why the sensor is excluded.
     pub reason: Option<&'static str>,
 }
 
@@ -177,8 +177,8 @@ impl<'a> Part<'a> {
 ///
 /// Members beyond `terms.ttl_ms` are stale. Of amounts and directions, value and sigma are those of the
 /// [`location`](super::location). The interval is made by `terms.method` of the members' intervals, `value ± coverage *
-/// sigma`, known faulty ones left out and outliers not: it needs no judgement of theirs. Then it is widened to hold the
-/// value give or take two sigma.
+/// sigma`, known faulty ones left out and outliers not: it does not depend on outlier detection. Then it is widened to
+/// hold the value give or take two sigma.
 ///
 /// Inconsistent if no point lies in all but the tolerated number of the intervals (Marzullo's criterion), or if more are
 /// outliers than are tolerated.
@@ -242,7 +242,7 @@ fn exact<'a>(subject: Subject, sorted: &Sorted<'a>, terms: &Terms, at: Wall) -> 
             sorted.fresh.iter().map(plain).map(|part| Part { weight: weight(&part), ..part }).collect()
         }
         Kind::Counter | Kind::Sum => {
-            // One counter is what it says; several have no mean.
+            // A single counter gives its own value; several have no mean.
             if let [(member, value)] = sorted.fresh[..] {
                 estimate.take(value, member.sigma, &member.sensor, voters);
             }
@@ -319,14 +319,14 @@ fn weighted_average<'a>(
         }
         return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
     };
-    // Two of three are a majority: the median of their claims holds the truth if one is wrong.
+    // Two of three are a majority: the median of their claims contains the true value if one is wrong.
     let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
     if has_small_rules && is_two_of_three && terms.tolerate != Some(0) {
         budget = 1;
         estimate.tolerates += 1;
     }
     let claim = |(d, prior): (&Datum, &Prior)| {
-        // The scatter of values that contradict each other is no uncertainty of theirs.
+        // The scatter of contradictory values does not measure their uncertainty.
         let sigma = if agreement == Agreement::Contradiction { small::known_sigma(prior) } else { d.sigma };
         (Interval::around(d.value, terms.coverage * sigma), 1)
     };
@@ -361,7 +361,7 @@ fn shared_sigma(parts: &[Part<'_>]) -> Option<f64> {
     (total > 0.0).then(|| known().map(|(weight, shared)| weight / total * shared).sum())
 }
 
-/// Gives every value an uncertainty and finds their middle. An outlier of a small group has no part in either.
+/// Assigns each value an uncertainty and computes the robust location. A small group's outlier is excluded from both.
 fn weigh_and_locate(
     priors: &[Prior],
     agreement: Agreement,
@@ -573,7 +573,7 @@ impl Estimate {
         self.interval = Some(Interval::new(lo + by, hi + by));
     }
 
-    /// So many of the voters are on.
+    /// Sets the result for states: `on` of the voters are on.
     fn count_on(&mut self, on: u64, voters: u64) {
         if voters > 0 {
             self.value = Some(on as f64);
@@ -582,7 +582,7 @@ impl Estimate {
         }
     }
 
-    /// The value of one voter stands for all.
+    /// Uses one voter's value as the estimate.
     fn take(&mut self, value: f64, sigma: Option<f64>, from: &Sensor, voters: u64) {
         self.value = Some(value);
         self.sigma = sigma;

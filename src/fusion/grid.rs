@@ -1,9 +1,9 @@
 //! A sketch of many values: each rounded down to a multiple of one power of two, and counted.
 //!
 //! The width of the cells is the smallest power of two with which no more than [`CELLS_MAX`] are occupied. Rounding
-//! twice is rounding once to the wider cell, and parts never need wider cells than the whole; so the sketch of a
-//! union is the same to the bit however the parts were merged. (A t-digest depends on the order and uses
-//! transcendental functions, KLL draws lots; neither can be computed again by everybody who wants to check.)
+//! twice is rounding once to the wider cell, and parts never need wider cells than the whole; so the sketch of a union
+//! is the same to the bit however the parts were merged. (A t-digest depends on the order and uses transcendental
+//! functions, KLL is randomized; neither can be computed again by everybody who wants to check.)
 //!
 //! Invariant: the value that a cell stands for is at most half a cell from every value in it.
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::interval::Interval;
 use crate::units::Conversion;
 
-/// Most cells occupied.
+/// Maximum number of cells occupied.
 pub const CELLS_MAX: usize = 512;
 /// Maximum count in an untrusted cell, so that sums cannot overflow.
 const COUNT_MAX: u64 = 1 << 40;
@@ -80,7 +80,7 @@ pub struct Cell {
 }
 
 impl Cell {
-    /// The value it stands for.
+    /// The cell's representative value.
     pub fn middle(&self) -> f64 {
         self.range.lo + self.range.width() / 2.0
     }
@@ -134,8 +134,8 @@ impl Grid {
         Self { exponent, cells: coarser(&both, exponent) }
     }
 
-    /// Of the same values in another unit. Cells are about four times as wide, so that each value is still within half a
-    /// cell of what its cell stands for.
+    /// Converts the grid to another unit. Cells become about four times as wide, so that each value stays within half a
+    /// cell of its representative.
     #[must_use]
     pub fn converted(&self, conversion: Conversion) -> Self {
         let wide = 4.0 * conversion.sigma(power(self.exponent));
@@ -160,13 +160,13 @@ impl Grid {
         self.cells.iter().map(|(_, _, count)| count).sum()
     }
 
-    /// How far a value may be from what its cell stands for.
+    /// Maximum distance of a value from its cell's representative.
     pub fn error(&self) -> f64 {
         power(self.exponent) / 2.0
     }
 }
 
-/// The smallest exponent from `from` on that is `enough`; what is enough stays so for wider cells.
+/// The smallest exponent from `from` on that is `enough`; the predicate must be monotonic.
 fn narrowest(from: i32, enough: impl Fn(i32) -> bool) -> i32 {
     let mut low = from;
     let mut high = EXPONENT_MAX;
@@ -191,7 +191,7 @@ fn coarser(cells: &[(f64, f64, u64)], exponent: i32) -> Vec<(f64, f64, u64)> {
         if wider.last().is_none_or(|last| last.0 != edge) {
             edge_from = wider.len();
         }
-        // Cells of one edge are few: a class of uncertainty each, kept in order.
+        // Few cells share an edge: one per uncertainty class, sorted.
         match wider[edge_from..].binary_search_by(|cell| cell.1.total_cmp(sigma)) {
             Ok(at) => wider[edge_from + at].2 += count,
             Err(at) => wider.insert(edge_from + at, (edge, *sigma, *count)),
@@ -211,13 +211,13 @@ fn power(exponent: i32) -> f64 {
     f64::from_bits(((exponent + 1023) as u64) << 52)
 }
 
-/// The upper edge of one of eight classes an octave.
+/// Rounds up to a class boundary, with eight classes per octave.
 fn sigma_class(sigma: f64) -> f64 {
     const LOW_BITS: u64 = (1 << 49) - 1;
     f64::from_bits((sigma.to_bits() + LOW_BITS) & !LOW_BITS)
 }
 
-/// Bits that order as the numbers do.
+/// Maps a float to an integer with the same order.
 fn ordered(value: f64) -> u64 {
     let bits = value.to_bits();
     if bits >> 63 == 1 { !bits } else { bits | (1 << 63) }

@@ -13,11 +13,11 @@ pub const GLOBAL: &str = "global";
 pub struct GroupKey {
     /// What is measured.
     pub quantity: String,
-    /// What its units measure, so that °C and °F are together; the unit itself if it is an unknown one.
+    /// The dimension of the units, so that °C and °F are grouped together; the unit itself if it is unknown.
     pub measures: Option<String>,
     /// The name that a rule gives it; `None` for the gateways that have the same channel.
     pub rule: Option<String>,
-    /// What kind of quantity that is; absent if only its values tell.
+    /// What kind of quantity that is; absent if it must be inferred from the values.
     pub kind: Option<Kind>,
 }
 
@@ -41,7 +41,7 @@ impl GroupKey {
     }
 }
 
-/// What a unit measures, in a word; an unknown unit measures itself.
+/// A unit's dimension, or the unit itself if it is unknown.
 pub fn measures(unit: &str) -> &str {
     units::find(unit).map_or(unit.trim(), |unit| unit.measures)
 }

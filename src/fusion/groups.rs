@@ -26,12 +26,12 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// None yet.
+    /// Starts without any groups.
     pub fn new(rules: Rules) -> Self {
         Self { rules, groups: BTreeMap::new(), memberships: BTreeMap::new() }
     }
 
-    /// The rules that make them.
+    /// The grouping rules.
     pub fn rules(&self) -> &Rules {
         &self.rules
     }

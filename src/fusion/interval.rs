@@ -1,10 +1,10 @@
 //! Fusion of intervals of which at most `f` are wrong.
 //!
-//! A sensor's interval is right if it holds the truth. All functions take intervals that stand for `count` sensors
-//! each (1, or more where a sketch has put equal ones together); `n` is the sum of counts.
+//! A sensor's interval is right if it contains the true value. All functions take intervals that stand for `count`
+//! sensors each (1, or more where a sketch has put equal ones together); `n` is the sum of counts.
 //!
-//! Invariant: with `3 f < n` and at most `f` wrong ones, [`fault_tolerant`] holds the truth and is no wider than the
-//! widest right one.
+//! Invariant: with `3 f < n` and at most `f` wrong ones, [`fault_tolerant`] contains the true value and is no wider
+//! than the widest right one.
 
 use serde::{Deserialize, Serialize};
 
@@ -59,7 +59,7 @@ pub enum Method {
     /// [`fault_tolerant`]: small changes of the input move it little.
     #[default]
     SchmidSchossmaier,
-    /// [`marzullo`]: the smallest that is sure, but it jumps.
+    /// [`marzullo`]: the smallest guaranteed interval, but discontinuous in its input.
     Marzullo,
     /// [`brooks_iyengar`]: Marzullo's interval, with a point inside it.
     BrooksIyengar,
@@ -88,9 +88,9 @@ pub fn faults_tolerated(n: u64) -> u64 {
 
 /// The fault-tolerant interval function: from the (f+1)-th largest lower to the (f+1)-th smallest upper end.
 ///
-/// Holds the truth while at most `f` of `n` are wrong; with `3 f < n` no wider than the widest right interval; and an
-/// input that moves by d moves the result by at most d (a Lipschitz condition that [`marzullo`] lacks). `None` if
-/// `f >= n` or the ends cross: then more than `f` are wrong.
+/// Contains the true value while at most `f` of `n` are wrong; with `3 f < n` no wider than the widest right interval;
+/// and an input that moves by d moves the result by at most d (a Lipschitz condition that [`marzullo`] lacks). `None`
+/// if `f >= n` or the ends cross: then more than `f` are wrong.
 ///
 /// Source: F. of Schmid and Schossmaier, How to reconcile fault-tolerant interval intersection with the Lipschitz
 /// condition, Distributed Computing 14 (2001).
@@ -121,8 +121,8 @@ fn nth_weighted(sorted: &[(f64, u64)], at: u64) -> Option<f64> {
 
 /// The smallest interval that holds every point covered by at least `n - f` intervals; `None` if no point is.
 ///
-/// Holds the truth while at most `f` are wrong. Source: Marzullo, Tolerating failures of continuous-valued sensors,
-/// ACM TOCS 8 (1990).
+/// Contains the true value while at most `f` are wrong. Source: Marzullo, Tolerating failures of continuous-valued
+/// sensors, ACM TOCS 8 (1990).
 pub fn marzullo(intervals: &[(Interval, u64)], f: u64) -> Option<Interval> {
     let pieces = covered(intervals, f);
     Some(Interval { lo: pieces.first()?.0.lo, hi: pieces.last()?.0.hi })

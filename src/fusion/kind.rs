@@ -17,9 +17,9 @@ pub enum Kind {
     State,
     /// A sum that rises until it is reset, as rain and energy: each sensor counts its own, so there is no mean.
     Counter,
-    /// Nothing for years and then everything, as smoke or a leak: the highest value, since a single alarm counts.
+    /// A rare event, such as smoke or a leak: the highest value, since a single alarm counts.
     Alarm,
-    /// The amount of each interval, as the energy of a quarter of an hour: summaries add them up. Only a rule says so.
+    /// The amount of each interval, as the energy of a quarter of an hour: summaries add them up. Only set by a rule.
     Sum,
 }
 
@@ -47,8 +47,7 @@ impl Kind {
         if self == Self::Sum { Self::Counter } else { self }
     }
 
-    /// The kind of a channel whose values are in `unit`, as far as unit and name tell; if they do not, its values do, see
-    /// [`Kind::by_values`].
+    /// Infers a channel's kind from its name and `unit`. If that fails, see [`Kind::by_values`].
     ///
     /// The last known word of the name decides: `door/temperature` and `smoke_battery` are amounts. A unit that
     /// contradicts the word overrules it.
@@ -82,15 +81,15 @@ impl Kind {
 /// What estimating needs to know of a quantity and its unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Measure {
-    /// Its kind; absent if only its values tell.
+    /// Its kind; absent if it must be inferred from the values.
     pub kind: Option<Kind>,
-    /// A sensor that states no uncertainty is never surer than this: a tenth of a kelvin, and 0 of all but temperatures.
+    /// Minimum uncertainty of a sensor that states none: 0.1 K for temperatures, otherwise 0.
     pub least_sigma: f64,
     /// A full turn, if it is an angle.
     pub turn: Option<f64>,
 }
 
-/// Cheap thermometers agree better than they are right: by so many kelvins they are off together.
+/// The common-mode error of cheap thermometers, in kelvins: their agreement overstates their accuracy.
 const LEAST_KELVIN: f64 = 0.1;
 
 impl Measure {
@@ -135,7 +134,7 @@ fn word(letters: &[u8]) -> Option<Kind> {
     small.copy_from_slice(letters);
     small.make_ascii_lowercase();
     let find = |word: &[u8]| WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1);
-    // `co2` is no `co`: a number belongs to so short a name.
+    // `co2` is not `co`: digits are part of a name this short.
     let name = small.iter().rposition(|letter| !letter.is_ascii_digit()).map_or(0, |last| last + 1);
     find(small).or_else(|| if name > 2 { find(&small[..name]) } else { None })
 }

@@ -1,8 +1,8 @@
 //! Fusion: one estimate with its uncertainty from many sensors, some of which may be faulty.
 //!
-//! Arithmetic only: no clock, no messages, no chance. Times are arguments. Only `+ - * /`, `sqrt` and comparisons
-//! are used, which IEEE 754 rounds in one way, and every order in which numbers are added is fixed; so what is
-//! agreed upon is the same to the bit wherever it is computed again.
+//! Arithmetic only: no clock, no messages, no randomness. Times are arguments. Only `+ - * /`, `sqrt` and comparisons
+//! are used, which IEEE 754 rounds in one way, and every order in which numbers are added is fixed; so what is agreed
+//! upon is the same to the bit wherever it is computed again.
 //!
 //! Reading order: [`interval`] intervals that tolerate F faults of n, [`robust`] robust location and scale,
 //! [`uncertainty`] each sensor's uncertainty, [`location`] a group's location, [`small`] groups of two and three,

@@ -7,7 +7,7 @@ use crate::uncertainty::WeightedValues;
 /// What [`locate`] found.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Location {
-    /// The middle.
+    /// The robust location.
     pub value: f64,
     /// Its standard uncertainty.
     pub sigma: f64,
@@ -15,13 +15,13 @@ pub(super) struct Location {
     pub inflation: f64,
     /// Whether each datum is included.
     pub part: Vec<bool>,
-    /// The weight of each datum in `value`, in any scale; 0 for those that are no part.
+    /// The weight of each datum in `value`, in any scale; 0 for excluded data.
     pub weights: Vec<f64>,
     gate: Gate,
 }
 
 impl Location {
-    /// Whether a value is too far away to be part of it.
+    /// Whether a value is rejected as an outlier.
     pub(crate) fn rejects(&self, value: f64, sigma: f64) -> bool {
         !self.gate.takes(value, sigma)
     }
@@ -43,14 +43,15 @@ impl Gate {
 
 /// Standard deviation of the median of many normal values over that of their mean.
 const MEDIAN_TO_MEAN: f64 = 1.2533;
-/// From so many sensors on their scatter tells more about them than what they claim.
+/// From this group size on, the observed scatter is more informative than the stated uncertainties.
 const LARGE_GROUP: u64 = 10;
 /// Huber's constant for many sensors: places that differ have longer tails than noise has.
 const LARGE_GROUP_C: f64 = 0.85;
-/// The scale of many sensors is at least this share of what they claim. Rounded values that are mostly equal have none.
+/// Minimum scale of a large group, as a fraction of the stated uncertainty. Mostly equal rounded values have zero
+/// scale.
 const SCALE_MIN: f64 = 0.7;
 
-/// The middle of data of which no more than `tolerated` sensors are wrong; `None` if too few are left to tell.
+/// The robust location of data of which no more than `tolerated` sensors are wrong; `None` if too few are left to tell.
 ///
 /// - Excluded values lie further from the median than three joint uncertainties (more among many sensors, and more where
 ///   all scatter by more than they claim), again and again until nobody is. The median's own uncertainty counts, so that
@@ -132,7 +133,7 @@ fn retained_data(all: &[Datum], part: &[bool]) -> Vec<Datum> {
     all.iter().zip(part).filter(|(_, part)| **part).map(|(d, _)| *d).collect()
 }
 
-/// The gate that data of a group of `n` sensors make, and how much they scatter in terms of what they claim.
+/// The outlier gate for a group of `n` sensors, and their scatter relative to the stated uncertainties.
 fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
     let median = |of: &dyn Fn(&Datum) -> f64| {
         let mut values: Vec<(f64, u64)> = data.iter().map(|d| (of(d), d.count)).collect();
@@ -142,7 +143,7 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
     let middle_sigma = MEDIAN_TO_MEAN * median(&|d| d.sigma)? / (robust::number(data) as f64).sqrt();
     let joint = |d: &Datum| (d.sigma * d.sigma + middle_sigma * middle_sigma).sqrt();
     let scale = robust::MAD_TO_SIGMA * median(&|d| (d.value - middle).abs() / joint(d))?;
-    // Of so many normal values, 97% of groups have none beyond.
+    // 97% of groups of `n` normally distributed values have none beyond this threshold.
     let healthy = match n {
         0..=10 => 3.0,
         11..=30 => 3.25,
@@ -151,7 +152,7 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
         1_001..=100_000 => 4.5,
         _ => 5.0,
     };
-    // Where places differ, the ends are far out, and mostly right.
+    // If locations differ, extreme values are far out but usually correct.
     let decimals = 7.0 * (scale - 1.0).max(0.0);
     let times = if n < LARGE_GROUP { healthy } else { (healthy + decimals).min(healthy.max(5.0)) };
     Some((Gate { middle, middle_sigma, times: times * scale.max(1.0) }, scale))

@@ -12,7 +12,7 @@ use sensorctl_values::id::{Channel, NodeId};
 use sensorctl_values::reading::is_statistical_mark;
 use sensorctl_values::time::Wall;
 
-/// Numbers beyond this measure nothing, and their squares would overflow: such a sensor is faulty.
+/// Larger values are not real measurements, and their squares would overflow: such a sensor is faulty.
 pub const NUMBER_MAX: f64 = 1e100;
 
 /// One sensor: its gateway and its channel there.
@@ -36,7 +36,7 @@ pub struct Member {
     /// Standard uncertainty at the time of the reading, if stated or configured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
-    /// How far its place may truly be from what the group measures, as a standard deviation.
+    /// The real difference from the group's value due to the sensor's location, as a standard deviation.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub spread: f64,
     /// The smallest difference between values that it has shown.
@@ -56,7 +56,7 @@ pub struct Member {
     /// Whether it is a reference instrument.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reference: bool,
-    /// How long its reading counts, in milliseconds, if not as long as everywhere.
+    /// The reading's TTL in milliseconds, if it overrides the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
     /// If `sigma` is the scatter of a calibration record: the sigma that it has without the record, or 0 for none.
@@ -93,8 +93,8 @@ impl Member {
         self.stated_sigma.or(self.sigma).filter(|sigma| *sigma > 0.0)
     }
 
-    /// The same, but no surer than without its calibration record. That was made side by side, and says nothing of how
-    /// places differ.
+    /// The member with at least its uncalibrated uncertainty. Calibration is done side by side, and ignores differences
+    /// between locations.
     #[must_use]
     pub(super) fn apart(&self) -> Self {
         let Some((stated, scatter)) = self.stated_sigma.zip(self.sigma) else { return self.clone() };
@@ -121,7 +121,7 @@ impl Member {
         numbers.into_iter().flatten().all(|number| number.abs() <= NUMBER_MAX)
     }
 
-    /// The same in another unit.
+    /// A copy converted to another unit.
     #[must_use]
     pub(super) fn converted(self, conversion: Conversion) -> Self {
         if conversion == Conversion::IDENTITY {
@@ -154,12 +154,12 @@ pub struct Terms {
     pub coverage: f64,
     /// Faulty sensors to tolerate; as many as their number allows if absent.
     pub tolerate: Option<u64>,
-    /// What makes the interval.
+    /// The interval fusion method.
     pub method: Method,
 }
 
 impl Terms {
-    /// The same of a quantity of this kind in this unit.
+    /// These parameters for a quantity of this kind and unit.
     #[must_use]
     pub fn of(self, kind: Option<Kind>, unit: Option<&str>) -> Self {
         let measure = if self.edition == Edition::FIRST { Measure::default() } else { Measure::of(kind, unit) };

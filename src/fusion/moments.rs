@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Sensor errors last for hours, so the pairs of two days are worth about so many independent ones.
+/// Effective number of independent pairs in two days, since sensor errors last for hours.
 const INDEPENDENT: f64 = 8.0;
 
 /// What is known of some pairs `(x, y)`.
@@ -20,12 +20,12 @@ pub(super) struct Moments {
 }
 
 impl Moments {
-    /// Takes a pair.
+    /// Adds a pair.
     pub(crate) fn add(&mut self, x: f64, y: f64) {
         self.merge(&Self { count: 1, x, y, ..Self::default() });
     }
 
-    /// Takes all pairs of another.
+    /// Adds all pairs of `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
         let share = f64::from(other.count) / f64::from(count.max(1));
@@ -42,7 +42,7 @@ impl Moments {
         };
     }
 
-    /// The same with every x greater by so much.
+    /// The moments with `by` added to every x.
     pub(crate) fn shifted(&self, by: f64) -> Self {
         Self { x: self.x + by, ..*self }
     }
@@ -62,7 +62,7 @@ impl Moments {
         (self.deviation(self.xx), self.deviation(self.yy))
     }
 
-    /// The slope, as far as the pairs prove it: the fitted `s` times `s² / (s² + variance of s)`.
+    /// The slope, shrunk by its uncertainty: the fitted `s` times `s² / (s² + variance of s)`.
     pub(crate) fn slope(&self) -> f64 {
         let fitted = self.xy / self.xx;
         let variance = (self.yy - fitted * self.xy).max(0.0) / self.xx / INDEPENDENT;

@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// Of all inputs.
+    /// The sum of all inputs.
     Sum,
     /// The first input less the second.
     Difference,
-    /// Of the inputs that have a value.
+    /// The minimum of the inputs that have a value.
     Minimum,
-    /// Of the inputs that have a value.
+    /// The maximum of the inputs that have a value.
     Maximum,
-    /// Of a temperature and a relative humidity.
+    /// The dew point from a temperature and a relative humidity.
     DewPoint,
 }
 

@@ -32,7 +32,7 @@ use sensorctl_values::time::Wall;
 #[doc(hidden)]
 pub use crate::params::{retention::Retention, ttl::Ttl};
 
-/// How estimates are computed. What is at its default is not written.
+/// How estimates are computed. Default values are not serialized.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredParams", into = "StoredParams")]
 pub struct FusionParams {
@@ -40,21 +40,20 @@ pub struct FusionParams {
     pub edition: Edition,
     /// A reading older than this takes no part, in milliseconds.
     pub ttl_ms: u64,
-    /// How fast a reading that is not renewed loses its worth: its variance grows by the square of this, times itself,
-    /// every second.
+    /// How fast a reading ages: each second, its variance grows by `walk^2` times its initial variance.
     pub walk: f64,
     /// A sensor's interval is its value give or take this many standard uncertainties.
     pub coverage: f64,
-    /// What makes the fault-tolerant interval.
+    /// The method for the fault-tolerant interval.
     pub method: Method,
-    /// Groups beside those of one channel.
+    /// Groups in addition to the automatic per-channel ones.
     pub groups: Vec<GroupRule>,
-    /// What is known of sensors; the first that names a sensor counts.
+    /// Sensor settings. The first matching rule wins.
     pub sensors: Vec<SensorRule>,
     /// Values that are computed from estimates.
     #[doc(hidden)]
     pub derived: Vec<DerivedRule>,
-    /// Channels that are no sensors, as globs: they take part in nothing, whatever a group names.
+    /// Globs of channels that are not sensors. They are excluded from fusion, even if a group matches them.
     pub exclude: Vec<String>,
 }
 
@@ -86,8 +85,8 @@ pub struct GroupRule {
     /// part is added.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
-    /// Its channels, as globs: `**/temp`. With `{room}/**/temp` each room is a group of its own, called `name/lobby`, or
-    /// as the name says that has `{room}` in it.
+    /// Its channels, as globs: `**/temp`. With `{room}/**/temp` each room is a group of its own, called `name/lobby`,
+    /// unless `name` itself contains `{room}`.
     pub channels: Vec<String>,
     /// Its gateways, as globs; all of them if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -104,10 +103,10 @@ pub struct GroupRule {
     /// Faulty sensors to tolerate; as many as their number allows if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerate: Option<u64>,
-    /// What makes the interval, if not the same as everywhere.
+    /// The interval method, if it overrides the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<Method>,
-    /// How long readings of its sensors count, if not as long as everywhere.
+    /// The TTL of its sensors' readings, if it overrides the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
     /// The standard uncertainty that its sensors have in common, which averaging does not reduce. In `unit`, or without
@@ -120,24 +119,24 @@ pub struct GroupRule {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SensorRule {
-    /// Which: `[[REGION/]NODE:]CHANNEL`, each part a glob.
+    /// The sensors: `[[REGION/]NODE:]CHANNEL`, each part a glob.
     pub sensors: String,
     /// Standard uncertainty of those that state none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
-    /// How far their places may truly be from what their group measures, as a standard deviation.
+    /// The real difference from the group's value due to the sensors' locations, as a standard deviation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spread: Option<f64>,
-    /// Below this no such sensor can measure.
+    /// The minimum value that these sensors can measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub min: Option<f64>,
-    /// Above this no such sensor can measure.
+    /// The maximum value that these sensors can measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<f64>,
     /// The kind of quantity; inferred from unit and name if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
-    /// How long their readings count, if not as long as their groups say.
+    /// The TTL of their readings, if it overrides that of their groups.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Ttl>,
     /// For how long a full history retains their readings, at the cost of others.
@@ -163,7 +162,7 @@ pub struct SensorRule {
     /// Calibration: the least and the greatest raw value that it was made with.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<[f64; 2]>,
-    /// Calibration: from when on it holds, as `2026-01-31` or in RFC 3339. With any other text it always does.
+    /// Calibration: the start of validity, as `2026-01-31` or in RFC 3339. With any other text it always applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
     /// Calibration: what it was made against.
@@ -178,7 +177,7 @@ impl SensorRule {
         self.offset.is_some() || self.gain.is_some()
     }
 
-    /// From when on its record holds; `None` if it always has.
+    /// When the rule's calibration record takes effect; `None` if it always applies.
     #[doc(hidden)]
     pub fn holds_from(&self) -> Option<Wall> {
         date::parse(self.date.as_deref()?)
@@ -189,7 +188,7 @@ impl SensorRule {
         self.has_record() || self.ttl.is_some() || self.keep.is_some() || self.reference.is_some()
     }
 
-    /// Whether it has no others, and so hides no later rule.
+    /// Whether the rule has only such settings, and so shadows no later rule.
     fn has_only_additions(&self) -> bool {
         let numbers = [self.sigma, self.spread, self.min, self.max];
         self.has_additions() && self.kind.is_none() && numbers.iter().all(Option::is_none)
@@ -226,13 +225,13 @@ pub struct Rules {
 #[derive(Clone, Debug)]
 struct Compiled {
     channels: Vec<Glob>,
-    /// Channels with `{names}`, and the name that groups get of them.
+    /// Channel patterns with `{names}`, and the template for their group names.
     templates: Vec<Template>,
     name: Option<Template>,
     nodes: Vec<Glob>,
 }
 
-/// A setting of a group that is allowed and probably not meant.
+/// A group setting that is valid but probably a mistake.
 pub struct RuleWarning {
     /// The index of the group's rule.
     pub group: usize,
@@ -315,7 +314,7 @@ impl Rules {
         Ok(Self { params, groups, sensors, describing, adding, derived, exclude, by_name })
     }
 
-    /// What is allowed and probably not meant: channels that no sensor can have, and units that nothing converts to.
+    /// Valid settings that are probably mistakes: channels that no sensor can have, and units that nothing converts to.
     pub fn warnings(&self) -> Vec<RuleWarning> {
         let mut warnings = Vec::new();
         for (group, rule) in self.params.groups.iter().enumerate() {
@@ -350,7 +349,7 @@ impl Rules {
         if self.params.edition == Edition::FIRST { channel.as_str().into() } else { channel.written() }
     }
 
-    /// Whether a channel is no sensor and takes part in nothing.
+    /// Whether a channel is excluded from fusion.
     pub fn excludes(&self, channel: &Channel) -> bool {
         let name = self.name_of(channel);
         self.exclude.iter().any(|glob| glob.matches_with(&name, OPTIONS))
@@ -380,7 +379,7 @@ impl Rules {
         self.describing.iter().find(fits).map(|at| &self.params.sensors[*at])
     }
 
-    /// The first rule that names a sensor and has a certain addition.
+    /// The first rule that matches a sensor and has a given setting.
     fn addition(
         &self,
         (region, node, channel): (&RegionId, &NodeId, &Channel),
@@ -446,8 +445,7 @@ impl Rules {
         rule.is_some_and(|rule| rule.reference == Some(true))
     }
 
-    /// How long a sensor's reading counts, in milliseconds: by its own rule, or else the longest `ttl` of its groups, or else
-    /// as everywhere.
+    /// A sensor's TTL in milliseconds: from its own rule, else the longest `ttl` of its groups, else the default.
     #[doc(hidden)]
     pub fn ttl_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> u64 {
         self.ttl_of(region, node, channel, None)

@@ -20,12 +20,12 @@ use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::time::Wall;
 
-/// Up to this many sensors an estimate is computed from their very values.
+/// Up to this many sensors an estimate is computed from their exact values.
 pub const EXACT_MAX: usize = 512;
-/// Interval ends kept beside a sketch, so that up to this many faults less one are tolerated exactly.
+/// Number of interval endpoints stored with a sketch. Results are exact for fewer faults than this.
 pub const ENDS_KEPT: usize = 64;
-/// Faulty sensors that a sketch still names; the others it counts. Of those with the lowest values and of those with the
-/// highest it names as many.
+/// Maximum number of faulty sensors that a sketch lists; the rest are counted. Also limits its lowest and its highest
+/// sensors.
 const LISTED_MAX: usize = 16;
 
 /// Maximum number of sensors that an untrusted sketch may claim.
@@ -65,13 +65,12 @@ pub enum Content {
     Sketch(Box<Sketch>),
 }
 
-/// Too many sensors to name. All that is counted by its order (`grid`, the ends, the counts) merges exactly; `moments`
-/// but for rounding.
+/// A summary of too many sensors to list. `grid`, the endpoints and the counts merge exactly, `moments` up to rounding.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Sketch {
     /// Values with their uncertainties at that time, staleness and place included.
     pub grid: Grid,
-    /// Inverse-variance moments of the same.
+    /// Inverse-variance moments of the same values.
     pub moments: Moments,
     /// The largest lower ends of their intervals, descending.
     pub lowers: Vec<f64>,
@@ -83,9 +82,9 @@ pub struct Sketch {
     pub faulty: u64,
     /// The first of those, by name.
     pub named: Vec<Rejected>,
-    /// When the oldest value was read that takes part.
+    /// The time of the oldest contributing reading.
     pub oldest: Option<Wall>,
-    /// When the newest was.
+    /// The time of the newest contributing reading.
     pub newest: Option<Wall>,
     /// The sensors with the lowest and then the highest values, in order. Any outliers are among them.
     #[serde(default, skip_serializing_if = "Extremes::is_empty")]
@@ -245,7 +244,7 @@ impl Share {
     /// Validates untrusted input.
     ///
     /// # Errors
-    /// What breaks its bounds.
+    /// The limit that is violated.
     pub fn check(&self) -> Result<(), &'static str> {
         match &self.content {
             Content::Members(members) => {
@@ -276,7 +275,7 @@ impl Share {
         Ok(())
     }
 
-    /// The same in another unit.
+    /// A copy converted to another unit.
     #[must_use]
     #[doc(hidden)]
     pub fn converted(&self, conversion: Conversion) -> Self {
@@ -306,7 +305,7 @@ impl Share {
         }
     }
 
-    /// The newer one; of two of the same time the one whose text is larger, so that all choose alike.
+    /// Whether this share is newer. Ties go to the larger text, so that all nodes agree.
     #[doc(hidden)]
     pub fn supersedes(&self, other: &Self) -> bool {
         let text = |share: &Self| serde_json::to_string(share).expect("a share is JSON");
@@ -344,8 +343,8 @@ pub(super) fn sort<'a>(members: impl IntoIterator<Item = &'a Member>, terms: &Te
 }
 
 impl Sorted<'_> {
-    /// Takes back the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks a
-    /// reading when it arrives, and cannot know then that the others will jump too.
+    /// Readmits the sensors that are marked as spikes, if most of the group has jumped the same way. Each gateway marks
+    /// a reading when it arrives, and cannot know then that the others will jump too.
     fn keep_shared_jump(&mut self) {
         let is_jump = |member: &Member, reason: &str| reason == "spike" && member.is_computable();
         let jumped = self.faulty.iter().filter(|(member, reason)| is_jump(member, reason));
@@ -358,7 +357,7 @@ impl Sorted<'_> {
         let values = || jumped.iter().map(|(_, value)| *value);
         let low = values().fold(f64::INFINITY, f64::min);
         let high = values().fold(f64::NEG_INFINITY, f64::max);
-        // They are nearer to each other than to any that has stayed.
+        // The sensors that jumped are closer to each other than to any that did not.
         if self.fresh.iter().all(|(_, stayed)| (low - stayed).max(stayed - high) > high - low) {
             self.faulty.retain(|(member, reason)| !is_jump(member, reason) || member.value.is_none());
             self.fresh.extend(jumped);
@@ -366,7 +365,7 @@ impl Sorted<'_> {
         }
     }
 
-    /// Takes back a sensor with a statistical mark if the group has no other: its estimate is that sensor's own value.
+    /// Readmits a sensor with a statistical mark if the group has no other: its estimate is that sensor's own value.
     fn keep_lone_sensor(&mut self) {
         let Some(&(first, _)) = self.faulty.first() else { return };
         let is_copy = |member: &Member| member.device.is_some() && member.device == first.device;
@@ -463,7 +462,7 @@ impl Sketch {
         }
     }
 
-    /// The same in another unit. Cells are a little wider then.
+    /// A copy converted to another unit. Cells are a little wider then.
     #[must_use]
     #[doc(hidden)]
     pub fn converted(&self, conversion: Conversion) -> Self {

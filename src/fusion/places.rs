@@ -40,8 +40,8 @@ impl GroupRef<'_> {
     }
 }
 
-/// The groups of a reading: that of its channel first, then those that rules make, each with its rule; none of a channel
-/// that is no sensor.
+/// The groups of a reading: that of its channel first, then those that rules make, each with its rule; none for an
+/// excluded channel.
 pub fn places<'a>(
     rules: &'a Rules,
     region: &RegionId,
@@ -63,7 +63,7 @@ pub fn places<'a>(
     });
     let by_rule = move |(name, rule): (Cow<'a, str>, &'a GroupRule)| {
         let unit = rule.unit.as_deref().or(unit);
-        // The second name tells the kind, which must be the same for all spellings.
+        // `telling` determines the kind, which must be the same for all spellings.
         let (quantity, telling) = match rule.quantity.as_deref() {
             Some(given) => (given, given),
             None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
@@ -124,7 +124,7 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
     let later = rules.params().edition > Edition::FIRST;
     let Sensor { node, channel } = &sensor;
     let record = rules.calibration(region, node, channel, reading.time).map(Record::of);
-    // No measurement is exact: a sigma or a step of zero states none.
+    // No measurement is exact: a sigma or a step of zero counts as unstated.
     let edition = rules.params().edition;
     let is_stated = |number: &f64| *number > 0.0 || edition < Edition::QUANTITY_LIMITS;
     let record = record.map(|record| Record { scatter: record.scatter.filter(is_stated), ..record });
@@ -149,9 +149,9 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
     }
 }
 
-/// A member that measures in `unit`, as the group has it that a rule makes: in the rule's unit, if that says one.
+/// Adapts a member in `unit` to a rule's group, converting it to the rule's unit if there is one.
 pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> Held {
-    // A calibration has measured what the group only states, and a reference shares nothing.
+    // A calibration's measured shared sigma overrides the group's stated one, and a reference has none.
     let in_group = |member: Member| {
         let of_group = if member.reference { None } else { rule.and_then(|rule| rule.shared_sigma) };
         Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
@@ -178,7 +178,7 @@ pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, editi
 }
 
 impl Held {
-    /// The member in another unit, if that is one of what its own measures.
+    /// The member converted to another unit, if that has the same dimension.
     pub fn in_unit(&self, unit: Option<&str>) -> Member {
         let other = unit.filter(|unit| self.unit.as_deref() != Some(unit));
         let conversion = other.and_then(|unit| Conversion::between(self.unit.as_deref(), unit).ok());

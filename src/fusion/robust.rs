@@ -101,13 +101,12 @@ pub(super) fn median_of(values: impl Iterator<Item = f64>) -> Option<f64> {
     median(&mut values.map(|value| (value, 1)).collect::<Vec<_>>())
 }
 
-/// How many sensors they are.
+/// The total number of sensors.
 pub fn number(data: &[Datum]) -> u64 {
     data.iter().map(|d| d.count).sum()
 }
 
-/// Student's factor: by how much a standard deviation that is known from `freedom` degrees of freedom must grow, so that
-/// twice the result holds as much as two known ones do, 95.45%.
+/// Student's factor for a standard deviation with `freedom` degrees of freedom, so that two sigma still cover 95.45%.
 ///
 /// Source: Student, The probable error of a mean, Biometrika 6 (1908).
 pub fn student(freedom: u64) -> f64 {
@@ -122,7 +121,7 @@ pub fn student(freedom: u64) -> f64 {
     }
 }
 
-/// Chi-squared over its degrees of freedom that chance exceeds in 3% of cases.
+/// The 97th percentile of reduced chi-squared.
 pub fn chance(freedom: u64) -> f64 {
     const CHANCE_RATIOS: [f64; 30] = [
         4.709, 3.507, 2.982, 2.678, 2.475, 2.328, 2.216, 2.126, 2.053, 1.992, 1.940, 1.895, 1.856, 1.821, 1.790, 1.762,
@@ -151,13 +150,13 @@ pub struct Moments {
 }
 
 impl Moments {
-    /// Of one datum.
+    /// The moments of one datum.
     pub fn of(d: &Datum) -> Self {
         let weight = d.count as f64 / (d.sigma * d.sigma);
         Self { n: d.count, weight, mean: d.value, m2: 0.0 }
     }
 
-    /// Of both sets of values. Commutative to the bit; associative but for rounding.
+    /// Merges two sets of moments. Exactly commutative; associative up to rounding.
     ///
     /// Source: Chan, Golub and LeVeque, Updating formulae and a pairwise algorithm for computing sample variances,
     /// 1979, with weights for counts.
@@ -176,7 +175,7 @@ impl Moments {
         }
     }
 
-    /// Of the same values in another unit.
+    /// Converts the moments to another unit.
     #[must_use]
     pub fn converted(&self, conversion: Conversion) -> Self {
         let scale = conversion.sigma(1.0);

@@ -1,7 +1,8 @@
 //! Groups of two and three sensors of which some state no uncertainty.
 //!
-//! So few values cannot give their own scatter: a wrong one widens it until it is covered. They are compared with a
-//! fixed limit for the quantity instead. The numbers here belong to editions 3 and 4, and checkpoints are verified with them.
+//! Scatter cannot be estimated from so few values: an outlier inflates it and masks itself. They are compared with a
+//! fixed limit for the quantity instead. The numbers here belong to editions 3 and 4, and checkpoints are verified with
+//! them.
 
 use crate::edition::Edition;
 use crate::partial::Terms;
@@ -10,14 +11,14 @@ use crate::uncertainty::{Prior, WeightedValues, weigh};
 use crate::units;
 use crate::units::Conversion;
 
-/// Thermometers contradict each other from 3 K on: so many times the least sigma of a temperature.
+/// The contradiction threshold for thermometers, 3 K, as a multiple of the minimum temperature sigma.
 const LEAST_SIGMAS: f64 = 30.0;
 /// Values in percent contradict each other from this difference on.
 const PERCENT: f64 = 15.0;
-/// Directions contradict each other from this part of a turn on.
+/// Directions contradict each other from this fraction of a turn on.
 const TURN: f64 = 0.125;
-/// Values in these units contradict each other if they differ by more than so much, and by more than this part of the
-/// larger one. A unit that is not listed takes the first row of its quantity.
+/// Absolute and relative (to the larger value) thresholds by unit. Values contradict each other if they differ by more
+/// than both. An unlisted unit uses the first row of its quantity.
 const BY_UNIT: [(&str, f64, f64); 21] = [
     ("ppm", 10.0, 0.4),
     ("ppb", 25.0, 0.5),
@@ -43,9 +44,10 @@ const BY_UNIT: [(&str, f64, f64); 21] = [
 ];
 /// The same for all other quantities.
 const DEFAULT_LIMITS: (f64, f64) = (10.0, 0.5);
-/// The third of three is an outlier if it is beyond the limit, and so many times as far away as the two are apart.
+/// One of three values is an outlier if it is beyond the limit, and its distance is this multiple of the gap between
+/// the others.
 const FAR: f64 = 3.0;
-/// Where the quantity has no fixed limit, it is also one at this ratio, if it is off by a tenth of their value.
+/// Without a fixed limit, a value is also an outlier at this ratio, if it is off by a tenth of the others' value.
 const VERY_FAR: f64 = 20.0;
 
 /// How the values of a small group relate to each other.
@@ -99,8 +101,8 @@ pub(super) fn known_sigma(prior: &Prior) -> f64 {
     prior.sigma.unwrap_or(prior.least * prior.aged)
 }
 
-/// The least and the greatest uncertainty that the scatter of a small group can give its sensors. Two values may be equal
-/// by chance, and Student's factor makes far more of their distance than sensors of the quantity are wrong by.
+/// Bounds on the uncertainty derived from a small group's scatter. Two values may be equal by chance, or Student's
+/// factor may inflate their difference far beyond realistic sensor errors.
 pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -> Option<[f64; 2]> {
     if terms.edition < Edition::QUANTITY_LIMITS || !(2..=3).contains(&values.len()) {
         return None;
@@ -112,7 +114,8 @@ pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -
     Some([least / LEAST_SIGMAS, absolute.max(relative * size) / FAR])
 }
 
-/// Gives the sensors that state no uncertainty one within a [`sigma_range`]. Two may always have that of their distance.
+/// Assigns an uncertainty within a [`sigma_range`] to sensors that state none. A pair may always get the one that its
+/// difference implies.
 pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> WeightedValues {
     let Some([least, greatest]) = range else { return weigh(priors) };
     let priors: Vec<Prior> = priors.iter().map(|prior| Prior { least: prior.least.max(least), ..*prior }).collect();

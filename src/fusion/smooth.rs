@@ -1,10 +1,10 @@
-//! One estimate over time: a Kalman filter of a value that wanders, with a gate for what does not fit.
+//! Smooths an estimate over time: a Kalman filter for a random walk, with outlier gating.
 //!
 //! For screens and controllers. No document carries it: it depends on what came before.
 
 use sensorctl_values::time::Wall;
 
-/// A wandering value, followed: the local-level model, `x' = x + noise` of variance `walk^2 * seconds`.
+/// Tracks a random walk: the local-level model, `x' = x + noise` of variance `walk^2 * seconds`.
 ///
 /// Source: Kalman, A new approach to linear filtering and prediction problems, J. Basic Eng. 82 (1960); the gate after
 /// Bar-Shalom, Li and Kirubarajan, Estimation with Applications to Tracking and Navigation, 2001, section 5.4.
@@ -22,18 +22,19 @@ struct State {
     at: Wall,
 }
 
-/// An innovation beyond this many of its own standard deviations is not taken.
+/// An innovation beyond this many of its own standard deviations is rejected.
 const GATE: f64 = 4.0;
-/// After so many in a row it is the filter that is wrong: it begins anew.
+/// The filter resets after this many consecutive rejections.
 const GATED_MAX: u32 = 3;
 
 impl Smoother {
-    /// Of a value that wanders by `walk` (its unit) in a second, as a standard deviation.
+    /// Creates a filter for a random walk with standard deviation `walk` per second, in the value's unit.
     pub fn new(walk: f64) -> Self {
         Self { walk, state: None, gated: 0 }
     }
 
-    /// Takes an estimate with its standard uncertainty; the smoothed value with its own, and whether it was taken.
+    /// Adds an estimate and its standard uncertainty. Returns the smoothed value, its uncertainty, and whether the
+    /// input was accepted.
     pub fn update(&mut self, at: Wall, value: f64, sigma: f64) -> (f64, f64, bool) {
         let fresh = State { value, variance: sigma * sigma, at };
         let Some(before) = self.state else {

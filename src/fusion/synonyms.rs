@@ -2,7 +2,7 @@
 //!
 //! Checkpoints are computed with this table, so a change needs a new edition. Profiles name other fields by `quantity`.
 
-/// The usual name stands first. Case does not count.
+/// The canonical name comes first. Case-insensitive.
 const SYNONYMS: &[&[&str]] = &[
     &["temperature", "temp", "tc", "tf", "tempc", "tempf"],
     &["humidity", "hum", "rh", "humidityrelative", "relativehumidity", "relative_humidity"],
@@ -14,7 +14,8 @@ pub(super) fn canonical(name: &str) -> Option<&'static str> {
     SYNONYMS.iter().find(|names| names.iter().any(|other| other.eq_ignore_ascii_case(name))).map(|names| names[0])
 }
 
-/// Whether an alarm, a query or an input that names one also means the other. A limit for `temp` is none for `tempf`.
+/// Whether an alarm, a query or an input that names one also means the other. A limit for `temp` does not apply to
+/// `tempf`.
 pub(super) fn are_synonyms(one: &str, other: &str) -> bool {
     let is_fahrenheit = |name: &str| name.ends_with(['f', 'F']);
     is_same_quantity(one, other) && is_fahrenheit(one) == is_fahrenheit(other)

@@ -76,8 +76,8 @@ impl Template {
         &self.names
     }
 
-    /// What the names stand for in `text`, in their order; `None` if the template does not fit it. Of several ways the
-    /// one counts in which the first names are shortest.
+    /// The placeholders' values in `text`, in order; `None` if it does not match. Earlier placeholders take the
+    /// shortest match.
     pub(crate) fn fit<'a>(&self, text: &'a str) -> Option<Vec<&'a str>> {
         let mut found = vec![None; self.names.len()];
         fit(&self.tokens, text, &mut found).then(|| found.into_iter().flatten().collect())
@@ -98,7 +98,7 @@ impl Template {
 
 fn fit<'a>(tokens: &[Token], text: &'a str, found: &mut Vec<Option<&'a str>>) -> bool {
     let Some((token, tokens)) = tokens.split_first() else { return text.is_empty() };
-    // Every place within this part of the path at which what the token stands for may end.
+    // All possible end offsets of the token's match within this path component.
     let ends = |from: usize| {
         let part = text.find('/').unwrap_or(text.len());
         (from..=part).filter(|at| text.is_char_boundary(*at))

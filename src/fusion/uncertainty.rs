@@ -41,7 +41,7 @@ pub(super) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
 /// The members' values with their prior uncertainties.
 ///
 /// A stated uncertainty `sigma` becomes `sqrt(sigma^2 (1 + walk^2 age) + spread^2)`, age in seconds. It is never below
-/// the sensor's step by the root of three: rounding hides half a step, and of noise about as much again.
+/// the sensor's step divided by sqrt(3): rounding hides half a step, and of noise about as much again.
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
 pub(super) fn priors(fresh: &[(&Member, f64)], terms: &Terms, at: Wall) -> Vec<Prior> {
@@ -74,7 +74,7 @@ pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
     let size = robust::median(&mut sizes).unwrap_or(0.0);
     let weighted = priors.iter().map(|priors| {
         let learned = || (scatter * student).max(typical).max(priors.least) * priors.aged;
-        // Numbers have no more digits: it keeps a weight finite.
+        // A floor at the limit of numeric precision keeps the weight finite.
         let digits = (priors.value.abs().max(size) * 1e-12).max(1e-100);
         Datum { value: priors.value, sigma: priors.sigma.unwrap_or_else(learned).max(digits), count: 1 }
     });
@@ -86,10 +86,10 @@ pub(super) fn weigh(priors: &[Prior]) -> WeightedValues {
     }
 }
 
-/// The standard deviation of values that lie near each other, Student's factor for so many, and which these are.
+/// The standard deviation of the inliers, Student's factor for their number, and the inlier flags.
 ///
-/// Near is what lies within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
-/// that range, for values that are equal may differ by as much.
+/// Inliers lie within a multiple of the narrowest range that holds all but the tolerated number; a step is added to
+/// that range, since equal readings may hide that much difference.
 fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
     let n = priors.len();
     let mut values: Vec<f64> = priors.iter().map(|priors| priors.value).collect();
@@ -111,7 +111,7 @@ fn scatter(priors: &[Prior]) -> (f64, f64, Vec<bool>) {
     (CUT_OFF * (squares / (count - 1) as f64).sqrt(), robust::student(count as u64 - 1), near)
 }
 
-/// What leaving out the outermost of healthy values takes away from their standard deviation.
+/// Corrects the standard deviation for trimming the outermost healthy values.
 const CUT_OFF: f64 = 1.04;
 
 /// How far from the median a healthy value may lie, in narrowest ranges of all but the tolerated number: 97% of groups of
@@ -130,8 +130,8 @@ fn healthy_range_factor(n: usize) -> f64 {
     }
 }
 
-/// The step in which sensors seem to measure whose own is not known: none unless two of them say the same. Else the last
-/// decimal that any of them has, or the coarsest of a half, a quarter, ... that all values fit.
+/// Guesses the resolution of sensors that report none: zero unless two values are equal. Otherwise the finest decimal
+/// place used, or the coarsest of 1/2, 1/4, ... that fits all values.
 fn likely_step(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_unstable_by(f64::total_cmp);

@@ -4,7 +4,7 @@
 //! `µg/m³` with either of the two letters mu and `ug/m3`. Small and capital letters are told apart only where that
 //! matters: `hpa` is `hPa`, and `mw` may be `mW` or `MW`, so it is neither.
 //!
-//! No unit is no conversion: what a reading without a unit measures is not known.
+//! A reading without a unit is never converted, since its dimension is unknown.
 
 pub(crate) mod first;
 
@@ -72,7 +72,7 @@ pub struct Unit {
     pub measures: &'static str,
     /// The usual way to write it.
     pub name: &'static str,
-    /// To the base unit of what it measures: K less 273.15, degrees, and else that of the SI.
+    /// Conversion to the base unit: °C for temperatures, degrees for angles, otherwise SI.
     base: Conversion,
 }
 
@@ -86,7 +86,7 @@ impl Unit {
         Conversion { scale, offset: (self.base.offset - to.base.offset) / to.base.scale }
     }
 
-    /// Parts per million are a share as percent are, but nobody means them to be averaged with percent unasked.
+    /// The dimension for conversions. ppm and percent are both ratios, but are not averaged together by default.
     fn dimension(&self) -> &'static str {
         if self.measures == TRACE { SHARE } else { self.measures }
     }
@@ -96,30 +96,30 @@ impl Unit {
         (self.measures == ANGLE).then(|| 360.0 / self.base.scale)
     }
 
-    /// So many of this unit are a kelvin, if it is one of temperatures.
+    /// One kelvin in this unit, if it is a temperature unit.
     pub fn kelvin(&self) -> Option<f64> {
         (self.measures == TEMPERATURE).then(|| 1.0 / self.base.scale)
     }
 }
 
-/// Of temperatures.
+/// The dimension of temperatures.
 pub const TEMPERATURE: &str = "temperature";
-/// Of angles and directions.
+/// The dimension of angles and directions.
 pub const ANGLE: &str = "angle";
-/// Of energy, which meters count.
+/// The dimension of energy, which meters count.
 pub const ENERGY: &str = "energy";
-/// Of volumes.
+/// The dimension of volumes.
 pub const VOLUME: &str = "volume";
-/// Of lengths, rain among them.
+/// The dimension of lengths, rain among them.
 pub const LENGTH: &str = "length";
-/// Of percent.
+/// The dimension of percent.
 pub const SHARE: &str = "share";
-/// Of parts per million.
+/// The dimension of parts per million.
 pub const TRACE: &str = "trace";
-/// Of masses in a volume.
+/// The dimension of mass per volume.
 pub const DENSITY: &str = "density";
 
-/// Units of sensors: usual name, scale and offset to the base unit, and what else people write, as [`plain`] leaves it.
+/// Units of sensors: usual name, scale and offset to the base unit, and other spellings, normalized by [`plain`].
 type Row = (&'static str, f64, f64, &'static str);
 
 /// By what they measure. Sources of the spellings: Home Assistant's `const.py`, SenML (RFC 8428), UCUM, Telegraf.
@@ -234,7 +234,7 @@ const TABLE: &[(&str, &[Row])] = &[
 /// A spelling, and the units that it may mean.
 type Spelling = (Box<str>, Vec<Unit>);
 
-/// Spellings as [`plain`] leaves them, and all of them in small letters; each in order.
+/// Spellings normalized by [`plain`], and their lowercase forms; both sorted.
 static SPELLINGS: LazyLock<[Vec<Spelling>; 2]> = LazyLock::new(|| {
     let mut spellings: [Vec<Spelling>; 2] = Default::default();
     for (measures, rows) in TABLE {
@@ -261,7 +261,7 @@ static SPELLINGS: LazyLock<[Vec<Spelling>; 2]> = LazyLock::new(|| {
     spellings
 });
 
-/// What is known of a unit; none if nothing is, or if it may be one of several.
+/// Looks up a unit; `None` if it is unknown or ambiguous.
 pub fn find(text: &str) -> Option<Unit> {
     let text = text.trim();
     if text.is_empty() {
@@ -276,8 +276,8 @@ pub fn find(text: &str) -> Option<Unit> {
     exact.or_else(|| among(&SPELLINGS[1], &plain.to_lowercase()))
 }
 
-/// The unit that most have, of texts for units that measure the same, each with how many write it so; of two that are as
-/// frequent the one with the smaller name. As they write it, or the usual way if they differ.
+/// The most common unit among (spelling, count) pairs of one dimension; ties go to the smaller name. Returns the
+/// sensors' spelling, or the canonical one if they differ.
 pub fn common<'a>(texts: impl Iterator<Item = (&'a str, u64)> + Clone) -> Option<String> {
     let (first, _) = texts.clone().next()?;
     if texts.clone().all(|(text, _)| text == first) {
@@ -316,8 +316,8 @@ fn rare_unit(text: &str) -> Option<Unit> {
     Some(Unit { measures, name, base: Conversion { scale: base.scale, offset } })
 }
 
-/// The text in letters that every keyboard has: without spaces, dots and signs of powers, `u` for both letters mu, digits
-/// for raised and lowered ones, `deg` for all that looks like a degree sign, `ohm` for Ω.
+/// Normalizes a unit's spelling: without spaces, dots and signs of powers, `u` for both letters mu, digits for
+/// superscripts and subscripts, `deg` for all that looks like a degree sign, `ohm` for Ω.
 fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len() + 4);
     for letter in text.chars() {

@@ -57,7 +57,7 @@ pub struct PatternError {
     why: String,
 }
 
-/// How globs match: `/` only by itself or `**`, letters as they are.
+/// Glob options: case-sensitive, and `/` is matched only by itself or `**`.
 pub const OPTIONS: MatchOptions =
     MatchOptions { case_sensitive: true, require_literal_separator: true, require_literal_leading_dot: false };
 
@@ -81,7 +81,7 @@ impl Pattern {
             Some(None) => (None, origin.map(glob).transpose()?),
             None => (None, None),
         };
-        // All channels of a node, however deep, is what `gw-1:*` is written for.
+        // `gw-1:*` means all channels of the node, at any depth.
         let channel = if channel == "*" { "**" } else { channel };
         Ok(Self { region, node, channel: glob(&written(channel))? })
     }

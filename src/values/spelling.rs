@@ -1,4 +1,4 @@
-//! Text in ASCII, as URLs have it: `ü` is `%C3%BC`.
+//! Percent-encoding, as in URLs: `ü` is `%C3%BC`.
 //!
 //! Channels are stored and sent so, since gateways of older versions know no other letters. People see them as they
 //! wrote them.
@@ -23,7 +23,7 @@ pub fn spelled(name: &str) -> Cow<'_, str> {
     spelled.into()
 }
 
-/// A spelled name as people write it. What [`spelled`] cannot have made stays as it is.
+/// Decodes a percent-encoded name. Sequences that [`spelled`] cannot produce are left unchanged.
 pub fn written(name: &str) -> Cow<'_, str> {
     if !name.contains('%') {
         return name.into();
@@ -49,7 +49,7 @@ pub fn written(name: &str) -> Cow<'_, str> {
     written.into()
 }
 
-/// The byte outside ASCII that three characters spell.
+/// Decodes a `%XX` escape of a non-ASCII byte.
 fn byte(three: &[u8]) -> Option<u8> {
     let [b'%', high @ (b'8'..=b'9' | b'A'..=b'F'), low @ (b'0'..=b'9' | b'A'..=b'F')] = three else { return None };
     let digit = |c: u8| if c.is_ascii_digit() { c - b'0' } else { c - b'A' + 10 };
@@ -67,7 +67,7 @@ fn is_accent(c: char) -> bool {
     c.escape_debug().len() > 1 && format!("a{c}").escape_debug().count() == 2
 }
 
-/// Most characters of a label.
+/// Maximum number of characters of a label.
 const LABEL_MAX: usize = 100;
 
 /// Validates a display label, which allows more characters than a name: `Kühlhaus Nord`.

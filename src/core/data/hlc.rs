@@ -40,7 +40,7 @@ impl Hlc {
         self.0 as u16
     }
 
-    /// All 64 bits; order as numbers is order in time.
+    /// All 64 bits. Numeric order is time order.
     pub const fn bits(self) -> u64 {
         self.0
     }

@@ -1,6 +1,6 @@
-//! Finding by hash, for what is looked up for every message: a tree would be slower, and larger.
+//! Hash tables for lookups on every message, where a tree would be slower and larger.
 //!
-//! Nobody can see the order of the hashes, so it cannot change the trace of a run. They are the same in every run.
+//! Hash order is not observable, so it cannot change the trace of a run. Hashes are the same in every run.
 
 use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash};
@@ -45,7 +45,7 @@ fn hash(key: &(impl Hash + ?Sized)) -> u64 {
     FixedState::default().hash_one(key)
 }
 
-/// A hashed map whose items lie side by side.
+/// A hash map whose items are stored contiguously.
 #[derive(Clone, Debug)]
 pub struct Lookup<K, V> {
     items: Vec<(K, V)>,
@@ -80,12 +80,12 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
         self.position(key).map(|at| &self.items[at].1)
     }
 
-    /// The value of a key, to change it.
+    /// The value of a key, mutably.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.position(key).map(|at| self.value_at(at))
     }
 
-    /// The value at a position, to change it.
+    /// The value at a position, mutably.
     pub fn value_at(&mut self, at: usize) -> &mut V {
         &mut self.items[at].1
     }

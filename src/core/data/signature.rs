@@ -13,9 +13,9 @@ use crate::state::entry::{KeyRef, Scope, Value};
 
 /// Channels of batches begin with this.
 pub const SIGNED: &str = "@signed/";
-/// Most entries of one batch, whose value then has 22 KB.
+/// Maximum number of entries of one batch, whose value then has 22 KB.
 pub const BATCH_MAX: usize = 1024;
-/// Keeps these signatures apart from those that the same key makes for TLS.
+/// Domain separation from the TLS signatures made with the same key.
 const CONTEXT: &[u8] = b"sensorctl signed entries 1\0";
 
 /// The first half of the SHA-256 of an entry with its key.

@@ -61,7 +61,7 @@ impl Voters {
     /// The voters of a single region.
     ///
     /// # Errors
-    /// [`VotersError`] if there are none, or a node stands among them twice.
+    /// [`VotersError`] if there are none, or a node is listed twice.
     pub fn of_region(region: RegionId, voters: impl IntoIterator<Item = Voter>) -> Result<Self, VotersError> {
         Self::try_from(BTreeMap::from([(region, voters.into_iter().collect())]))
     }
@@ -104,7 +104,7 @@ impl Voters {
         self.0.homes.len()
     }
 
-    /// Never true: see the type.
+    /// Always false: there is at least one voter.
     pub fn is_empty(&self) -> bool {
         self.0.homes.is_empty()
     }

@@ -179,14 +179,14 @@ pub enum RefusedCommand {
     /// No stamp could be issued, since the disk is too slow.
     #[error("the disk has not answered in time; nothing was written")]
     DiskBehind,
-    /// The readings are the latest ones, and are not safe in the history.
+    /// The readings were published, but are not durable in the history.
     #[error("the readings are not safely stored in the history, so write them again: {0}")]
     NotStored(String),
-    /// A gateway corrects its own past unless it is gone.
+    /// Only a gateway itself can correct its history, unless it is gone.
     #[doc(hidden)]
     #[error("{0} may come back: start it, or wait until it has been offline for ten minutes")]
     NotGone(NodeId),
-    /// Too many readings wait to be sealed.
+    /// Too many readings are waiting to be sealed.
     #[doc(hidden)]
     #[error("the history is behind with storing readings; nothing was written, so try again")]
     HistoryBehind,
@@ -285,7 +285,7 @@ pub enum RefusedCommand {
     /// No alarm with this number is firing.
     #[error("no alarm rings with the number {0}")]
     UnknownAlarm(u64),
-    /// The rules that were changed are not the newest.
+    /// The change is based on outdated rules.
     #[error("somebody else has changed the rules meanwhile; nothing was applied")]
     RulesChanged,
     /// The leader cannot use these rules.

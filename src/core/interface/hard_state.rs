@@ -55,7 +55,7 @@ pub struct HardState {
     pub accepted: Accepted,
     /// The newest document it knows to be committed (C9).
     pub committed: Option<Position>,
-    /// Set once it has noticed that the group has lost something that was committed. It takes no part in it since then.
+    /// Set once this store detects that the group has lost a committed document. It then stops participating.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Fork>,
 }
@@ -90,8 +90,8 @@ impl HardState {
 pub enum Record {
     /// The cluster this store belongs to.
     Cluster(ClusterId),
-    /// The store belongs to no cluster again, and its hard states are gone: nobody had followed the genesis that it
-    /// made, and nothing had been promised in that cluster.
+    /// Resets the store to no cluster and deletes its hard states. No peer had adopted its genesis, and it had promised
+    /// nothing in that cluster.
     NoCluster,
     /// A group's hard state, replacing its former one.
     Hard(GroupId, HardState),
@@ -105,13 +105,13 @@ pub enum Record {
     ClockMark(Hlc),
     /// An entry of this node's own origin.
     Own(KeyedEntry),
-    /// The newest committed checkpoint that names a held body: what retention goes by.
+    /// The newest committed checkpoint that references a stored body. Used for retention.
     KeepBody(HeldBody),
     /// A body that is no longer kept.
     DropBody(Hash),
     /// An own entry that is no longer kept.
     DropOwn(Channel),
-    /// Where members were last seen, replacing what was kept of it: some of them, if there are many.
+    /// The last known addresses of members (a subset if there are many). Replaces the stored list.
     LastSeen(BTreeMap<NodeId, Addr>),
     /// A line of the roster, replacing the one about the same key or token.
     Roster(Hash, Line),

@@ -99,7 +99,7 @@ pub struct GossipParams {
     pub redial_min: Duration,
     /// Longest wait before an address is dialed again.
     pub redial_max: Duration,
-    /// Mean time after which one of a node's own picks is swapped for another, in a region of up to a hundred nodes;
+    /// Mean time after which a node replaces one of the neighbours that it chose, in a region of up to a hundred nodes;
     /// longer in a larger one.
     pub swap_interval: Duration,
 }
@@ -145,9 +145,9 @@ impl Default for UplinkParams {
 pub struct ConsensusParams {
     /// Time between a leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// A follower that hears no leader for this long, drawn anew up to `election_spread` more, campaigns.
+    /// A follower campaigns after this long without a leader, plus random jitter of up to `election_spread`.
     pub election_timeout: Duration,
-    /// By how much an election timeout may exceed its shortest, in parts per thousand of that.
+    /// Maximum jitter of the election timeout, in thousandths of the minimum.
     pub election_spread: u32,
     /// Time between checkpoints, unless they are needed sooner.
     pub checkpoint_interval: Duration,

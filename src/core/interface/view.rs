@@ -1,5 +1,4 @@
-//! What a node shows of itself and of the others: a copy of its state for status pages and tests, and single events for
-//! measurements.
+//! A node's observable state: a snapshot for status pages and tests, and single events for measurements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,11 +72,11 @@ pub struct Condition {
     pub refused_entries: Vec<(&'static str, u64, NodeId)>,
     /// Peers that it refused lately, and why.
     pub refusals: Vec<String>,
-    /// Peers to which its links break again and again.
+    /// Peers with flapping links.
     pub breaking: Vec<NodeId>,
     /// Histories of its region and of the top that contradict what it holds.
     pub forks: Vec<(GroupId, Fork)>,
-    /// Why its history is not kept on disk at the moment, if that is so.
+    /// Why history writes to disk currently fail, if they do.
     pub history: Option<String>,
     /// True if so many readings wait to be sealed that writes are refused.
     #[doc(hidden)]
@@ -118,7 +117,7 @@ pub struct Footprint {
     pub requests: usize,
     /// Own entries that wait for the disk or the clock.
     pub unwritten: usize,
-    /// Things that groups do as soon as a write is durable.
+    /// Group actions deferred until a write is durable.
     pub held: usize,
     /// Requests that this node relays between regions, and stored return paths.
     pub relayed: usize,
@@ -129,11 +128,11 @@ pub struct Footprint {
 pub struct GroupView {
     /// Which group.
     pub id: GroupId,
-    /// The part it plays.
+    /// The node's role.
     pub role: Role,
     /// Its term.
     pub term: Term,
-    /// Whom it takes for the leader.
+    /// The leader, as far as the node knows.
     pub leader: Option<NodeId>,
     /// Who votes by its accepted document.
     pub voters: Vec<Voter>,
@@ -179,14 +178,14 @@ pub struct CheckpointView {
     pub position: Position,
     /// When it was taken, by its proposer's clock.
     pub taken_at: Wall,
-    /// How much it covers.
+    /// Number of nodes and readings covered.
     pub counts: Counts,
 }
 
 /// The part a node plays in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Leads.
+    /// The group's leader.
     Leader,
     /// Votes and follows.
     Follower,
@@ -211,7 +210,7 @@ impl Role {
 /// A node's liveness state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Liveness {
-    /// It works.
+    /// The node is running.
     Alive,
     /// It is suspected, and has not refuted that yet.
     Suspect,
@@ -250,7 +249,7 @@ pub struct MemberView {
     pub version: String,
     /// Whether it can be asked over the links. An older version cannot.
     pub queries: bool,
-    /// Whether its readings stay in its region. An older version does not say.
+    /// Whether its readings stay in its region. Older versions omit it.
     pub regional: bool,
     /// Whether its settings ask for a metered uplink.
     #[doc(hidden)]

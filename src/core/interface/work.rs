@@ -81,7 +81,7 @@ pub struct Sights {
     /// The readings of the last evaluation, if a rule needs them, and those that have arrived since, in order.
     pub before: Vec<(Key, Entry)>,
     pub changes: Vec<(Key, Entry)>,
-    /// Readings that have left the replica for their age.
+    /// Readings that have expired from the replica.
     pub expired: Vec<(Key, Entry)>,
 }
 
@@ -90,7 +90,7 @@ pub struct Sights {
 pub struct Looked {
     /// The rules.
     pub rules: Arc<[Checked]>,
-    /// As of when.
+    /// The evaluation time.
     pub at: Wall,
     /// What they found.
     pub found: Findings,
@@ -103,7 +103,7 @@ pub struct Looked {
 pub enum Source {
     /// Its own bytes, packed.
     Packed(Vec<u8>),
-    /// Another body, and what differs.
+    /// A base body and a delta.
     Difference { base: Body, difference: Vec<u8> },
 }
 

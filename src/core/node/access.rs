@@ -1,4 +1,4 @@
-//! Passes what concerns access to the cluster between links, clients and the roster.
+//! Routes access control events between links, clients and the roster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -260,8 +260,8 @@ impl Node {
         self.sessions.on_committed();
     }
 
-    /// The highest known position of a ledger below `index`. Everything under it is held or being fetched. `None` in a new
-    /// node, which lacks everything down to the genesis.
+    /// The highest known position of a ledger below `index`. Everything below is stored or being fetched. `None` in a
+    /// new node, which lacks everything down to the genesis.
     fn newest_below(&self, group: &GroupId, index: Index) -> Option<Position> {
         self.ledger_top.get(group).copied().filter(|top| top.index < index)
     }

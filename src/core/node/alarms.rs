@@ -23,7 +23,7 @@ use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 use crate::work::Looked;
 
-/// A global document says which regions are overdue until the next one is this late.
+/// A global document's list of overdue regions is trusted until the next document is this late.
 const GLOBAL_LATE_MAX: Duration = Duration::from_secs(60);
 /// The heartbeat stops when a checkpoint of the region is this late.
 const CHECKPOINT_LATE_MAX: Duration = Duration::from_secs(30);
@@ -85,7 +85,7 @@ impl Node {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.tick(cx, inputs));
     }
 
-    /// Has own readings compared with the limits of the rules.
+    /// Checks own readings against the rules' limits.
     pub(super) fn check_limits(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         self.alerting.on_own_readings(cx.now, readings);
         if self.alerting.has_excess() {
@@ -278,8 +278,8 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
     topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
 }
 
-/// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim, which
-/// stays when that has lost its majority.
+/// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim,
+/// which persists after the leader has lost its majority.
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
     let Some(voters) = topology.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
     let has_same_store =

@@ -123,7 +123,7 @@ impl Clients {
         self.history.insert(request, None);
     }
 
-    /// The readings of a write are safe in the history, or will not be.
+    /// A write's readings are durable in the history, or storing them has failed.
     pub(crate) fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
         let held = self.history.remove(&request).flatten();
         let Err(why) = outcome else { return held.map_or((), |held| reply(cx, request, held)) };

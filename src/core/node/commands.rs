@@ -59,7 +59,8 @@ impl Node {
         }
     }
 
-    /// Stores all readings, and publishes those that `published` selects. Not inlined, so that it does not lie among the rare commands.
+    /// Stores all readings, and publishes those that `published` selects. Not inlined, to keep its code apart from the
+    /// rare commands.
     #[inline(never)]
     fn on_put(
         &mut self,

@@ -8,7 +8,7 @@ use crate::system;
 use crate::system::{OutputProgress, SenderState};
 
 impl Node {
-    /// Takes up the progress that was stored before this start.
+    /// Restores the progress that was stored before this start.
     pub(super) fn restore_deliveries(&mut self, own: &[KeyedEntry]) {
         for keyed in own.iter().filter(|keyed| keyed.channel.as_str().starts_with(system::OUTPUT)) {
             if let Ok(output_progress) = keyed.value.read() {

@@ -18,7 +18,7 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::view::Liveness;
 
-/// So many readings are grouped by channel first, which saves a search for each.
+/// Batches of at least this many readings are grouped by channel first, which saves a search for each.
 const GROUPED_MIN: usize = 4096;
 
 impl Node {
@@ -106,7 +106,7 @@ impl Node {
         history.seal_soon(cx.now.mono);
         self.await_durable_readings(cx, request, before, Ack::Mirrored);
         self.clients.acknowledge(cx, request, Reply::Done);
-        // The new stamp tells all gateways that what they have computed from the past is outdated.
+        // The new stamp tells all gateways that results derived from the history are outdated.
         self.publish_chains(cx);
     }
 
@@ -140,7 +140,7 @@ impl Node {
                         self.send_or_batch(cx, link, message.into(), false);
                     }
                     Some(link) => cx.send(link, message),
-                    // What is lost with the link is asked for again.
+                    // Data lost with the link is requested again.
                     None => self.replication.want_link(cx.now.mono, &to),
                 },
                 Fact::Grown => has_grown = true,

@@ -50,7 +50,8 @@ impl Node {
         self.share_hub_time(cx);
     }
 
-    /// Gives readings the hub's time if a wrong clock of this machine has timed them just now. They would be stale at once.
+    /// Replaces timestamps just taken from this machine's wrong clock with the hub's time. The readings would otherwise
+    /// be stale at once.
     #[inline]
     pub(super) fn correct_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
         if cx.now.wall == cx.raw_wall || !self.replication.hub_clock().is_known() {
@@ -67,7 +68,7 @@ impl Node {
     }
 }
 
-/// False at a hub for a gateway of a site.
+/// Whether a node's clock is compared with ours. A hub ignores the clocks of sites.
 pub(super) fn counts_clock_of(topology: Topology<'_>, node: &NodeId) -> bool {
     !topology.access.roster().is_closed()
         || topology.is_site(&topology.params.region)

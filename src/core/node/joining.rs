@@ -199,7 +199,8 @@ impl Node {
         if !self.follows_top()
             && let Some(stored) = stored.get(&GroupId::Top)
         {
-            // It holds single global documents (H16). If it gets a vote, it fetches all above the first that it lacks.
+            // This node stores only some global documents (H16). If it becomes a voter, it fetches all from the first
+            // gap on.
             let whole = thinned.get(&GroupId::Top).copied().map_or(Index(0), Index::next);
             let unbroken = (whole.get()..).map_while(|index| stored.get(&Index(index))).last();
             match unbroken.or_else(|| stored.range(..whole).next_back().map(|(_, position)| position)) {

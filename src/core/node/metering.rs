@@ -17,10 +17,10 @@ use std::time::Duration;
 /// If its region has had no uplink for this long, a gateway dials although it does not lead.
 const LEADER_FIRST: Duration = Duration::from_secs(3);
 
-/// If a region has had none for this long, the top-level leader suspects all its gateways.
+/// If a region has had no uplink for this long, the top-level leader suspects all its gateways.
 const VACANT_MAX: Duration = Duration::from_secs(15);
 
-/// Shortest and longest time between two reports of the traffic. In between, it is as long as the count is old.
+/// Minimum and maximum interval between traffic reports. Within these, it equals the period measured so far.
 const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(3600)];
 
 /// This node's metering state.

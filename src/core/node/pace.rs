@@ -58,7 +58,7 @@ impl Node {
     pub(super) fn schedule_next_checkpoint(&mut self) {
         let members = self.replication.local_members().filter(|(_, info)| !info.left);
         let patience = members.map(|(_, info)| compat::checkpoint_interval(&info)).min();
-        // An older version takes a region for stale that is silent for long.
+        // An older version considers a long-silent region stale.
         let has_news = !self.quiet.awaits_change || !(self.topology().is_quiet() || self.replication.is_metered());
         let others = (self.hierarchy.is_some() && has_news).then(|| self.params.consensus.checkpoint_interval_min());
         if let Some(interval) = patience.into_iter().chain(others).min()

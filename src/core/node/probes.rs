@@ -1,4 +1,4 @@
-//! Writes probes for clients, and connects the part that times them to entries and links (E1 to E6).
+//! Publishes probes for clients, and routes entry and link events to the component that times them (E1 to E6).
 
 use std::time::Duration;
 
@@ -63,7 +63,7 @@ impl Node {
         }
     }
 
-    /// Sends the answers that are due. One whose link is gone is lost, and the origin names who is missing.
+    /// Sends the due responses. If a link is gone its response is lost, and the origin reports the missing gateways.
     pub(super) fn answer_probes(&mut self, cx: &mut Cx<'_>) {
         for (link, answer) in self.probes.on_deadline(cx) {
             if self.sessions.name_on(link).and_then(|peer| self.sessions.link_of(peer)) == Some(link) {

@@ -18,11 +18,11 @@ use crate::system;
 use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
 use crate::view::Liveness;
 
-/// Among more regions than these, the others campaign later, and observers do not fetch each global document.
+/// Above this many regions, non-preferred ones campaign later, and observers do not fetch every global document.
 const FEW_REGIONS: usize = 8;
-/// Among more regions than these, leaders pass global documents on to each other.
+/// Above this many regions, leaders forward global documents to each other.
 const MANY_REGIONS: usize = 32;
-/// Number of regions to which a leader passes them on.
+/// Number of regions to which a leader forwards global documents.
 const FANOUT: usize = 8;
 /// Rounds of heartbeats are this many keepalive intervals apart.
 const IDLE_KEEPALIVES: u32 = 2;
@@ -41,7 +41,7 @@ pub(super) struct Quiet {
 }
 
 impl Node {
-    /// True if this node fetches every global document. Otherwise the top-level leader answers for that ledger (H16).
+    /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
     #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
         let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
@@ -112,7 +112,7 @@ impl Node {
         }
     }
 
-    /// The leaders of other regions to which this leader keeps a link (H15). It also takes its place among the candidates.
+    /// The leaders of other regions to which this leader keeps a link (H15). Also sets its rank among the candidates.
     pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
         let preferred = self.topology().preferred_regions();
         let is_quiet = self.topology().is_quiet();

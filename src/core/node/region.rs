@@ -46,7 +46,7 @@ pub(super) struct Region {
     non_voters: BTreeSet<NodeId>,
     plan_due: Mono,
     pending_checkpoint: PendingCheckpoint,
-    /// The rules with which it is made.
+    /// The rules of the pending checkpoint.
     rules: Option<DocumentRules>,
     /// The summary for other regions of the proposed checkpoint, until that is committed.
     summary: Option<Summary>,
@@ -73,7 +73,7 @@ enum PendingCheckpoint {
     Nothing,
     /// It is made from the readings in the replica.
     Readings,
-    /// Some of its readings were taken back since then, so it cannot be used.
+    /// Some of its readings were retracted since then, so it cannot be used.
     Retracted,
 }
 
@@ -117,7 +117,7 @@ impl Region {
         self.group.as_ref()
     }
 
-    /// The group, to change it.
+    /// The group, mutably.
     pub(super) fn group_mut(&mut self) -> Option<&mut Group> {
         self.group.as_mut()
     }
@@ -271,7 +271,7 @@ impl Region {
         cx.fx.push(Effect::Compute { work: Work::Checkpoint(Box::new(readings)) });
     }
 
-    /// Some readings were taken back. A checkpoint that is being made may contain them and must not be used.
+    /// Some readings were retracted. A checkpoint that is being made may contain them and must not be used.
     pub(crate) fn retract_readings(&mut self) {
         if self.pending_checkpoint == PendingCheckpoint::Readings {
             self.pending_checkpoint = PendingCheckpoint::Retracted;

@@ -143,7 +143,7 @@ impl RestartLeases {
         if let Some((_, number)) = given.filter(is_ours) {
             self.requests.clear();
             self.acquired_at = Some(now);
-            // A newer number may be under way by now, and this one is what counts.
+            // A newer request may be in flight, but the granted number is the valid one.
             self.publish(cx, replication, &Turn { asks: Some(number), ..own });
             return self.waiting.drain(..).for_each(|(request, _)| reply(cx, request, Reply::Done));
         }

@@ -137,7 +137,7 @@ impl RuleState {
         let accepted = group.and_then(|group| group.accepted().header().rules.clone());
         let pending = if decides { self.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
         let known = [pending, Some(self.newest.clone()), accepted.clone()];
-        // Of two with one number the last is taken, which is the committed one.
+        // For equal numbers the last set wins, which is the committed one.
         let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
         let in_use = self.fusion.clone();
         let Some(newer) = set.clone().filter(|set| set.number != self.set.number) else {

@@ -22,27 +22,29 @@ use crate::view::Liveness;
 
 /// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
 const MEMBERS_MIN: usize = 20;
-/// Entries a second at which the shared tree helps. Fewer are not what makes a node late, and more fill messages on any tree.
+/// Entries per second at which the shared tree helps. Lower rates cause no lag, and higher ones fill messages on any
+/// tree.
 const RATES: RangeInclusive<u64> = 5..=2000;
 /// Entries are counted for this long, and the decision is published this often.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A shortage begins when the root's lateness, added up second by second, reaches this.
+/// Overload begins when the root's lag, accumulated each second, reaches this.
 const LATENESS_MAX: Duration = Duration::from_millis(200);
 /// Any lateness counts as this much, since the pauses of P15 keep it small by delaying readings.
 const LATENESS_COUNTED: Duration = Duration::from_millis(100);
-/// With more copies of each reading, trees are being learned. That mostly ends by itself, and the shared tree puts it off.
+/// More copies per reading mean that trees are still forming. That usually ends by itself, and the shared tree delays
+/// it.
 const LEARNING_COPIES: u64 = 2;
-/// So lateness then counts this many times less.
+/// Lag is divided by this while trees are forming.
 const LEARNING_DISCOUNT: u32 = 4;
 /// The tree is used for this long after the root was last behind.
 const SHORT_HOLD: Duration = Duration::from_secs(4);
-/// The same if it is still behind after [`SEVERE`], or falls behind again within [`TRIAL`] after a hold.
+/// The hold time if the root is still behind after [`SEVERE`], or falls behind again within [`TRIAL`] after a hold.
 const LONG_HOLD: Duration = Duration::from_secs(300);
 const SEVERE: Duration = Duration::from_secs(3);
 const TRIAL: Duration = Duration::from_secs(10);
-/// The load is over when entries have come this many times more rarely than at its beginning,
+/// The load has ended once the entry rate stays below its initial value by this factor for `QUIET`.
 const RATE_DROP_FACTOR: u64 = 3;
-/// for this long.
+/// How long the entry rate must stay low.
 const QUIET: Duration = Duration::from_secs(3);
 /// While the tree carries entries of other regions, the root writes this often. Only its entries prune links that have joined.
 const REFRESH: Duration = Duration::from_secs(10);
@@ -52,16 +54,16 @@ const REFRESH: Duration = Duration::from_secs(10);
 struct OverloadDetector {
     /// How far the node is behind, and when that was last added to `lateness`.
     behind: (Duration, Mono),
-    /// Sum of that over the seconds. It halves in each second in which the node is punctual.
+    /// Accumulated lag. Halves in each second without lag.
     lateness: Duration,
     entries: Rate,
     copies: Rate,
     hold: Option<Hold>,
-    /// A shortage that begins before this gets the long hold.
+    /// An overload that begins before this time gets `LONG_HOLD`.
     trial_until: Mono,
     /// When the decision to use the tree is checked and published again.
     due: Mono,
-    /// The count of entries of other regions when the root last wrote for their sake, and when it may do so again.
+    /// The count of remote entries at the root's last refresh, and the earliest time for the next.
     refreshed: (u64, Mono),
 }
 
@@ -71,7 +73,7 @@ struct Hold {
     begun: Mono,
     is_long: bool,
     behind_at: Mono,
-    /// The load goes on while this many entries come in a second, as they last did at `loaded_at`.
+    /// Minimum entries per second that count as load. Last reached at `loaded_at`.
     rate_min: u64,
     loaded_at: Mono,
 }
@@ -81,12 +83,12 @@ struct Hold {
 struct Rate {
     /// When the present interval began, and the count then.
     begun: (Mono, u64),
-    /// Growth a second in the interval before.
+    /// The rate per second in the previous interval.
     last: u64,
 }
 
 impl Rate {
-    /// Growth a second. It rises at once, and falls within two intervals.
+    /// The rate per second. It rises at once, and falls within two intervals.
     fn measure(&mut self, now: Mono, count: u64) -> u64 {
         let elapsed = now.since(self.begun.0);
         let grown = count.saturating_sub(self.begun.1);
@@ -255,7 +257,7 @@ pub(super) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
     }
 }
 
-/// True if the region has so many live gateways, and all of them pass marked entries on.
+/// True if the region has at least `members_min` live gateways, and all support the shared tree.
 fn can_share_a_tree(replication: &Replication, members_min: usize) -> bool {
     let alive = replication.local_members().filter(|(node, info)| is_alive(replication, node, info));
     let supporting: Option<usize> = alive.map(|(_, info)| info.supports(Feature::SharedTree).then_some(1)).sum();

@@ -163,8 +163,8 @@ impl Node {
         }
     }
 
-    /// A neighbour has sent its wall clock. If ours turns out to have been ahead, its entries from the future are taken
-    /// back and published again.
+    /// A neighbour has sent its wall clock. If ours turns out to have been ahead, its entries from the future are
+    /// retracted and republished.
     pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64) {
         let counts = hub_time::counts_clock_of(self.topology(), &node);
         self.replication.on_clock_offset(cx, node, offset_ms, counts);

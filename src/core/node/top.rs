@@ -183,8 +183,8 @@ impl Node {
         if let (SystemValue::Top(TopClaim { committed: Some((index, hash)), .. }), None) =
             (system_value, &self.hierarchy)
         {
-            // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and older
-            // versions do not start on a store that has such a one without its body.
+            // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and
+            // older versions do not start on a store that has such a document without its body.
             if *index > Index(0) {
                 self.join_top(cx, *hash, from);
             }

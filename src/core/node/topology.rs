@@ -96,7 +96,7 @@ impl<'a> Topology<'a> {
         self.hierarchy.is_some_and(|hierarchy| hierarchy.group().is_leader())
     }
 
-    /// The first regions that vote, as many as are preferred.
+    /// The first `PREFERRED` voting regions.
     pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
         let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
         let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));

@@ -25,7 +25,7 @@ impl Traffic {
         *slot = (hour, before + bytes_on_the_line(content));
     }
 
-    /// The bytes of up to a day, and the time that they are of.
+    /// The byte count for up to a day, and the period that it covers.
     pub(super) fn total(&self, now: Mono) -> (u64, Duration) {
         let age = now.since(self.began.unwrap_or(now));
         let first = (age.as_secs() / HOUR.as_secs()).saturating_sub(HOURS as u64 - 1);

@@ -50,7 +50,7 @@ impl Node {
             disk_wait: self.writes.oldest_wait(now.mono),
             refused_entries: self.replication.refusals(),
             refusals: self.sessions.refusals(now.mono),
-            // A refusal ends links too, and says why.
+            // A refusal also closes links, and is reported with its own reason.
             breaking: if self.sessions.refused().is_some() { Vec::new() } else { self.sessions.breaking(now.mono) },
             forks: groups.filter_map(|group| Some((group.id().clone(), *group.fork()?))).collect(),
             history_refuses: self.history.as_ref().is_some_and(crate::history::History::refuses_writes),

@@ -23,18 +23,18 @@ use crate::roster::{Change, Grant, Roster};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-/// Lines in one message, so that it fits a frame many times over. A line counts once more for each use of its token.
+/// Maximum lines per message, well below the frame limit. Each use of a token counts as an extra line.
 const LINES_SENT: usize = 2000;
 /// How long links that predate the closing of the cluster may stay in use.
 const REPLACED_WITHIN: Duration = Duration::from_secs(10);
-/// Most uses of one token.
+/// Maximum number of uses of one token.
 pub const USES_MAX: u32 = 1000;
 
 /// Who may use the links of one node.
 #[derive(Debug)]
 pub struct Access {
     roster: Roster,
-    /// True if an outpost is on it.
+    /// True if the roster has an outpost.
     has_outposts: bool,
     /// Gateways that have lost a key since the node last asked. Only an outpost collects them.
     revoked: Vec<NodeId>,
@@ -307,7 +307,7 @@ impl Access {
     /// Tells the driver and the peers.
     fn publish(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
         cx.fx.push(Effect::Roster { changes: changes.clone() });
-        // Only now does the driver connect by keys.
+        // The driver authenticates links by key only from now on.
         if changes.iter().any(|(_, line)| matches!(line.grant, Grant::Closed(_))) {
             self.facts.extend(self.old.iter().map(|link| Fact::Replace { link: *link }));
         }

@@ -13,11 +13,11 @@ use crate::vec_map::VecMap;
 
 /// Longest body of a request, and longest part of an answer before it is compressed, in bytes.
 pub const PART_BYTES_MAX: usize = 64 * 1024;
-/// Gateways that a query may visit.
+/// Hop limit for queries.
 pub(crate) const HOPS_MAX: usize = 32;
 /// Room for the path or the headers, and for data that DEFLATE makes longer.
 const HEAD_BYTES_MAX: usize = 20 * 1024;
-/// What may wait for one link.
+/// Queue limit per link.
 const WAITING_MAX: usize = 512;
 const WAITING_BYTES_MAX: usize = 4 * 1024 * 1024;
 

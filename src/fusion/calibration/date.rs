@@ -1,4 +1,5 @@
-//! The time from which a record holds. Checkpoints are verified with it, so it depends on no time zone and no library.
+//! Parses the start date of a calibration record. Checkpoints are verified with it, so it depends on no time zone or
+//! library.
 
 use std::ops::RangeInclusive;
 

@@ -12,22 +12,23 @@ use crate::circle::shortest;
 use crate::robust::median_of;
 use crate::units;
 
-/// A sensor needs so many values at the times of the reference or the peers.
+/// Minimum number of a sensor's values that coincide with those of the reference or the peers.
 pub(crate) const ROWS_MIN: usize = 12;
-/// A sensor does not follow the others if it scatters so many times as much as they do.
+/// A sensor is erratic if its scatter is this many times that of the others.
 const ERRATIC: f64 = 4.0;
-/// A smaller part of the values is an error of arithmetic.
+/// Relative differences below this are floating-point error.
 const ROUNDING: f64 = 1e-9;
 /// The coarsest step in which sensors measure.
 const STEP_MAX: f64 = 1.0;
-/// Within so many kelvins, draughts and lag look like a thermometer's gain.
+/// Over a range below this many kelvins, draughts and lag look like a thermometer's gain error.
 const KELVINS_MIN: f64 = 3.0;
-/// A thermometer with another gain is in another place, and so is one that is this far off and not correlated.
+/// A thermometer is assumed to be elsewhere if its gain is outside this range, or if it is uncorrelated and off by more
+/// than `KELVINS_OFF_MAX`.
 const THERMOMETER_GAINS: std::ops::RangeInclusive<f64> = 0.5..=2.0;
 const KELVINS_OFF_MAX: f64 = 10.0;
-/// A gain must bring the residuals down to this part of those of an offset.
+/// A gain must reduce the residuals to this fraction of those of an offset-only fit.
 const GAIN_RESIDUAL_RATIO: f64 = 0.9;
-/// Errors that sensors do not show in the time of a fit make their later scatter so many times as large.
+/// Factor on the fitted scatter, for errors that do not show during the fit period.
 const SCATTER_INFLATION: f64 = 2.0;
 
 /// Values of some sensors at the same times, in order of time and all in one unit.
@@ -35,7 +36,7 @@ const SCATTER_INFLATION: f64 = 2.0;
 pub struct Table<'a> {
     /// A column for each sensor, all of one length.
     pub sensors: &'a [Vec<Option<f64>>],
-    /// The record that each has so far, if any. Against the peers, new records keep the level that these give.
+    /// Each sensor's existing record, if any. A fit against the peers preserves the level that these give.
     pub records: &'a [Option<Record>],
     /// The column of the reference; without it the sensors are fitted to their mean.
     pub reference: Option<&'a [Option<f64>]>,
@@ -72,7 +73,7 @@ pub struct Fitted {
 /// What a record corrects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Model {
-    /// Nothing, since no correction was better than the raw values. It only has their uncertainties.
+    /// Nothing, since no correction beat the raw values. The record only has their uncertainties.
     Unchanged,
     /// An offset.
     Offset,
@@ -151,7 +152,7 @@ struct Line {
     model: Model,
     outliers: usize,
     errors: Errors,
-    /// Of the raw values.
+    /// Errors of the raw values.
     raw: Column,
     /// Corrected by the fit of all values.
     residual: Column,
@@ -203,14 +204,14 @@ impl Table<'_> {
         let mut pairs: Vec<Pair> = Vec::new();
         for (row, (raw, target)) in raw.iter().zip(target).enumerate() {
             let Some((raw, target)) = raw.zip(*target) else { continue };
-            // Angles that are off by half a turn would average to nothing.
+            // Offsets near half a turn would cancel out in a plain mean.
             let first = pairs.first().map_or(0.0, |first| first.correction);
             pairs.push(Pair { row, raw, correction: first + shortest(target - raw - first, self.turn) });
         }
         pairs
     }
 
-    /// Fits one model, and finds its errors in a table of so many rows.
+    /// Fits one model, and finds its errors in a table of this many rows.
     fn validated(&self, pairs: &[Pair], rows: usize, model: Model) -> Line {
         let (early, late) = pairs.split_at(pairs.len() / 2);
         let [record, of_early, of_late] = [pairs, early, late].map(|pairs| self.record(pairs, model));
@@ -239,7 +240,7 @@ impl Table<'_> {
         Record { offset, gain, scatter: None, shared_sigma: None, range }
     }
 
-    /// The mean of the sensors that follow each other, at each time at which two of them have a value. It stays the same
+    /// The mean of the sensors that track each other, at each time at which two of them have a value. It stays the same
     /// when one of them is missing, and its level is that of the calibrated ones, or else of all.
     fn mean_of_peers(&self) -> Column {
         let record = |sensor: usize| self.records.get(sensor).copied().flatten();
@@ -274,7 +275,7 @@ impl Table<'_> {
             Some(average(all.iter().map(|d| (d - centre) * (d - centre)))?.sqrt())
         };
         let scatters: Column = distances(&middle(&offsets, median)).iter().map(deviation).collect();
-        // Of two scatters in the middle the larger: a sensor that is the median has no distance from it.
+        // Use the upper median of the scatters: a sensor that is itself the median has zero deviation.
         let mut sorted: Vec<f64> = scatters.iter().flatten().copied().collect();
         sorted.sort_unstable_by(f64::total_cmp);
         let typical = sorted.get(sorted.len() / 2).copied().unwrap_or(0.0);

@@ -29,14 +29,14 @@ pub struct Record {
 
 /// The keys of a sensor's rule that are its record.
 pub const KEYS: [&str; 7] = ["offset", "gain", "scatter", "shared_sigma", "range", "date", "origin"];
-/// The `origin` of the record that corrects nothing, with which those of a replaced sensor end.
+/// The `origin` of the identity record that ends a replaced sensor's calibration.
 pub const REPLACED: &str = "sensor replaced";
 
-/// A variance has doubled at this many widths of the range from its middle.
+/// The variance doubles at this distance from the middle of the calibrated range, in range widths.
 const DOUBLES_AT: f64 = 0.8;
-/// However narrow the range was, a gain is not taken to be wrong by more than this.
+/// Maximum assumed gain error, however narrow the calibrated range.
 const GAIN_ERROR_MAX: f64 = 0.25;
-/// The same for the gain that a sensor was made with, which an offset alone leaves as it is.
+/// Maximum assumed error of the factory gain, which an offset-only record leaves unchanged.
 const OWN_GAIN_ERROR_MAX: f64 = 0.05;
 
 impl Record {
@@ -57,7 +57,7 @@ impl Record {
         }
     }
 
-    /// Whether a raw value is so far from those that the record was made with that its variances have doubled.
+    /// Whether a raw value is so far outside the calibration data that its variances have doubled.
     pub fn is_extrapolated(&self, raw: f64) -> bool {
         self.range.is_some_and(|[low, high]| (raw - (low + high) / 2.0).abs() > DOUBLES_AT * (high - low))
     }

@@ -1,4 +1,4 @@
-//! What the pairs of a sensor's values and their targets prove: which of them are outliers, and whether there is a gain.
+//! Regression of a sensor's values on their targets: finds outliers, and whether a gain can be fitted.
 //!
 //! Source: the median of slopes is that of Theil (1950) and Sen (1968).
 
@@ -6,17 +6,17 @@ use crate::calibration::Record;
 use crate::moments::Moments;
 use crate::robust::{MAD_TO_SIGMA, median_of};
 
-/// A pair is an outlier at so many standard deviations from the robust line, ...
+/// Minimum distance of an outlier from the robust line, in standard deviations.
 const OUTLIER_SIGMAS: f64 = 6.0;
-/// ... if that is also this part of the targets' range.
+/// Minimum distance of an outlier from the robust line, as a fraction of the targets' range.
 const OUTLIER_RANGE: f64 = 0.25;
-/// The robust line goes through about so many pairs.
+/// Approximate number of pairs sampled for the robust line.
 const SAMPLED: usize = 150;
-/// A gain needs a range of so many times the noise.
+/// Minimum ratio of range to noise for fitting a gain.
 const RANGE_TO_NOISE: f64 = 10.0;
-/// A sensor follows targets that vary if their correlation is at least this.
+/// Minimum correlation for a sensor to count as tracking varying targets.
 const CORRELATION_MIN: f64 = 0.3;
-/// So many pairs in a row are a lasting change.
+/// Number of consecutive pairs that indicate a lasting change.
 const SUSTAINED_PAIRS: usize = 3;
 
 /// A raw value, and what would have to be added to it.
@@ -51,14 +51,14 @@ pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
 pub(super) fn has_range(pairs: &[Pair], least_range: f64) -> bool {
     let raw = || pairs.iter().map(|pair| pair.raw);
     let line = moments(pairs.iter().map(|pair| (pair.target(), pair.raw)));
-    // Its own roughness includes quick true changes, and that of its residuals the noise of the target.
+    // The noise estimate of the raw values includes fast real changes, and that of the residuals the target's noise.
     let noise = noise(raw()).min(noise(pairs.iter().map(|pair| pair.raw - line.at(pair.target()))));
     let steps = pairs.windows(2).map(|two| (two[1].raw - two[0].raw).abs()).filter(|step| *step > 0.0);
     let step = steps.fold(f64::INFINITY, f64::min);
     range(raw()) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
 }
 
-/// Whether the sensor or its targets vary by more than `least_range` and their noise, and the other does not go along; or
+/// Whether the sensor or its targets vary by more than `least_range` and their noise, and the other does not follow; or
 /// the sensor holds one value, far from its targets.
 pub(super) fn is_unrelated(pairs: &[Pair], least_range: f64) -> bool {
     let varies = |of: fn(&Pair) -> f64| {

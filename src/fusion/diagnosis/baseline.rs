@@ -12,17 +12,18 @@ use crate::diagnosis::Peers;
 use crate::moments::Moments;
 use sensorctl_values::time::Wall;
 
-/// Averages in `drift_after`: one an hour by default. A day is twice that, and a baseline takes two days.
+/// Number of averages per `drift_after`: hourly by default. A day is twice `drift_after`, and a baseline takes two
+/// days.
 pub(crate) const AVERAGES: u32 = 12;
-/// No difference counts within so many times a sensor's uncertainty, or the scatter of its peers.
+/// Differences within this multiple of a sensor's uncertainty, or of its peers' scatter, are ignored.
 pub(crate) const SIGMAS: f64 = 3.0;
-/// The limit is at least so many times the scatter of the sensor's distance.
+/// The limit is at least this many times the scatter of the sensor's distance.
 const SCATTERS: f64 = 4.0;
-/// A sensor that is beyond the limit is back within this part of it.
+/// A sensor beyond the limit recovers once it is within this fraction of the limit.
 const RECOVERY_RATIO: f64 = 0.7;
-/// A change is a step if it varies by less than this part of its size.
+/// A change is a step if it varies by less than this fraction of its size.
 const FLAT: f64 = 0.3;
-/// A sensor follows its peers if its distance varies by less than this part of what their level does.
+/// A sensor tracks its peers if its distance varies by less than this fraction of the variation in their level.
 const TRACKING_RATIO: f64 = 0.5;
 
 /// What is known of a sensor beforehand.
@@ -30,9 +31,9 @@ const TRACKING_RATIO: f64 = 0.5;
 pub(super) struct Tolerance {
     /// Its standard uncertainty; 0 if unknown.
     pub sigma: f64,
-    /// The step in which it measures; 0 if unknown.
+    /// The sensor's resolution; 0 if unknown.
     pub step: f64,
-    /// How far its place may differ, as a standard deviation.
+    /// The real variation due to the sensor's location, as a standard deviation.
     pub spread: f64,
     /// `drift_after`, in milliseconds.
     pub drift_after_ms: u64,
@@ -47,7 +48,7 @@ pub(super) struct Tolerance {
 pub(super) struct Tracker {
     /// The averages of the peers' level and of the distance that make the baseline.
     learned: Moments,
-    /// While that is incomplete: the averages since the sensor left it. They are learned if it comes back.
+    /// While the baseline is incomplete: the averages since the sensor left it. They are learned if the sensor returns.
     pending: Moments,
     /// The average that is being made, with the sum of the peers' scatter, and when it began.
     current: Moments,
@@ -56,7 +57,7 @@ pub(super) struct Tracker {
     /// The latest average of the distance, and the limit that applied to it.
     distance: f64,
     limit: f64,
-    /// For how many averages it has been beyond the limit, less those within; negative below.
+    /// Number of averages beyond the limit minus those within; negative if below the baseline.
     beyond: f64,
     drifts_since: Option<Wall>,
 }
@@ -68,7 +69,7 @@ pub struct Baseline {
     pub offset: f64,
     /// The latest average of the distance.
     pub distance: f64,
-    /// How far that may be from `offset`; of a sensor that drifts, how near it must come again.
+    /// Maximum deviation of `distance` from `offset`; for a drifting sensor, the recovery threshold.
     pub limit: f64,
     /// The range of the peers' level in which the offset was learned.
     pub levels: [f64; 2],
@@ -118,7 +119,7 @@ impl Tracker {
         }
     }
 
-    /// Takes a distance from the peers.
+    /// Records a distance from the peers.
     pub(super) fn next(&mut self, at: Wall, distance: f64, peers: Peers, tolerance: &Tolerance) {
         // The distance of an angle does not depend on where it points.
         self.current.add(if tolerance.turn.is_some() { 0.0 } else { peers.value }, distance);
@@ -201,7 +202,7 @@ impl Tracker {
         let off = self.distance - self.offset();
         let has_crossed = self.pending.count() > 0 && off * (self.pending.means().1 - self.offset()) < 0.0;
         let is_near = off.abs() <= tolerance.least().max(SIGMAS * self.scatter());
-        // Without a sigma, the first averages tell what is near.
+        // Without a sigma, the first averages set the tolerance.
         let is_first = tolerance.sigma == 0.0 && self.learned.count() < AVERAGES / 2;
         let is_harmless = self.beyond == 0.0 && self.pending.count() >= AVERAGES;
         self.pending.add(level, self.distance);
@@ -211,7 +212,7 @@ impl Tracker {
         }
     }
 
-    /// Until the baseline is complete, a change may be part of the sensor's day: it must be a step, or last for all of it.
+    /// Until the baseline is complete, a change may be a daily cycle: it must be a step, or last a whole day.
     fn averages_needed(&self, tolerance: &Tolerance) -> f64 {
         if self.is_complete() {
             return tolerance.averages_needed();
@@ -237,13 +238,13 @@ impl Baseline {
 }
 
 impl Tolerance {
-    /// No smaller change of a distance is a fault.
+    /// The smallest change in distance that can be a fault.
     fn least(&self) -> f64 {
         let sigma = self.sigma.max(self.step / 2.0);
         SIGMAS * (sigma * sigma + self.spread * self.spread).sqrt()
     }
 
-    /// Where places differ, the sun may shine on one of them for longer.
+    /// Sensors in different locations need more averages: one may be in the sun for longer.
     fn averages_needed(&self) -> f64 {
         f64::from(if self.spread > 0.0 { AVERAGES } else { AVERAGES / 2 })
     }

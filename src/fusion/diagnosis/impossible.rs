@@ -20,7 +20,7 @@ pub(super) enum Impossible {
 /// Slightly inaccurate humidity sensors read below 0 in dry air, or above 100 in fog.
 const HUMIDITY: std::ops::RangeInclusive<f64> = -5.0..=110.0;
 const ABSOLUTE_ZERO: f64 = -273.15;
-/// A sensor that was within this part of such a number may well reach it.
+/// A sentinel is plausible as a real value if the sensor was within this fraction of it.
 const NEAR: f64 = 0.05;
 
 /// Why `value` is impossible, if it is. `last_accepted` is the last accepted value, if any.
@@ -51,7 +51,7 @@ fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static
             .or(missing(value).filter(|_| outside(value, -99.0))),
         // 99.9 is the end of the scale of a DHT22, and 99 that of many displays.
         Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
-        // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is none.
+        // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is not.
         Nature::Steady => register(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
         Nature::Ambient | Nature::Jumps { signed: false } => {
             if value < 0.0 {

@@ -125,7 +125,7 @@ impl Jumps {
         (Step::Switched, back)
     }
 
-    /// A reading more at the same level.
+    /// Counts another reading at the same level.
     fn count_steady(&mut self) {
         if self.since_jump < CONFIRMED {
             self.since_jump += 1;

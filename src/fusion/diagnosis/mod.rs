@@ -47,7 +47,7 @@ pub use crate::diagnosis::peers::{Comparison, Levels};
 pub struct Limits {
     /// Its standard uncertainty, if stated or configured.
     pub sigma: Option<f64>,
-    /// How far its place may truly be from its peers', as a standard deviation.
+    /// The real difference from its peers due to location, as a standard deviation.
     pub spread: f64,
     /// The smallest possible value.
     pub min: Option<f64>,
@@ -72,7 +72,7 @@ pub struct Observation<'a> {
     pub value: f64,
     /// When it was measured, by the sensor's clock.
     pub time: Wall,
-    /// When it arrived, by the gateway's.
+    /// When it arrived, by the gateway's clock.
     pub arrived: Wall,
 }
 
@@ -121,15 +121,16 @@ const RECENT: f32 = 4.0;
 const MEMORY: f32 = 8.0;
 /// Repetitions that rule out chance: of readings at a new level, of a difference, or of out-of-order readings.
 const CONFIRMED: u8 = 3;
-/// A jump is farther than so many times the usual noise, ...
+/// Minimum size of a jump, as a multiple of the baseline noise.
 const JUMP_NOISE: f64 = 10.0;
-/// ... and so many times what the sensor claims.
+/// Minimum size of a jump, as a multiple of the sensor's stated uncertainty.
 const JUMP_CLAIMED: f64 = 5.0;
-/// A spike moves its score by this part of the way to 1. Three in a short time are a fault, or one in seven readings.
+/// A spike moves its score by this fraction of the way to 1. Three in a short time are a fault, or one in seven
+/// readings.
 const SPIKE_COUNTS: f64 = 0.25;
-/// A reading without a spike takes this part of the score away.
+/// The score decays by this fraction with each reading without a spike.
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
-/// Jumps that follow each other within so many readings are noise too.
+/// Jumps that follow each other within this many readings are noise too.
 const JUMPS_APART: u8 = 1;
 
 /// One sensor's learned behaviour, in at most 640 bytes.
@@ -155,7 +156,7 @@ pub struct Diagnosis {
     runs: Runs,
     /// As of the last comparison.
     baseline: Option<Baseline>,
-    /// Learns it from the `peers` of [`Diagnosis::observe`]. In a gateway [`Levels`] does that.
+    /// Learns the baseline from the `peers` of [`Diagnosis::observe`]. In a gateway [`Levels`] does that.
     tracker: Option<Box<Tracker>>,
     /// What the baseline was learned on: see [`Comparison::basis`].
     basis: u64,
@@ -215,7 +216,7 @@ impl Diagnosis {
         Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, ..Self::new(observation) }
     }
 
-    /// What it has learned; nothing if a few readings would teach that again.
+    /// The learned state; `None` if a few readings would rebuild it.
     #[doc(hidden)]
     pub fn learned(&self) -> Option<Learned> {
         let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
@@ -386,7 +387,7 @@ impl Diagnosis {
         None
     }
 
-    /// Takes the first reading that is a value.
+    /// Initializes the state from the first valid reading.
     fn begin(&mut self, observation: &Observation<'_>) {
         let Observation { value, time, arrived, .. } = *observation;
         self.seen = 1;
@@ -407,7 +408,7 @@ impl Diagnosis {
         limits.sigma.or(self.nature.ordinary_sigma()).unwrap_or(0.0)
     }
 
-    /// Steps and runs.
+    /// Updates the resolution and the runs of equal values.
     fn learn_repeat(&mut self, at: Wall, last: f64, value: f64) {
         if value == last {
             self.runs.extend_run();
@@ -505,7 +506,7 @@ impl Diagnosis {
         let sigma = self.claimed(limits).min(4.0 * peers.sigma).max(peers.sigma);
         let mut enough = (SIGMAS * sigma).max(limits.spread) + 1.5 * step;
         if self.nature.ordinary_sigma().is_none() {
-            // Nothing is known of the quantity, so a small part of its range is no movement.
+            // The quantity is unknown, so changes that are small relative to its range are ignored.
             enough = enough.max(f64::from(self.greatest - self.least) / 10.0);
         }
         // A sheltered place may be calm or dark for all of a day.

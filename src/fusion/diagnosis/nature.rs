@@ -16,9 +16,9 @@ pub(super) enum Nature {
         /// A full turn.
         turn: f64,
     },
-    /// Wind and light: anything may follow anything, but sensors in one place measure the same.
+    /// Wind and light: values may jump freely, but sensors in one place measure the same.
     Ambient,
-    /// Anything may follow anything without a fault, also the same value for days: power, states, counters, alarms.
+    /// Values may jump freely or stay constant for days without a fault: power, states, counters, alarms.
     Jumps {
         /// Whether it may be far below 0, as a power that is fed in.
         signed: bool,
@@ -72,7 +72,7 @@ impl Nature {
         }
     }
 
-    /// A change that is smaller is no jump, however still the sensor was: doors are opened, people breathe.
+    /// Minimum size of a jump, however steady the sensor was: open doors and breath cause real changes.
     pub(crate) fn smallest_jump(self, value: f64) -> f64 {
         match self {
             // Ovens are faster than rooms.
@@ -85,7 +85,7 @@ impl Nature {
     /// The standard uncertainty of an ordinary sensor that states none, if it is known.
     pub(crate) fn ordinary_sigma(self) -> Option<f64> {
         match self {
-            // Accurate to half a degree, and to three or four percent, as data sheets have it.
+            // Accurate to half a degree, and to three or four percent, according to data sheets.
             Self::Temperature(to_celsius) => Some(0.3 / to_celsius.sigma(1.0)),
             Self::Humidity => Some(2.0),
             Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => None,
@@ -108,7 +108,7 @@ impl Nature {
     }
 }
 
-/// Whether a name, in small letters, is that of a humidity: in English, and as Romance and Germanic languages begin it.
+/// Whether a lowercase name means humidity: in English, or by its prefix in Romance and Germanic languages.
 fn is_humidity(name: &str) -> bool {
     ["hum", "umid", "feucht", "vocht"].iter().any(|part| name.contains(part))
         || name.split(|c: char| !c.is_alphanumeric()).any(|word| word == "rh")

@@ -24,9 +24,9 @@ use crate::units::Conversion;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::time::Wall;
 
-/// Sensors that a group needs to tell which of them drifts.
+/// Minimum group size for identifying a drifting sensor.
 const SENSORS_MIN: usize = 3;
-/// Sensors of other gateways that count in the level of a large group.
+/// Maximum number of other gateways' sensors in the level of a large group.
 const REMOTE_MAX: usize = 32;
 /// A level is dropped when its group has had too few values for this long: 90 days.
 const RETAINED_MS: i64 = 90 * 86_400_000;
@@ -43,7 +43,7 @@ pub struct Comparison {
     pub peers: Peers,
     /// Identifies the group, and how many of its sensors have a value.
     pub group: (u64, usize),
-    /// Changes with the group, its level's origin and the sensor's record: what was learned before holds no longer.
+    /// Changes with the group, its level's origin and the sensor's record: a change invalidates the learned state.
     pub basis: u64,
     /// Its baseline.
     pub baseline: Baseline,
@@ -196,7 +196,7 @@ impl Levels {
 }
 
 impl Level {
-    /// Drops the baselines that hold no longer, and migrates those of earlier versions.
+    /// Drops outdated baselines, and migrates those of earlier versions.
     fn update_members(&mut self, voters: &[&Voter], scope: &Scope<'_>) {
         for voter in voters {
             let Some(tracked) = self.sensors.get_mut(&voter.name) else { continue };
@@ -204,7 +204,7 @@ impl Level {
             if let Some(line) = tracked.line.take() {
                 tracked.tracker = Tracker::migrated(&line, drifts.then_some(scope.at));
             }
-            // Its own gateway decides about a sensor. Once that accepts it again, its offset is learned anew here.
+            // A sensor's own gateway diagnoses it. Once that gateway accepts it again, its offset is relearned here.
             let has_left = !voter.is_own && (drifts || tracked.tracker.drifts());
             if has_left || tracked.is_reset || tracked.record != voter.record {
                 self.sensors.remove(&voter.name);
@@ -226,7 +226,7 @@ impl Level {
         let voting = || voters.iter().filter(|voter| !voter.is_copy);
         let mut known: Vec<(&Voter, &Tracker)> =
             voting().filter_map(|voter| Some((*voter, &self.sensors.get(&voter.name)?.tracker))).collect();
-        // If all are marked they vote nevertheless: else none could ever be found right again.
+        // If all sensors are flagged they still vote, or none could ever recover.
         if known.iter().any(|(voter, _)| voter.mark.is_none()) {
             known.retain(|(voter, _)| voter.mark.is_none());
         }
@@ -240,7 +240,7 @@ impl Level {
         let turn = scope.nature.turn();
         let first = *values.first()?;
         let value = first + median_of(values.iter().map(|value| shortest(value - first, turn)))?;
-        // The distance of two is no scatter: one of them may be wrong.
+        // The difference between just two sensors is not a scatter: one may be faulty.
         let off = values.iter().map(|other| shortest(other - value, turn).abs());
         let now = if values.len() >= SENSORS_MIN { MAD_TO_SIGMA * median_of(off)? } else { 0.0 };
         Some(Peers { value, sigma: typical.map_or(0.0, |typical| typical.max(now)) })

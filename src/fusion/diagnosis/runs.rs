@@ -6,12 +6,12 @@ use crate::circle::shortest;
 use crate::diagnosis::CONFIRMED;
 use sensorctl_values::time::Wall;
 
-/// After so many changes, a sensor without a step has shown that it has none.
+/// After this many changes without a step, a sensor is assumed to have none.
 const CHANGES: u8 = 8;
-/// Runs over which it is forgotten how long they can get.
+/// Decay time of the longest run length, in runs.
 const MEMORY: f32 = 64.0;
 
-/// The smallest difference between values that follow each other.
+/// The smallest difference between consecutive values.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Steps {
     smallest: f64,
@@ -22,7 +22,7 @@ pub(super) struct Steps {
 }
 
 impl Steps {
-    /// Takes two values that follow each other.
+    /// Records two consecutive values.
     pub(super) fn next(&mut self, from: f64, to: f64) {
         let difference = (to - from).abs();
         // A smaller difference is `f32` rounding, not a step.
@@ -117,7 +117,7 @@ impl Runs {
         self.peers = None;
     }
 
-    /// Whether the run has more than `readings` and `times` the longest one lately.
+    /// Whether the run is longer than both `readings` and `times` the longest recent run.
     pub(crate) fn is_longer(&self, readings: f32, times: f32) -> bool {
         self.length as f32 > readings + times * self.longest
     }

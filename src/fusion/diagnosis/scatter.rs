@@ -9,12 +9,12 @@ use crate::diagnosis::{RECENT, WARM_UP};
 pub(crate) const SECOND_DIFFERENCE: f64 = 1.954_410_047_6;
 /// Readings over which the usual noise is learned.
 const BASELINE_MEMORY: f64 = 200.0;
-/// So many times the usual noise is a fault, if it is also beyond what the sensor claims.
+/// This multiple of the baseline noise is a fault, if it also exceeds the sensor's stated uncertainty.
 const NOISY: f64 = 6.0;
-/// No single reading counts for more than this many times that.
+/// One reading's contribution is capped at this multiple of the noise limit.
 const CAP: f64 = 2.0;
 
-/// Noise is what second differences show: a ramp, however steep, has none.
+/// Estimates noise from second differences, which are zero for any linear ramp.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Scatter {
     recent: [f64; 2],
@@ -40,12 +40,12 @@ impl Scatter {
         (self.sample_count >= WARM_UP).then_some(self.usual)
     }
 
-    /// Goes on from another level: a jump is no noise.
+    /// Continues from a new level, so that a jump does not count as noise.
     pub(super) fn jump(&mut self, value: f64) {
         self.recent = [value; 2];
     }
 
-    /// Takes a value; whether the sensor scatters more than usual and than it claims.
+    /// Records a value. Returns whether the noise exceeds both the baseline and the stated uncertainty.
     pub(super) fn next(&mut self, value: f64, claimed: f64) -> bool {
         let rough = (value - 2.0 * self.recent[1] + self.recent[0]).abs() / SECOND_DIFFERENCE;
         self.recent = [self.recent[1], value];

@@ -103,11 +103,11 @@ pub const GATE: f64 = 3.0;
 /// What [`location`] found.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Location {
-    /// The middle.
+    /// The robust location.
     pub value: f64,
     /// Its standard uncertainty, inflated where the sensors disagree more than they claim.
     pub sigma: f64,
-    /// By how much they do: 1 if they do not.
+    /// The factor by which the scatter exceeds the stated uncertainties; at least 1.
     pub inflation: f64,
     /// Data further than this many of their own inflated uncertainties from `value` were left out.
     pub gate: f64,
@@ -120,7 +120,7 @@ fn robust_inflation(data: &[Datum], center: f64) -> f64 {
     robust::mad(&residuals, 0.0).unwrap_or(1.0).max(1.0)
 }
 
-/// The middle of data of which fewer than half are wrong, and which of them take part: a flag for each.
+/// The robust location of data of which fewer than half are wrong, and an inclusion flag for each datum.
 ///
 /// Begins at the median, inflates by the median absolute deviation, leaves out what lies beyond [`GATE`] inflated
 /// uncertainties, and begins again until nothing more is left out; then Huber's location of the rest, whose standard
@@ -139,7 +139,7 @@ pub fn location(data: &[Datum], budget: u64) -> Option<(Location, Vec<bool>)> {
             *part &= (d.value - center).abs() <= GATE * scale * d.sigma;
         }
         rest = data.iter().zip(&part).filter(|(_, part)| **part).map(|(d, _)| *d).collect();
-        // A few that all lie beyond the gate of their own median: it is as good a middle as any.
+        // If all of a few values are outside the gate around their median, use that median.
         if rest.is_empty() {
             return None;
         }

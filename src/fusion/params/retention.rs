@@ -46,7 +46,7 @@ impl From<Retention> for String {
 }
 
 impl Rules {
-    /// For how long a channel's readings are retained, in milliseconds. Records of corrections stay as long as any.
+    /// For how long a channel's readings are retained, in milliseconds. Correction records get the longest retention.
     #[doc(hidden)]
     pub fn keep_ms(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<u64> {
         if channel.is_system() {

@@ -1,4 +1,4 @@
-//! The ends of a quantity's scale, which no correction takes a value beyond.
+//! The bounds of a quantity's scale, to which corrections are clamped.
 
 use std::ops::RangeInclusive;
 
@@ -6,10 +6,11 @@ use crate::calibration::Record;
 use crate::params::SensorRule;
 use crate::units;
 
-/// What cannot be negative.
+/// Quantities that cannot be negative.
 const UNSIGNED: [&str; 7] =
     [units::SHARE, units::TRACE, units::DENSITY, "conductivity", "illuminance", "radon", "dose rate"];
-/// A record with another gain converts to another scale, such as counts to litres, to which `min` and `max` do not apply.
+/// A record with a gain outside this range converts to another scale, such as counts to litres, to which `min` and
+/// `max` do not apply.
 const SAME_SCALE: RangeInclusive<f64> = 0.5..=1.5;
 
 /// A raw value, corrected. It gets no farther beyond an end of the scale than it was.

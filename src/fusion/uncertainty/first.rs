@@ -4,7 +4,7 @@ use crate::member::{Member, Terms};
 use crate::robust::{self, Datum};
 use sensorctl_values::time::Wall;
 
-/// The fresh members whose uncertainty is known, with it.
+/// The fresh members with a known uncertainty, paired with it.
 pub(crate) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<(&'a Member, Datum)> {
     let unknown = unstated_sigma(fresh);
     let voter = |(member, value): &(&'a Member, f64)| {
@@ -18,8 +18,8 @@ pub(crate) fn voters<'a>(fresh: &[(&'a Member, f64)], terms: &Terms, at: Wall) -
     fresh.iter().filter_map(voter).collect()
 }
 
-/// The uncertainty taken for those that state none: how far the values of all scatter, or what their last digit leaves
-/// open where most agree to it; for one that stands alone there is none.
+/// The uncertainty assumed for sensors that state none: the group's scatter, or the rounding uncertainty if most values
+/// are equal. `None` for a single sensor.
 fn unstated_sigma(fresh: &[(&Member, f64)]) -> Option<f64> {
     if fresh.iter().all(|(member, _)| member.sigma.is_some()) || fresh.len() < 2 {
         return None;
@@ -34,9 +34,8 @@ fn unstated_sigma(fresh: &[(&Member, f64)]) -> Option<f64> {
     Some(robust::median(&mut stated).map_or(scatter, |stated| stated.max(scatter)))
 }
 
-/// The step between neighbouring values of as many decimals as the one that has most: 0.1 of 21.5 and 22. Rounding
-/// hides half a step, and of noise about as much again: a rectangle of a step either way, whose standard uncertainty
-/// is the step by the root of three.
+/// The resolution of the value with the most decimals: 0.1 for 21.5 and 22. Rounding hides half a step, and about as
+/// much noise: a uniform distribution of one step either way, with standard uncertainty step / sqrt(3).
 ///
 /// Source: JCGM 100:2008 (GUM), 4.3.7 and F.2.2.1.
 fn step_of_last_digit(values: impl Iterator<Item = f64>) -> f64 {

@@ -61,7 +61,7 @@ fn named(units: &[Named], unit: &str) -> Option<Named> {
     units.get(at).filter(|(name, _)| *name == unit).copied()
 }
 
-/// What people write, as the table has it.
+/// Maps a common spelling to the table's name.
 fn alias(unit: &str) -> &str {
     match unit.trim() {
         "C" | "degC" | "celsius" | "Celsius" => "°C",

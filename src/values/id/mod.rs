@@ -1,4 +1,4 @@
-//! Names and numbers that identify things, each a type of its own so that none passes for another.
+//! Identifiers, each with its own type so that they cannot be mixed up.
 //!
 //! Names are checked when they are made (from configuration, wire or disk) and correct ever after.
 
@@ -25,7 +25,7 @@ pub enum NameError {
     /// A character outside the kind's alphabet.
     #[error("{kind} {name:?} contains {found:?}; allowed are {allowed}")]
     Character { kind: &'static str, name: String, found: char, allowed: &'static str },
-    /// Not as many hexadecimal digits as its kind has.
+    /// The wrong number of hexadecimal digits.
     #[error("{kind} {name:?} is not {digits} hexadecimal digits")]
     Hex { kind: &'static str, name: String, digits: usize },
     /// A group that is neither `top` nor `region:NAME`.
@@ -103,7 +103,7 @@ macro_rules! name_type {
 
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: Deserializer<'de>>(d: D) -> Result<Self, D::Error> {
-                // A reader of bytes gives a name without an escape as it stands: nothing is allocated for it.
+                // A name without escapes is borrowed from the input, without allocation.
                 struct Name;
                 impl serde::de::Visitor<'_> for Name {
                     type Value = $name;

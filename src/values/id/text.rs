@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// Bytes of a text that needs no allocation.
+/// Maximum length of a string stored inline, in bytes.
 const SHORT_MAX: usize = 23;
 
 /// A text that is cheap to clone. It is ordered and hashed as a `str` is.

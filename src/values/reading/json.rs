@@ -1,6 +1,6 @@
 //! Writes a reading as JSON.
 //!
-//! The bytes are those that `serde_json` writes, which takes longer for them.
+//! Produces the same bytes as `serde_json`, but faster.
 
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ impl Reading {
         write_field(into, r#","machine":"#, machine.then_some(machine));
         write_field(into, r#","interval_s":"#, interval_s.as_ref());
         write_field(into, r#","quantity":"#, quantity.as_deref());
-        // In the place of the first field's comma.
+        // Overwrites the first field's leading comma.
         into[start] = b'{';
         into.push(b'}');
     }

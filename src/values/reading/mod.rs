@@ -38,7 +38,7 @@ pub struct Reading {
     /// The measuring device, if several gateways may receive it; at most [`DEVICE_BYTES_MAX`] bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device: Option<Arc<str>>,
-    /// True of what a gateway's machine measures of itself, as the temperature of its processor.
+    /// True for metrics of the gateway's own machine, such as CPU temperature.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub machine: bool,
     /// The longest time between two readings of a healthy sensor, in seconds, if it reports rarely.
@@ -152,7 +152,7 @@ impl Reading {
         if self.quality.is_usable(self.note.as_deref()) { self.value } else { None }
     }
 
-    /// Checks what the types cannot say.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// [`ReadingError`] names the field that is wrong.

@@ -1,4 +1,4 @@
-//! Finds the fields of a reading in its JSON, without reading them.
+//! Locates the fields of a reading in its JSON, without decoding them.
 //!
 //! A gateway checks each reading that it passes on and shows it to watchers, and needs no numbers for either.
 
@@ -31,7 +31,7 @@ pub struct RawReading<'a> {
 }
 
 impl<'a> RawReading<'a> {
-    /// The reading that is all of `json`. `None` leaves the text to `serde_json` and [`Reading::check`].
+    /// Parses a reading that spans all of `json`. On `None`, fall back to `serde_json` and [`Reading::check`].
     pub fn of(json: &'a str) -> Option<Self> {
         Self::at_start(json).filter(|(_, rest)| rest.is_empty()).map(|(raw, _)| raw)
     }
@@ -75,10 +75,10 @@ impl From<RawReading<'_>> for Reading {
     }
 }
 
-/// What is not read yet. A field that cannot be read stays, so that the end is not reached.
+/// The remaining input. An unparsable field is not consumed, so parsing never reaches the end.
 struct Rest<'a>(&'a str);
 
-/// Something at the start of a text, and what follows it.
+/// A parsed prefix and the remaining text.
 type Cut<'a> = Option<(&'a str, &'a str)>;
 
 impl<'a> Rest<'a> {

@@ -11,9 +11,9 @@ use crate::id::{Channel, ClusterId};
 use crate::state::entry::Value;
 use crate::time::Wall;
 
-/// Begins the channels of the entries.
+/// Channel prefix of these entries.
 pub const PREFIX: &str = "@carried/";
-/// So many alarms fit into a value.
+/// Number of alarms that fit into one entry.
 const ALARMS_PER_ENTRY: usize = 16;
 
 /// The value of an entry.
@@ -43,7 +43,7 @@ impl Alarms {
             .collect()
     }
 
-    /// Takes over the alarms of one gateway's entries. They keep their numbers if those are free.
+    /// Imports the alarms from one gateway's entries. They keep their numbers if those are free.
     ///
     /// While it `awaits_rules`, it stops at an alarm whose rule it lacks, which would end at once.
     pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
@@ -64,7 +64,7 @@ impl Alarms {
                     }
                     self.alarms.remove(index);
                 }
-                // The number is peer input, and must leave room to count on.
+                // The number is peer input: cap it, so that later increments cannot overflow.
                 self.last = number.min(u64::from(u32::MAX)).max(self.last + 1);
                 alarm.number = Some(self.last);
                 alarm.news_at = Some(now);

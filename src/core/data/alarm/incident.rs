@@ -13,12 +13,12 @@ pub(crate) struct Incident {
     pub region: RegionId,
     pub receiver: String,
     pub alarm: Alarm,
-    /// The epoch of the region whose documents have it. `None` if it was unconfirmed, or may have been overtaken.
+    /// The epoch of the region whose documents record the incident. `None` if it was unconfirmed, or may be superseded.
     pub epoch: Option<u64>,
     /// Whether the receiver may have got newer notifications from another sender.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_overtaken: bool,
-    /// Its id while the region is asked to resume it. The ids of one sender rise.
+    /// The id of the pending request to the region to resume this incident. Ids increase per sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u64>,
 }
@@ -30,8 +30,8 @@ impl Incident {
 }
 
 impl Alarm {
-    /// Whether it had ended, and is resumed only for a receiver that may have got its start after its end. It stands for no
-    /// excursion, and goes to no other receiver, unless its condition is found again.
+    /// Whether the alarm had ended, and is resumed only because a receiver may have got its start after its end. Unless
+    /// its condition recurs, it represents no excursion and goes to no other receiver.
     pub(crate) fn is_provisional(&self) -> bool {
         self.number.is_some() && self.rang.is_none()
     }
@@ -47,7 +47,7 @@ impl Alarms {
             let delivery = firing.told.entry(receiver).or_default();
             if !has_ended {
                 delivery.at = delivery.at.or(incident.alarm.rang);
-                // A minority has ended it and begun another, which nobody has acknowledged.
+                // A minority resolved this alarm and fired a new one, which is unacknowledged.
                 if firing.rang < incident.alarm.rang
                     && firing.seen.take_if(|seen| Some(*seen) < incident.alarm.rang).is_some()
                 {

@@ -227,7 +227,7 @@ impl Alarm {
         finding.evidence.is_some() && finding.evidence < self.evidence.or(silent_since)
     }
 
-    /// Whether a finding is good only because a reading has expired for which this alarm fires.
+    /// Whether a finding is good only because the reading that triggered this alarm has expired.
     fn lacks_sensor_in(&self, finding: &Finding) -> bool {
         self.state == State::Ringing && finding.contradicted_until > Some(self.since)
     }
@@ -356,8 +356,8 @@ impl Alarms {
         }
     }
 
-    /// Alarms that are over pile up while a receiver is away, and a document has a limit. The oldest of each rule become one
-    /// notification that counts them.
+    /// Ended alarms accumulate while a receiver is offline, and document size is limited. Each rule's oldest are merged
+    /// into one notification with their count.
     fn merge_oldest_ends(&mut self, now: Wall) {
         if self.alarms.iter().filter(|alarm| !alarm.is_on()).count() <= 2 * ALARMS_MAX {
             return;

@@ -1,4 +1,4 @@
-//! The unit in which a limit counts: the one that its rule states, or else that of the first values it was compared with.
+//! The unit of a limit: the one that its rule states, or else that of the first values it was compared with.
 //!
 //! Invariant: a limit keeps its unit when sensors with other units join, and when the limit is edited.
 
@@ -7,7 +7,7 @@ use crate::alarm::look::Findings;
 use crate::alarm::rule::Checked;
 use crate::fusion::units::{self, Conversion};
 
-/// Most dimensions for which one rule keeps a unit.
+/// Maximum number of dimensions for which one rule keeps a unit.
 const UNITS_MAX: usize = 16;
 
 impl Checked {
@@ -39,7 +39,7 @@ pub(super) fn convert(rule: &Checked, observation: Sight) -> Sight {
     }
 }
 
-/// Gives each rule the most common unit of each dimension that it meets for the first time. Returns true if there was one.
+/// Assigns each rule the most common unit of each dimension that is new to it. Returns true if any was assigned.
 pub(crate) fn fix(rules: &mut [Checked], found: &Findings) -> bool {
     let mut new: Vec<Vec<&str>> = vec![Vec::new(); rules.len()];
     for ((at, _), finding) in found {

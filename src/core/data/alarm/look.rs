@@ -56,7 +56,7 @@ pub struct Finding {
     pub sight: Sight,
     /// When the violation began, if known.
     pub since: Option<Wall>,
-    /// The time of the readings that show this. Older ones than those of an alarm do not resolve it.
+    /// The time of the supporting readings. Readings older than an alarm's own do not resolve it.
     pub evidence: Option<Wall>,
     /// Whether readings of some sensors of the group have expired.
     pub is_partial: bool,
@@ -175,7 +175,7 @@ pub fn look(rules: &[Checked], scene: &Scene<'_>) -> Findings {
     found
 }
 
-/// When the last of the `expired` readings stopped counting that could keep a good estimate from being good.
+/// The latest expiry time among the `expired` readings that could contradict a good estimate.
 fn contradicted_until<'a>(
     rule: &Checked,
     estimate: &Estimate,
@@ -232,7 +232,7 @@ pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Fi
 /// Maximum number of estimates computed for the changes between two evaluations.
 const EXCURSION_ESTIMATES_MAX: usize = 2000;
 
-/// What went beyond a limit of a rule without delay, while the readings of `before` were replaced by `changes`, in order.
+/// The limit violations of rules without delay that occur while `changes` are applied to `before`, in order.
 #[doc(hidden)]
 pub fn excursions(rules: &[Checked], before: &Scene<'_>, changes: &[(Key, Reading)]) -> Findings {
     let mut found = Findings::new();

@@ -14,11 +14,11 @@ use crate::id::{NodeId, RegionId};
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::time::Wall;
 
-/// Most rules of all gateways together.
+/// Maximum number of rules of all gateways together.
 const RULES_MAX: usize = 256;
-/// Most messages that other regions are asked to send at a time. Together they are shorter than a value may be.
+/// Maximum number of pending notifications delegated to other regions. Together they fit into one value.
 pub const ABROAD_MAX: usize = 32;
-/// Most characters that are kept of the reason why a message could not be sent.
+/// Maximum number of characters that are kept of the reason why a message could not be sent.
 pub(crate) const FAILED_CHARS_MAX: usize = 300;
 
 /// What a gateway reports of its receivers.
@@ -29,7 +29,7 @@ pub struct ReceiverStates {
     /// Receivers that have failed repeatedly, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub failing: BTreeMap<String, SendFailure>,
-    /// Those that get no new alarms at this time of day.
+    /// Receivers that get no new alarms at this time of day.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub off_hours: BTreeSet<String>,
 }
@@ -97,7 +97,7 @@ pub struct Mark {
     /// Why it could not be sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// When its alarm fired, since numbers that no document has are used again.
+    /// When the alarm fired. Needed because alarm numbers that no document records are reused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fired: Option<Wall>,
 }
@@ -106,9 +106,9 @@ pub struct Mark {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Letters {
-    /// Those that are to be sent now.
+    /// Notifications to send now.
     pub letters: Vec<Notification>,
-    /// The same from a region without a leader. Older versions, which would send them again and again, skip them.
+    /// Notifications from a region without a leader. Older versions, which would resend them forever, skip this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfirmed: Vec<Notification>,
 }
@@ -229,7 +229,8 @@ impl Alarms {
             let without_receivers = Alarm { told: BTreeMap::new(), ..alarm.clone() };
             let mut notifications = Vec::new();
             for (to, delivery) in alarm.told.iter().filter(|(_, delivery)| delivery.news < alarm.news) {
-                // One that waits for the receiver's hours must not hold back the end of an alarm that the receiver knows.
+                // A notification postponed until the receiver's hours must not delay the end of an alarm that the
+                // receiver knows.
                 let is_postponed = !alarm.is_on() && delivery.by.is_none() && !delivery.is_known();
                 if !is_postponed
                     && busy.insert(to)
@@ -279,7 +280,7 @@ impl Alarms {
     }
 }
 
-/// An alarm as its next message has it, for a receiver that has had the message `last_sent`.
+/// The alarm as it appears in the next notification to a receiver whose last one was `last_sent`.
 fn next_message(mut alarm: Alarm, last_sent: u64) -> Alarm {
     match alarm.last_wrong.take() {
         Some(observation) if last_sent + 1 < alarm.news => {

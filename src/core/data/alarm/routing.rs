@@ -1,6 +1,6 @@
 //! Routing: which receivers an alarm goes to, and which gateway sends to each (W5, W8, W9).
 //!
-//! Invariant: a receiver whose gateways are away, or whose hours are unknown, is still due its notifications.
+//! Invariant: a receiver whose gateways are offline, or whose hours are unknown, is still due its notifications.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::time::Wall;
 
 /// A notification that has waited this long counts as undelivered, also if no attempt has failed.
 const OVERDUE_AFTER: Duration = Duration::from_secs(60);
-/// Characters of a receiver's reason that each alarm of a document keeps.
+/// Maximum length of a receiver's error text stored with each alarm in a document, in characters.
 const ALARM_ERROR_CHARS_MAX: usize = 100;
 
 impl Alarms {
@@ -145,7 +145,7 @@ impl<'a> Senders<'a> {
                 continue;
             }
             if is_off_hours {
-                // It gets the end of an alarm that it knows, without the repetitions that it has missed.
+                // The receiver gets the end of an alarm that it knows, without the repeats that it missed.
                 delivery.news = alarm.news - 1;
             }
             delivery.due = Some(delivery.due.map_or(now, |due| due.min(now)));

@@ -15,7 +15,7 @@ use crate::state::entry::Key;
 
 /// Maximum length of a rule name, receiver name or pattern, in bytes.
 pub const NAME_BYTES_MAX: usize = 100;
-/// Most names in `send`.
+/// Maximum number of names in `send`.
 pub const SEND_MAX: usize = 8;
 
 /// A rule in wire format. Fields of newer versions are skipped.
@@ -136,7 +136,7 @@ pub struct Checked {
     pub(super) wrong: Wrong,
     /// Whether its subject must exist in the evaluating region. With several regions it may be in another.
     pub(super) is_expected: bool,
-    /// The units in which its limits count if it states none: one for each dimension.
+    /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
 }
 
@@ -170,7 +170,7 @@ pub(super) enum Wrong {
     Unhealthy,
 }
 
-/// Names by a glob, in which `*` stands for names with `/` too.
+/// A name glob, in which `*` also matches `/`.
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     glob: Glob,
@@ -358,7 +358,8 @@ impl Checked {
         }
     }
 
-    /// The same rule for one region of several. What it names need not exist there, unless it names a gateway that `is_here`.
+    /// Adapts the rule to one of several regions. Its subject need not exist there, unless it names a gateway that
+    /// `is_here`.
     #[doc(hidden)]
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
         let is_expected = matches!(&self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
@@ -396,7 +397,7 @@ impl Checked {
         }
     }
 
-    /// Whether a sensor's readings can matter to it, where groups are made by `fusion`.
+    /// Whether a sensor's readings can affect this rule, given the groups in `fusion`.
     #[doc(hidden)]
     pub fn watches_sensor(&self, region: &RegionId, key: &Key, fusion: &Rules) -> bool {
         match &self.of {
@@ -416,8 +417,8 @@ impl Checked {
         matches!(self.of, Of::Groups(_))
     }
 
-    /// Whether it watches this quantity of a group. A group without a rule has the name of its region, and only that very
-    /// name finds it.
+    /// Whether the rule watches this quantity of a group. A group without a rule is named after its region, and needs
+    /// an exact match.
     #[doc(hidden)]
     pub fn watches_group(&self, name: &str, has_rule: bool, quantity: &str) -> bool {
         let Of::Groups(names) = &self.of else { return false };

@@ -18,10 +18,10 @@ pub struct Silence {
     pub id: u64,
     /// The names of the alarms, as a glob.
     pub alarm: String,
-    /// Only those about this group, sensor, gateway or lost region, as a glob.
+    /// Restricts the silence to this group, sensor, gateway or lost region, as a glob.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub about: Option<String>,
-    /// Only those of this region.
+    /// Restricts the silence to this region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
     pub from: Wall,
@@ -76,7 +76,7 @@ impl Silence {
     }
 }
 
-/// Whether a text is the wanted one, or fits it as a glob in which `*` stands for `/` too.
+/// Whether `text` equals `wanted`, or matches it as a glob in which `*` also matches `/`.
 fn fits(wanted: &str, text: &str) -> bool {
     wanted == text || glob::Pattern::new(wanted).is_ok_and(|glob| glob.matches(text))
 }

@@ -1,4 +1,4 @@
-//! What checkpoints and summaries carry of fusion: estimates that anybody can compute again from the same readings.
+//! Fusion results in checkpoints and summaries: estimates that can be recomputed from the same readings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ use crate::id::{Index, RegionId};
 use crate::state::entry::{Entry, KeyRef};
 use crate::time::Wall;
 
-/// Most estimates in a document.
+/// Maximum number of estimates in a document.
 pub const ESTIMATES_MAX: usize = 256;
-/// Rejected sensors that an estimate in a document names; the others it counts.
+/// Maximum number of rejected sensors listed per estimate in a document. The rest are counted.
 const REJECTED_MAX: usize = 16;
 /// Longest summary, in bytes of JSON: it must fit a value, and reach every node.
 pub const SUMMARY_BYTES_MAX: usize = 48 * 1024;
@@ -28,7 +28,7 @@ const SUMMARY_EXACT_MAX: usize = 64;
 /// Estimates, and what they were computed with.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Fused {
-    /// Every number and rule; with the readings and `taken_at` of their document all that is needed.
+    /// All parameters and rules. With the document's readings and `taken_at`, they suffice to recompute the estimates.
     pub params: FusionParams,
     /// In order of quantity, unit and rule.
     pub estimates: Vec<Estimate>,
@@ -72,10 +72,10 @@ pub struct Part {
     /// The name that a rule gives the group; absent, in edition 1, for all sensors of the quantity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<String>,
-    /// What kind of quantity it is; absent if only its values tell.
+    /// What kind of quantity it is; absent if it must be inferred from the values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
-    /// How many sensors write which unit, if they do not all write the same.
+    /// Number of sensors per unit, if their units differ.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub units: BTreeMap<String, u64>,
     /// The region's sensor values.
@@ -86,13 +86,13 @@ impl Summary {
     /// Validates untrusted input.
     ///
     /// # Errors
-    /// What breaks its bounds.
+    /// The limit that is violated.
     pub fn check(&self) -> Result<(), &'static str> {
         self.parts.iter().try_for_each(|part| part.share.check())
     }
 }
 
-/// A region's readings by group; what is no reading is left out.
+/// A region's readings by group. Other entries are skipped.
 pub fn groups_of<'a>(
     entries: impl Iterator<Item = (KeyRef<'a>, &'a Entry)>,
     region: &RegionId,
@@ -114,9 +114,9 @@ pub struct Chosen {
     region: RegionId,
     rules: Rules,
     groups: BTreeMap<GroupKey, Vec<Held>>,
-    /// Those that a document estimates: what a rule makes, and channels that two gateways have or more.
+    /// Groups estimated in a document: those defined by a rule, and channels present on at least two gateways.
     estimated: Vec<GroupKey>,
-    /// How many more there are.
+    /// Number of groups omitted.
     omitted: u64,
     /// Groups listed in a summary: only those that span regions. Includes single sensors, since another region may have
     /// more.
@@ -211,7 +211,7 @@ pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     }
     let retained_count = retained.len();
     let mut seen = BTreeSet::new();
-    // Gateways of edition 1 tell groups apart by these three, and would take the one for the other.
+    // Edition 1 identifies groups by quantity, unit and rule, and would confuse groups that share all three.
     retained.retain(|part| seen.insert((part.quantity.clone(), part.unit.clone(), part.rule.clone())));
     let mut omitted = (retained_count - retained.len()) as u64;
     let mut sizes: Vec<usize> = retained.iter().map(bytes).collect();
@@ -224,7 +224,8 @@ pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     Summary { region: region.clone(), index, taken: at, parts: retained, omitted }
 }
 
-/// The estimates across regions as of `at`, merged from their summaries, in any order; one a region counts, the newest.
+/// The estimates across regions as of `at`, merged from their summaries, in any order; only each region's newest is
+/// used.
 pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: &Rules, at: Wall) -> Fused {
     let is_first = rules.params().edition == Edition::FIRST;
     let mut groups: BTreeMap<GroupKey, BTreeMap<RegionId, &Part>> = BTreeMap::new();
@@ -274,13 +275,13 @@ impl Part {
         GroupKey { quantity: self.quantity.clone(), measures, rule: self.rule.clone(), kind }
     }
 
-    /// The same in edition 1.
+    /// The group's key in edition 1.
     fn first_key(&self) -> GroupKey {
         let Self { quantity, unit, rule, .. } = self;
         GroupKey { quantity: quantity.clone(), measures: unit.clone(), rule: rule.clone(), kind: None }
     }
 
-    /// The units that its sensors write, each with how many do.
+    /// The units that the sensors report, each with its number of sensors.
     fn units(&self) -> impl Iterator<Item = (&str, u64)> + Clone {
         let only_unit = if self.units.is_empty() { self.unit.as_deref() } else { None };
         let one = only_unit.map(|unit| (unit, self.share.sensors()));
@@ -308,8 +309,8 @@ pub fn verify<'a>(
     check_equal(fused, &fuse_region(&Chosen::of(entries, region, &rules), at))
 }
 
-/// Whether a global document's estimates are those of its regions' summaries, byte for byte. The summaries are made
-/// anew, by [`summarize_again`], of the checkpoints that the document names, and where `of` names others, of those.
+/// Whether a global document's estimates are those of its regions' summaries, byte for byte. The summaries are
+/// recomputed, by [`summarize_again`], from the checkpoints that the document references, unless `of` overrides them.
 ///
 /// # Errors
 /// What differs, for people.
@@ -318,7 +319,7 @@ pub fn verify_global(fused: &Fused, summaries: &[Summary], at: Wall) -> Result<(
     check_equal(fused, &Fused { of: fused.of.clone(), ..again })
 }
 
-/// The summary that a region's leader made of a checkpoint's readings by the parameters which that names.
+/// Recomputes a region's summary from a checkpoint's readings and parameters.
 ///
 /// # Errors
 /// If the parameters are refused.

@@ -12,7 +12,7 @@ use crate::state::entry::{Entry, KeyRef, KeyedEntry};
 
 /// Longest unpacked body, in bytes.
 pub const BODY_BYTES_MAX: usize = 1 << 30;
-/// Longest text that is compared with another, in bytes.
+/// Maximum size of a body that is diffed against another, in bytes.
 pub const COMPARED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Why bytes are not a valid body. Nothing was stored; the sender or the store is at fault.
@@ -21,14 +21,14 @@ pub enum BodyError {
     /// Not an LZ4 block, or one that unpacks beyond its bounds.
     #[error("body does not unpack: {0}")]
     Packing(String),
-    /// The bytes are another body's.
+    /// The bytes do not match the expected hash.
     #[error("body hashes to {found}, not to {expected}")]
     Hash { expected: Hash, found: Hash },
-    /// What differs from another body does not fit that one.
+    /// The delta does not apply to its base.
     #[error("body is not made from its base: {0}")]
     Difference(#[from] DifferenceError),
-    /// A line that is no entry.
-    #[error("line {line} of the body is not a valid entry: {why}")]
+    /// A line is not a valid entry.
+    #[error("line {line} of the body is no entry: {why}")]
     Line { line: usize, why: String },
 }
 
@@ -40,7 +40,7 @@ pub struct Body {
 }
 
 impl Body {
-    /// Writes entries down in the order given, which must be key order, and counts them.
+    /// Serializes entries in the order given, which must be key order, and counts them.
     pub fn of<'a>(entries: impl Iterator<Item = (KeyRef<'a>, &'a Entry)>) -> (Self, Counts) {
         let mut text = Vec::new();
         let mut counts = Counts::default();
@@ -73,10 +73,10 @@ impl Body {
         Ok(Self { hash: expected, packed: packed.into() })
     }
 
-    /// Makes the body that hashes to `expected` from this one and what differs.
+    /// Applies a delta to this body. The result must hash to `expected`.
     ///
     /// # Errors
-    /// [`BodyError`] if that makes nothing, or another body.
+    /// [`BodyError`] if the delta does not apply, or the hash differs.
     pub fn changed(&self, difference: &[u8], expected: Hash) -> Result<Self, BodyError> {
         let made = Self::of_text(&apply(&self.text()?, difference, COMPARED_BYTES_MAX)?);
         let found = made.hash;
@@ -128,7 +128,7 @@ impl fmt::Debug for Body {
     }
 }
 
-/// Length of the text that packed bytes claim to hold, as far as they can: LZ4 never expands beyond 255 to 1.
+/// The uncompressed length in the header, capped by LZ4's maximum ratio of 255 to 1.
 pub fn text_len(packed: &[u8]) -> usize {
     claimed(packed).unwrap_or(0).min(packed.len().saturating_mul(255))
 }

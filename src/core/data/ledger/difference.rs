@@ -4,26 +4,26 @@
 //! text and verifies its hash.
 //!
 //! Format: any number of pieces, each the length of what is inserted as a varint, those bytes, and, unless the text
-//! ends there, the length of what is copied as a varint, and where it begins: less the place that keeps step with the
-//! last copy, as a zigzag varint.
+//! ends there, the length of what is copied as a varint, and its start, relative to the offset aligned with the
+//! previous copy, as a zigzag varint.
 //!
 //! Source: copies found by hashed blocks and widened both ways, as in Bentley and McIlroy, Data compression using long
 //! common strings, 1999.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Shortest copy that is looked for anywhere; twice as much less a byte is always found.
+/// Minimum match length at arbitrary offsets. Matches of `2 * BLOCK - 1` bytes are always found.
 const BLOCK: usize = 16;
-/// Shortest copy that keeps step with the one before: after a few changed digits, the rest of a line.
+/// Minimum length of a copy aligned with the previous one, such as the rest of a line after a few changed digits.
 const ALIGNED_COPY_MIN: usize = 4;
 
-/// Why bytes are not a difference to this base. The sender is at fault, or has another base.
+/// Why a delta does not apply to this base. The sender is at fault, or has another base.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DifferenceError {
-    /// They end within a piece.
+    /// The delta is truncated.
     #[error("the difference is cut short")]
     Cut,
-    /// A piece is copied from where the base has nothing.
+    /// A copy reaches outside the base.
     #[error("the difference copies what the base does not have")]
     Beyond,
     /// The text would be longer than is allowed.
@@ -31,7 +31,7 @@ pub enum DifferenceError {
     TooLong(usize),
 }
 
-/// Writes down how `text` is made from `base`. Takes time linear in both, for texts that differ little.
+/// Encodes `text` as a delta against `base`. Takes time linear in both, for texts that differ little.
 pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     let blocks = Blocks::of(base);
     let mut out = Vec::new();
@@ -67,10 +67,10 @@ pub fn between(base: &[u8], text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Makes the text again, of at most `max` bytes.
+/// Applies a delta to `base`. The result has at most `max` bytes.
 ///
 /// # Errors
-/// [`DifferenceError`] if the bytes are no difference to this base.
+/// [`DifferenceError`] if the bytes are not a valid delta for this base.
 pub fn apply(base: &[u8], mut difference: &[u8], max: usize) -> Result<Vec<u8>, DifferenceError> {
     let mut text = Vec::new();
     let mut step = 0i64;
@@ -153,7 +153,7 @@ fn unzigzag(value: u64) -> i64 {
     (value >> 1) as i64 ^ -((value & 1) as i64)
 }
 
-/// Appends a number, seven bits a byte, the lowest first.
+/// Appends a varint: seven bits per byte, lowest first.
 pub fn put_varint(into: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         into.push(value as u8 | 0x80);
@@ -162,7 +162,7 @@ pub fn put_varint(into: &mut Vec<u8>, mut value: u64) {
     into.push(value as u8);
 }
 
-/// Takes a number off the front.
+/// Reads a varint from the front of the slice.
 ///
 /// # Errors
 /// [`DifferenceError::Cut`] if there is none.

@@ -28,13 +28,13 @@ pub struct Header {
     pub group: GroupId,
     /// Its index in that ledger.
     pub index: Index,
-    /// The document before it; of a recovered cluster's genesis, the one it was recovered from.
+    /// The parent document. For a recovered cluster's genesis, the document it was recovered from.
     pub parent: Option<Hash>,
     /// The last document before it that is retained permanently. None if there is none, or if an older version made
     /// this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Anchor>,
-    /// When it was taken, above the parent's.
+    /// When the checkpoint was taken; later than its parent.
     pub taken_at: Stamp,
     /// The leader that made it.
     pub proposer: NodeId,
@@ -48,7 +48,7 @@ pub struct Header {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub epochs: BTreeMap<RegionId, String>,
-    /// How much it covers.
+    /// Number of nodes and readings covered.
     pub counts: Counts,
     /// The readings it names: hash of the snapshot body. None in a genesis and in global documents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -60,11 +60,11 @@ pub struct Header {
     /// A region that was taken out stays as it was.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub regions: BTreeMap<RegionId, RegionCheckpoint>,
-    /// Only in a region's document, once the flat cluster has grown a top level out of it.
+    /// Only in a region's document, once a flat cluster has created its top level from that region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub top: Option<TopOrigin>,
     /// Only in a region's document: voters that an operator has removed. They vote again on another data directory, or
-    /// when an operator asks them back.
+    /// when an operator allows it.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub removed: BTreeSet<Voter>,
     /// Only in a region's document: chains of sealed readings, which are tamper-evident from here on. Chains unchanged
@@ -113,7 +113,7 @@ pub struct Anchor {
     pub taken_at: Wall,
 }
 
-/// A chain of sealed readings, and how far it goes. Its newest block names all others.
+/// The head of a chain of sealed readings. The newest block links to all earlier ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chain {
     /// The gateway that seals it.
@@ -127,8 +127,7 @@ pub struct Chain {
 }
 
 impl Anchor {
-    /// True if a document that names this anchor, and was taken then, is retained permanently itself: the first of its
-    /// day (UTC).
+    /// True if a document with this anchor and `taken_at` is an anchor itself: the first of its day (UTC).
     pub fn is_followed(&self, taken_at: Wall) -> bool {
         let day = |wall: Wall| wall.as_millis() / DAY_MS;
         day(taken_at) != day(self.taken_at)
@@ -146,7 +145,7 @@ pub struct RegionCheckpoint {
     pub hash: Hash,
     /// When it was taken, by its proposer's clock.
     pub taken_at: Hlc,
-    /// How much it covers.
+    /// Number of nodes and readings covered.
     pub counts: Counts,
     /// Its age in milliseconds, if the region has not been heard from for long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -163,11 +162,11 @@ pub struct RegionCheckpoint {
 pub enum TopOrigin {
     /// This very document is index 0 of the top as well.
     Here,
-    /// That one is.
+    /// The document with this hash is index 0 of the top.
     At(Hash),
 }
 
-/// How much a document covers.
+/// Number of nodes and readings in a document.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     /// Nodes with at least one reading.
@@ -194,7 +193,7 @@ pub enum DocumentError {
     /// Not a document's JSON.
     #[error("document is malformed: {0}")]
     Malformed(String),
-    /// The bytes are another document's.
+    /// The bytes do not match the expected hash.
     #[error("document hashes to {found}, not to {expected}")]
     Hash { expected: Hash, found: Hash },
     /// Index above 0 without a parent.
@@ -239,7 +238,7 @@ impl Document {
     /// Makes the first document of a cluster. Every initial voter makes the very same bytes.
     ///
     /// # Errors
-    /// [`VotersError`] if a region has no voters or a node stands among them twice.
+    /// [`VotersError`] if a region has no voters or a node is listed twice.
     pub fn genesis(name: &str, voters: BTreeMap<RegionId, Vec<Voter>>) -> Result<Self, VotersError> {
         Self::first(name, voters, None)
     }
@@ -322,7 +321,7 @@ impl Document {
         &self.0.bytes
     }
 
-    /// The same, shared.
+    /// The exact bytes, as a shared string.
     pub fn shared_bytes(&self) -> Arc<str> {
         self.0.bytes.clone()
     }
@@ -337,14 +336,14 @@ impl Document {
         &self.0.header
     }
 
-    /// True if it is retained permanently: the first of its day (UTC), and whatever names no anchor.
+    /// True if the document is retained permanently: it is the first of its day (UTC), or has no anchor.
     pub fn is_anchor(&self) -> bool {
         let Header { anchor, taken_at, .. } = self.header();
         anchor.is_none_or(|anchor| anchor.is_followed(taken_at.time.wall()))
     }
 
-    /// The anchor of the document after this one, which stands at `index` of the ledger of `group`. If it began in
-    /// another ledger, its own anchor stands there.
+    /// The anchor for this document's successor, given this document's `index` in the ledger of `group`. If it comes
+    /// from another ledger, its own anchor refers to that ledger.
     pub fn next_anchor(&self, group: &GroupId, index: Index) -> Anchor {
         let own = Anchor { index, hash: self.hash(), taken_at: self.header().taken_at.time.wall() };
         let inherited = if !self.is_anchor() && self.header().group == *group { self.header().anchor } else { None };

@@ -25,7 +25,7 @@ pub const DERIVED: &str = "fusion.derived";
 pub const SENSOR: &str = "fusion.sensor";
 pub const ALARM: &str = "alarm";
 
-/// The history has at most this many changes, and the newest ones that fit into these bytes.
+/// Limits of the change history: number of changes, and bytes. The newest changes are retained.
 const CHANGES_MAX: usize = 20;
 const HISTORY_BYTES_MAX: usize = 16 * 1024;
 /// A pattern that no gateway's name matches.
@@ -52,7 +52,7 @@ pub struct Table {
     pub regions: BTreeSet<RegionId>,
     /// A [`GroupRule`], a [`SensorRule`] or a [`Rule`].
     pub keys: Map<String, Value>,
-    /// When a command or the page has made it. Absent or 0 if it came from a file.
+    /// When a command or the web page saved the rule. Absent or 0 if it came from a file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub saved: Option<Wall>,
 }
@@ -67,7 +67,8 @@ pub struct Change {
     pub by: String,
     /// What was changed, for people.
     pub what: String,
-    /// The tables before it, in terms of those after it. Absent if it has changed none, or has been undone, or is an undo.
+    /// The previous tables, as a delta against the new ones. Absent if no table changed, or the change was undone or is
+    /// an undo.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<Vec<Piece>>,
 }
@@ -78,12 +79,12 @@ pub struct Change {
 pub enum Piece {
     /// A range of tables in the later list.
     Kept(usize, usize),
-    /// One that the later list lacks.
+    /// A table that the later list lacks.
     Table(Table),
 }
 
 impl Table {
-    /// The key by which it is known among those of its kind.
+    /// The key that identifies a table among those of its kind.
     pub fn name_key(&self) -> &'static str {
         if self.kind == SENSOR { "sensors" } else { "name" }
     }
@@ -98,7 +99,7 @@ impl Table {
         self.regions.is_empty() || self.regions.contains(region)
     }
 
-    /// Whether it says the same as another, wherever they came from.
+    /// Whether two tables have the same content, regardless of their origin.
     pub fn is_same(&self, other: &Self) -> bool {
         self.kind == other.kind && self.regions == other.regions && self.keys == other.keys
     }
@@ -125,7 +126,7 @@ impl RuleSet {
         Self { number, tables, silences, history }
     }
 
-    /// The set that takes back the newest change of tables that is not undone yet. `None` if the history has none.
+    /// The set that reverts the newest table change not yet undone. `None` if the history has none.
     pub fn undo(&self, at: Wall, by: String) -> Option<Self> {
         let mut base = self.clone();
         let change = base.history.iter_mut().rev().find(|change| change.before.is_some())?;
@@ -220,7 +221,7 @@ fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<Senso
     matching.map(|region| SensorRule { sensors: pattern.for_region(region.as_str()), ..rule.clone() }).collect()
 }
 
-/// The tables `before` in terms of those `after`.
+/// Encodes `before` as a delta against `after`.
 fn pieces(before: &[Table], after: &[Table]) -> Vec<Piece> {
     let mut pieces = Vec::new();
     for table in before {

@@ -15,9 +15,10 @@ use crate::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR};
 pub const CHANNEL: &str = "@rules";
 /// The name under which the settings of `[fusion]` are listed among the rules of a file.
 pub const SETTINGS: &str = "[fusion]";
-/// Rules of a file that are listed one by one, so that a report fits into a value. Others count among the settings.
+/// Maximum number of a file's rules listed individually, so that a report fits into a value. The rest count as
+/// settings.
 const LISTED_MAX: usize = 200;
-/// Rules that a leader lists as matching nothing, and as reaching nobody.
+/// Maximum number of rules that a leader lists as unmatched, and as unreachable.
 pub(crate) const WARNINGS_MAX: usize = 16;
 /// Maximum number of rules listed as firing.
 pub(crate) const FIRING_MAX: usize = 128;
@@ -45,7 +46,7 @@ pub struct RulesReport {
     /// The incidents that it asks their regions to resume.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incidents: Vec<Incident>,
-    /// Only from a region's leader: the last such request of each gateway that a committed document has.
+    /// Only from a region's leader: each gateway's last committed resume request.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resumed: BTreeMap<NodeId, u64>,
     /// Whether it cannot store or deliver something that it should.
@@ -57,13 +58,14 @@ pub struct RulesReport {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuleWarnings {
-    /// Those that match nothing there, and apply in all regions.
+    /// Rules for all regions that match nothing in this one.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unmatched: BTreeSet<String>,
-    /// Those that match nothing there, although they name the region.
+    /// Rules that name this region but match nothing in it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unmatched_here: BTreeSet<String>,
-    /// Those with a receiver that no running gateway has, and its name. That is empty if there is no receiver at all.
+    /// Rules with a receiver that no running gateway has, and that receiver's name (empty if there is no receiver at
+    /// all).
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<String, String>,
     /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.

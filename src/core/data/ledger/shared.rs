@@ -1,4 +1,4 @@
-//! A table in which the nodes of one process find what another of them has read already, by its hash.
+//! A process-wide cache of parsed items, by hash, shared between nodes.
 //!
 //! A simulation runs thousands of nodes in one process; without this table each would keep its own copy of every
 //! document. The table keeps nothing alive: an item is gone once its last holder drops it.
@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::id::Hash;
 
-/// Number of items from which on the table is searched for those that are gone.
+/// Minimum table size at which dead references are purged.
 const CLEAN_AT_LEAST: usize = 64;
 
 /// Weak references to items, by hash.
@@ -16,7 +16,7 @@ pub(super) struct Shared<T>(Mutex<Table<T>>);
 
 struct Table<T> {
     items: BTreeMap<Hash, Weak<T>>,
-    /// The next search for items that are gone is made at this size.
+    /// The size that triggers the next purge.
     clean_at: usize,
 }
 

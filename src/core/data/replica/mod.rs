@@ -76,9 +76,9 @@ pub struct Replica {
 struct Hidden {
     /// Those up to this stamp.
     up_to: Hlc,
-    /// Later ones as well, if they repeat the reading of this time.
+    /// Later entries are hidden too if they repeat the reading with this time.
     time: Option<Wall>,
-    /// This is known until `retain` after this time, and so at least as long as the entry is held.
+    /// This record expires `retain` after this time, so it lasts at least as long as the entry.
     published_at: Wall,
 }
 
@@ -152,8 +152,7 @@ impl Replica {
         hidden.is_some_and(|hidden| hidden.covers(entry, self.retain))
     }
 
-    /// The entries of a key that two nodes compare: the newest one, and below one with the scope of the region also the
-    /// newest global one.
+    /// A key's entries that two nodes compare: the newest and, if that is region-scoped, also the newest global one.
     pub fn shared_entries(&self, key: &Key, share: Share) -> impl Iterator<Item = &Entry> {
         let newest = self.held(key).filter(|entry| share.includes(entry.scope));
         newest.into_iter().chain(self.last_global.get(key).map(|(_, entry)| entry))
@@ -255,7 +254,7 @@ impl Replica {
     }
 
     /// The entries that two nodes compare, with their fingerprints: the newest ones, origin by origin, then the global
-    /// ones that stand below entries with the scope of the region.
+    /// ones shadowed by region-scoped entries.
     pub fn fingerprints(&self, share: Share) -> impl Iterator<Item = (u64, KeyRef<'_>, &Entry)> {
         self.fingerprints_on(share, |_| true)
     }
@@ -315,7 +314,7 @@ impl Replica {
                 _ if system => (system::FIRST, false),
                 _ => ("", false),
             };
-            // The system channels stand together.
+            // System channels are contiguous.
             let items = origin_entries.from(from, beyond).take_while(move |item| !system || item.channel.is_system());
             items.filter(move |item| item.channel.is_system() == system).map(move |item| {
                 let (key, entry) = parts(origin, item);
@@ -413,7 +412,7 @@ impl Replica {
         dropped
     }
 
-    /// True while an entry is held that this hides.
+    /// True while the replica stores an entry that `forget` hides.
     pub fn is_hiding(&self, forget: &ForgetChannel) -> bool {
         let key = Key::new(forget.origin.clone(), forget.channel.clone());
         self.held(&key).is_some_and(|entry| self.hides(key.borrowed(), entry))
@@ -463,7 +462,7 @@ impl Replica {
         items.into_iter().map(|item| (Key::new(origin.clone(), item.channel), item.entry)).collect()
     }
 
-    /// Keeps the newest global entry below one with the scope of the region.
+    /// Stores the newest global entry shadowed by a region-scoped one.
     fn put_last_global(&mut self, key: Key, entry: Entry) {
         if self.last_global.get(&key).is_some_and(|(_, stored)| !entry.supersedes(stored)) {
             return;
@@ -475,8 +474,8 @@ impl Replica {
         if self.global.is_empty() { self.grow_sketches(Scope::Global) } else { self.global.insert(print) }
     }
 
-    /// Newest entries of `origin` were dropped. The global entries below them are dropped as well if `gone` says so;
-    /// the others are the newest again.
+    /// After entries of `origin` were dropped, restores the global entries that they shadowed, except those that `gone`
+    /// selects.
     fn restore_last_global(&mut self, origin: &NodeId, gone: impl Fn(&Entry) -> bool) {
         if self.last_global.is_empty() {
             return;
@@ -540,7 +539,7 @@ impl Replica {
         self.sketch(scope).insert(fingerprint);
     }
 
-    /// Makes the sketches anew with more symbols, if the entries have outgrown them. As with a growing vector, that
+    /// Rebuilds the sketches with more symbols, if the entries have outgrown them. As with a growing vector, that
     /// happens rarely.
     fn grow_sketches(&mut self, scope: Scope) {
         if self.len * 2 > self.symbols {

@@ -38,7 +38,7 @@ pub(super) type Slot = Result<(usize, usize), (usize, usize)>;
 const ITEMS_MAX: usize = 128;
 /// Number of items tried from the slot found last, before a search.
 const NEAR: usize = 3;
-/// Most items for which the filter is kept. More would set nearly all of its bits.
+/// Maximum number of items for which the filter is kept. More would set nearly all of its bits.
 const FILTERED_MAX: usize = 16;
 
 impl OriginEntries {

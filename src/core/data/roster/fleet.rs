@@ -11,7 +11,7 @@ use crate::roster::{Grant, Line, Roster};
 const ON: &str = "on";
 const OFF: &str = "off";
 
-/// A switch of a fleet.
+/// A fleet-wide on/off setting.
 #[derive(Clone, Copy, Debug)]
 pub enum Setting<'a> {
     /// Regions that were added later vote at the top, unless [`Setting::Votes`] says otherwise.
@@ -46,7 +46,7 @@ impl Roster {
         Some(self.versions(setting).last()?.note()? == ON)
     }
 
-    /// The note that changes a setting. Of two at the same time, "off" counts.
+    /// The note that changes a setting. In concurrent changes, "off" wins.
     pub fn setting_note(&self, setting: Setting<'_>, is_on: bool) -> (Hash, Grant) {
         (setting.id(self.versions(setting).count()), grant(if is_on { ON } else { OFF }.to_owned()))
     }

@@ -25,7 +25,7 @@ pub use moves::FormerRegion;
 #[doc(hidden)]
 pub use notes::Action;
 
-/// Most lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
+/// Maximum number of lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
 pub const LINES_MAX: usize = 100_000;
 /// Longest name of a client's token, in characters.
 pub const TOKEN_NAME_MAX: usize = 64;
@@ -34,7 +34,7 @@ pub const TOKEN_NAME_MAX: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub struct Roster {
     lines: BTreeMap<Hash, Line>,
-    /// The newest line about what is closed: when, by whom, and what it says.
+    /// The newest `Closed` line: its time, author and value.
     closed: Option<(Wall, NodeId, Closed)>,
     /// Its fingerprint, cached on first use: each new link needs it, and a thousand lines take a millisecond.
     fingerprint: OnceLock<Hash>,
@@ -43,11 +43,11 @@ pub struct Roster {
 /// One line of the roster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// Who or what it is, and what that may do.
+    /// The subject and its permissions.
     pub grant: Grant,
     /// The gateway that wrote the line.
     pub by: NodeId,
-    /// When, by its clock.
+    /// When the line was written, by that gateway's clock.
     pub at: Wall,
     /// The keys that have used a token for newcomers, and when.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -75,27 +75,27 @@ pub enum Grant {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
-    /// A token with which new gateways come in.
+    /// A join token for new gateways.
     Newcomers {
         /// The key of the gateway that counts its uses.
         issuer: Hash,
-        /// How many may use it.
+        /// Maximum number of uses.
         uses: u32,
-        /// Until when, by the issuer's clock.
+        /// Expiry, by the issuer's clock.
         until: Wall,
         /// The name that the new gateway must take. Its previous owner is removed.
         node: Option<NodeId>,
         /// The region that it has to belong to.
         region: Option<RegionId>,
-        /// True if it comes in as an outpost.
+        /// True if the new gateway joins as an outpost.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         outpost: bool,
     },
-    /// What is closed. Of several such lines the newest counts.
+    /// Which interfaces are closed. The newest such line wins.
     Closed(Closed),
 }
 
-/// What is closed to those that are not on the roster. A cluster whose roster does not say is closed altogether.
+/// Which interfaces are restricted to those on the roster. If the roster does not specify this, all are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Closed {
     /// Links between gateways.
@@ -114,7 +114,7 @@ pub struct Assignment {
     pub region: Option<RegionId>,
 }
 
-/// What a client may do. Each role may do what those before it may.
+/// A client's role. Each role includes the permissions of the preceding ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
@@ -171,7 +171,7 @@ pub struct Newcomer {
 pub struct Welcome {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster's id, which a restore changes. An older version does not say.
+    /// The cluster's id, which a restore changes. Older versions omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub cluster_id: Option<Hash>,
@@ -238,7 +238,7 @@ impl Roster {
         self.closed.as_ref().map_or(Closed { links: all, api: all }, |(_, _, closed)| *closed)
     }
 
-    /// True if only gateways that are on it may use links.
+    /// True if only gateways on the roster may use links.
     pub fn is_closed(&self) -> bool {
         self.closed().links
     }
@@ -324,7 +324,7 @@ impl Roster {
         *self.fingerprint.get_or_init(|| Hash::of(&serde_json::to_vec(&self.lines).expect("lines are JSON")))
     }
 
-    /// Takes over changes, and returns those lines that they have changed, as they are now.
+    /// Merges changes, and returns the updated lines.
     pub fn merge(&mut self, changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
         let mut news: Vec<Change> = Vec::new();
         for (about, line) in changes {
@@ -402,7 +402,7 @@ impl Roster {
             return Err(NotAdmitted::Unknown);
         }
         if let Some(assignment) = self.gateway(&newcomer.key) {
-            // It has used up this token as well: nobody else may find it and come in.
+            // The retry consumes this token too, so that nobody else can join with it.
             let has_used = current.used.contains_key(&newcomer.key) || current.used.len() >= *uses as usize;
             let mut token = current.clone();
             token.used.insert(newcomer.key, now);
@@ -461,7 +461,7 @@ impl Roster {
     }
 }
 
-/// How a newcomer gets a name that nobody has chosen.
+/// How an unnamed newcomer is named.
 ///
 /// Gateways that cannot reach each other would give the same next number to two newcomers. So only one gateway of a cluster
 /// gives numbers.

@@ -1,4 +1,4 @@
-//! In which regions gateways have been, as their keys tell.
+//! The past regions of gateways, derived from their keys.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -40,7 +40,7 @@ impl Roster {
         all
     }
 
-    /// When the gateway has replaced one of its name, if no other gateway is left of that one's region.
+    /// When the gateway replaced one with the same name, if no other gateway of the predecessor's region remains.
     pub fn replaced_alone(&self, node: &NodeId, founders: &Founders) -> Option<Wall> {
         let keys = Keys::new(self, founders);
         let [.., former, present] = keys.by_node.get(node)?[..] else { return None };

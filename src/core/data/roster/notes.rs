@@ -52,7 +52,8 @@ impl Line {
         }
     }
 
-    /// If it says who may administer without a token: the number of that setting, and whether only the gateway's owner may.
+    /// For a note on tokenless administration: its sequence number, and whether it is restricted to the gateway's
+    /// owner.
     #[doc(hidden)]
     pub fn admin_setting(&self) -> Option<(u64, bool)> {
         let text = self.note()?;
@@ -80,12 +81,12 @@ impl Roster {
         self.lines.get(&action.id())?.note()?.strip_prefix(ACTOR)
     }
 
-    /// True if of the programs on a gateway's machine only those of root and of the gateway's own user may administer.
+    /// True if local administration is restricted to processes of root and of the gateway's own user.
     pub fn is_admin_for_owner(&self) -> bool {
         self.admin_setting().is_some_and(|(_, is_for_owner)| is_for_owner)
     }
 
-    /// The note that changes [`Roster::is_admin_for_owner`]. Of two at the same time the stricter one counts.
+    /// The note that changes [`Roster::is_admin_for_owner`]. In concurrent changes, the stricter wins.
     pub fn admin_note(&self, is_for_owner: bool) -> (Hash, Grant) {
         let number = self.admin_setting().map_or(0, |(number, _)| number.saturating_add(1));
         let text = format!("{}{number}", if is_for_owner { OWNER } else { LOCAL });

@@ -1,8 +1,8 @@
-//! Numbers of any width, written one after the other without gaps, the highest bit first.
+//! Bit packing: integers of any width without padding, most significant bit first.
 
 use super::SeriesError;
 
-/// Takes numbers and gives bytes.
+/// Packs integers into bytes.
 #[derive(Default)]
 pub(super) struct Writer {
     bytes: Vec<u8>,
@@ -51,7 +51,7 @@ pub(crate) fn number_width(value: u64) -> u64 {
     4 * u64::from((64 - value.leading_zeros()).div_ceil(3).max(1))
 }
 
-/// Takes bytes and gives back the numbers.
+/// Unpacks integers from bytes.
 ///
 /// Reads past the end return zeros. The caller calls [`Reader::check`] once, after a bounded number of reads.
 pub(super) struct Reader<'a> {
@@ -88,7 +88,7 @@ impl<'a> Reader<'a> {
         value
     }
 
-    /// Counts ones up to the next zero, which is taken too, or up to `max` of them, at most 32.
+    /// Counts up to `max` one bits (at most 32), and consumes the terminating zero.
     pub(crate) fn take_ones(&mut self, max: u32) -> u32 {
         let ones = self.peek().leading_ones().min(max);
         self.at += (ones + u32::from(ones < max)) as usize;
@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
         self.rest().map(drop)
     }
 
-    /// The bytes of which nothing was read.
+    /// The unread bytes.
     ///
     /// # Errors
     /// See [`Reader::check`].
@@ -111,7 +111,7 @@ impl<'a> Reader<'a> {
         self.bytes.get(self.at.div_ceil(8)..).ok_or(SeriesError::Cut)
     }
 
-    /// The bits that come next, at least 57 of them, from the highest place on.
+    /// At least the next 57 bits, left-aligned.
     fn peek(&self) -> u64 {
         let rest = self.bytes.get(self.at / 8..).unwrap_or_default();
         let word = rest.first_chunk().copied().unwrap_or_else(|| {

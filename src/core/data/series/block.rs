@@ -31,10 +31,10 @@ pub struct Header {
     pub parent: Hash,
     /// What the payload holds.
     pub kind: Kind,
-    /// The earliest time in it; of rows, the beginning of the time that they sum up. Late readings lie before the end of
-    /// the block before.
+    /// The earliest time in the block; for rows, the start of their period. Late readings predate the previous block's
+    /// end.
     pub from: Wall,
-    /// The latest time in it; of rows, the last of the time that they sum up.
+    /// The latest time in the block; for rows, the last instant of their period.
     pub to: Wall,
     /// Samples or rows in it.
     pub count: u64,
@@ -44,7 +44,7 @@ pub struct Header {
     pub payload: Hash,
 }
 
-/// What a new block is to hold.
+/// The contents of a new block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sealed {
     /// Samples or rows.
@@ -60,7 +60,7 @@ pub struct Sealed {
 }
 
 impl Header {
-    /// What the first block of a chain names as the one before: the hash of nothing.
+    /// The parent of a chain's first block: the hash of empty input.
     pub fn no_parent() -> Hash {
         Hash::of(&[])
     }

@@ -14,7 +14,7 @@ use super::bits::{Reader, Writer, number_width};
 const CHUNK: usize = 64;
 /// The parameter of a chunk whose residuals are all zero.
 const ALL_ZERO: u32 = 63;
-/// So many ones mean that a number written in full follows: one that lies far outside of its chunk.
+/// This many one bits are an escape code: an outlier follows, written in full.
 const ESCAPE: u32 = 16;
 
 /// How a number is predicted.
@@ -31,7 +31,7 @@ enum Predictor {
 /// A column, ready to be written. The reader must know its length.
 pub(super) struct Column {
     first: i64,
-    /// What all distances from the first are multiples of; 0 if all numbers are equal.
+    /// The greatest common divisor of the differences from the first number; 0 if all are equal.
     step: u64,
     predictor: Predictor,
     residuals: Vec<u64>,
@@ -43,7 +43,7 @@ impl Column {
     /// Finds the shortest form. Takes linear time.
     ///
     /// # Panics
-    /// Without any number.
+    /// If `numbers` is empty.
     pub(super) fn of(numbers: &[i64]) -> Self {
         let first = numbers[0];
         let step = common_step(numbers);
@@ -72,7 +72,7 @@ impl Column {
         best
     }
 
-    /// Bits that it takes.
+    /// Encoded size in bits.
     pub(super) fn width(&self) -> u64 {
         self.width
     }
@@ -113,7 +113,7 @@ pub(super) fn put(numbers: &[i64], bits: &mut Writer) {
 /// Reads a column of `count` numbers. Allocates for them, so the caller must bound `count`.
 ///
 /// # Errors
-/// [`SeriesError`] if there are fewer, or if the bytes are no column.
+/// [`SeriesError`] if there are fewer, or if the bytes are not a valid column.
 pub(super) fn take(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesError> {
     if count == 0 {
         return Ok(Vec::new());
@@ -184,7 +184,7 @@ fn parameter(chunk: &[u64]) -> (u32, u64) {
     if highest == 0 {
         return (ALL_ZERO, 6);
     }
-    // No shorter one exists above the mean. A few large numbers raise that, so the search goes down as far as it helps.
+    // The optimum is not above the mean. Outliers raise the mean, so search downwards while the size shrinks.
     let mean = chunk.iter().map(|residual| u128::from(*residual)).sum::<u128>() / chunk.len() as u128;
     let mut parameter = (64 - (mean as u64).leading_zeros()).min(ALL_ZERO - 1);
     let mut width = width(chunk, parameter);
@@ -225,7 +225,7 @@ fn take_residual(bits: &mut Reader, parameter: u32) -> u64 {
     }
 }
 
-/// The largest number of which all distances from the first are multiples; 0 if there are no distances.
+/// The greatest common divisor of the differences from the first number; 0 if there are none.
 fn common_step(numbers: &[i64]) -> u64 {
     let mut common = 0;
     for number in numbers {

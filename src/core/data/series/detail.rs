@@ -1,4 +1,4 @@
-//! What a row says besides its [`Summary`], so that rows can be put together by time.
+//! A row's data besides its [`Summary`], needed to merge rows over time.
 //!
 //! Details follow the rows of a payload, where released versions do not look:
 //!
@@ -26,13 +26,13 @@ pub struct Detail {
     /// When the first and the last sample came, good or not.
     pub first_ms: u64,
     pub last_ms: u64,
-    /// For how long between these two a good value held. The mean is over this time.
+    /// How long a good value was valid between the first and last sample. The mean is over this time.
     pub held_ms: u64,
     /// True if the last sample is good.
     pub holds: bool,
     /// True if a part of the row was made by a released version, which counted all values alike.
     pub is_approximate: bool,
-    /// False if the next two were not stored, since the channel was no counter.
+    /// False if `first` and `resets` were not stored, since the channel was not a counter.
     pub counts: bool,
     /// The first good value.
     pub first: f64,
@@ -62,7 +62,7 @@ impl Default for Detail {
 }
 
 impl Detail {
-    /// The best guess for a row of a released version, which is so many milliseconds long.
+    /// Estimated details for a released version's row of `length` milliseconds.
     pub fn assumed(row: &Row, length: u64) -> Self {
         let last_ms = length.saturating_sub(1);
         let times = Self { last_ms, is_approximate: true, ..Self::default() };

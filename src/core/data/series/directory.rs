@@ -1,4 +1,4 @@
-//! What stands at the beginning of a payload: all its texts, and which channels follow, each of how many bytes.
+//! A payload's directory: all its strings, and the list of channels with their sizes.
 //!
 //! Every text is written once and named by its number. A channel's name is two texts, split after its last `/`: sensors
 //! of one device share the first, equal ones of many devices the second. All numbers stand in columns, as readings do.
@@ -15,12 +15,12 @@ use crate::id::{Channel, NodeId};
 use crate::lookup::Positions;
 use crate::reading::Quality;
 
-/// Longest name of a channel, in bytes: a longer one is not even put together.
+/// Maximum length of a channel name, in bytes. Checked before its parts are joined.
 const NAME_BYTES_MAX: usize = 200;
 /// The qualities by their numbers in a payload.
 const QUALITIES: [Quality; 3] = [Quality::Good, Quality::Uncertain, Quality::Bad];
 
-/// What seldom changes from one record of a channel to the next.
+/// The fields that rarely change between a channel's records.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Label<Text> {
     pub unit: Option<Text>,
@@ -95,7 +95,7 @@ impl<'a> Directory<'a> {
 pub(super) struct Contents {
     words: Vec<SmolStr>,
     pub labels: Vec<Label<SmolStr>>,
-    /// Of each column of times its records and bytes.
+    /// Record count and byte size of each time column.
     pub times: Vec<[usize; 2]>,
     pub channels: Vec<Entry>,
 }
@@ -110,10 +110,10 @@ pub(super) struct Entry {
 }
 
 impl Contents {
-    /// Takes a directory off the front. Allocates in proportion to the bytes.
+    /// Reads a directory from the front of the slice. Allocates in proportion to the input.
     ///
     /// # Errors
-    /// [`SeriesError`] if there is none, or not a whole one.
+    /// [`SeriesError`] if it is invalid or truncated.
     pub(super) fn take(bytes: &mut &[u8]) -> Result<Self, SeriesError> {
         let mut bits = Reader::new(bytes);
         let mut labels = Vec::new();
@@ -139,7 +139,7 @@ impl Contents {
     /// The words of a channel's name.
     ///
     /// # Errors
-    /// [`SeriesError::Malformed`] if it has others.
+    /// [`SeriesError::Malformed`] if a word is not in the directory.
     pub(super) fn name(&self, entry: &Entry) -> Result<[SmolStr; 3], SeriesError> {
         let [Some(node), Some(device), Some(sensor)] = entry.name.map(|word| self.words.get(word)) else {
             return Err(SeriesError::Malformed("a name"));
@@ -150,7 +150,7 @@ impl Contents {
     /// The gateway and the name of a channel.
     ///
     /// # Errors
-    /// [`SeriesError::Malformed`] if its words make no names.
+    /// [`SeriesError::Malformed`] if its words are not valid names.
     pub(super) fn source(&self, entry: &Entry) -> Result<Source, SeriesError> {
         let [node, device, sensor] = self.name(entry)?;
         let short = device.len().saturating_add(sensor.len()) <= NAME_BYTES_MAX;
@@ -159,7 +159,7 @@ impl Contents {
     }
 }
 
-/// Different items, numbered as they come.
+/// Distinct items, numbered in insertion order.
 struct Listed<T> {
     items: Vec<T>,
     numbers: Positions,
@@ -213,7 +213,7 @@ fn read_label([flags, unit, note]: [u64; 3], words: &[SmolStr]) -> Result<Label<
     Ok(Label { unit: text(unit)?, note: text(note)?, quality, has_value: flags & 2 != 0, has_sigma: flags & 1 != 0 })
 }
 
-/// Takes so many bytes off the front.
+/// Splits `length` bytes off the front.
 ///
 /// # Errors
 /// [`SeriesError::Cut`] if there are fewer.

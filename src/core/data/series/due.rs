@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Dated, Kind, Sealed, Table, pack_rows};
 use crate::time::Wall;
 
-/// A block, as far as it matters here.
+/// The block metadata needed for scheduling.
 #[derive(Clone, Copy, Debug)]
 pub struct Mark {
     /// Its number in the chain.
@@ -26,11 +26,11 @@ pub struct Mark {
 /// A time range that is due for a rollup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Into rows of this length.
+    /// The resolution of the resulting rows.
     pub kind: Kind,
     /// Its beginning.
     pub from: Wall,
-    /// Its end, which is no part of it.
+    /// The end, exclusive.
     pub to: Wall,
 }
 
@@ -43,7 +43,7 @@ struct Rule {
     slot: u64,
     /// The period that must have ended, in milliseconds.
     group: u64,
-    /// Samples or rows that go into one block at most, if they are of several slots. So memory stays bounded.
+    /// Maximum number of samples or rows in a block that spans several slots. Bounds memory use.
     count_max: u64,
 }
 
@@ -76,7 +76,7 @@ pub fn due(blocks: &[Mark], now: Wall) -> Option<Due> {
     all_due(blocks, now).into_iter().next()
 }
 
-/// All minutes that are due, in the order of time; if there are none, all hours.
+/// All due minute rollups in time order; if there are none, all due hour rollups.
 pub fn all_due(blocks: &[Mark], now: Wall) -> Vec<Due> {
     RULES.iter().map(|rule| rule.due(blocks, now)).find(|due| !due.is_empty()).unwrap_or_default()
 }
@@ -141,7 +141,7 @@ impl Due {
         Sealed { kind: self.kind, payload: pack_rows(rows), from: self.from, to, count }
     }
 
-    /// The part of these records that belongs to this time.
+    /// The records within this time range.
     pub fn part<'a, T: Dated>(&self, records: &'a [T]) -> &'a [T] {
         let index = |time: Wall| records.partition_point(|record| record.time() < time);
         &records[index(self.from)..index(self.to)]

@@ -66,22 +66,22 @@ pub enum SeriesError {
     /// The bytes end too early.
     #[error("history is cut short")]
     Cut,
-    /// Something in them cannot have been written by any version.
+    /// The bytes are invalid in every version.
     #[error("history is corrupt: {0} is impossible")]
     Malformed(&'static str),
-    /// They claim to hold more than is ever packed into so few.
+    /// The record count is too large for the payload's size.
     #[error("history claims more records than {bytes} bytes may hold")]
     TooMany { bytes: usize },
 }
 
-/// Something that belongs to a time, of which a channel has one at each.
+/// A timestamped record. A channel has at most one per timestamp.
 pub trait Dated {
     /// When it was measured; of a row, when its minute or hour begins.
     fn time(&self) -> Wall;
 }
 
-/// Writes samples down. Those that are not in order are put in order first, see [`arrange`]; channels without any are
-/// left out. Takes time linear in the samples, but for sorting the different values of each channel.
+/// Encodes samples. Unsorted ones are sorted first, see [`arrange`]; empty channels are omitted. Takes linear time,
+/// except for sorting each channel's distinct values.
 pub fn pack(series: &Series) -> Vec<u8> {
     payload::pack(series)
 }
@@ -91,12 +91,12 @@ pub fn pack(series: &Series) -> Vec<u8> {
 /// Any bytes are safe to read. Memory is bounded by their number: 2^18 samples, and four more for each byte.
 ///
 /// # Errors
-/// [`SeriesError`] says why the bytes are no samples.
+/// [`SeriesError`] says why the bytes are not valid samples.
 pub fn unpack(bytes: &[u8], wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Series, SeriesError> {
     payload::unpack(bytes, wanted)
 }
 
-/// Writes rows down, as [`pack`] does samples.
+/// Encodes rows, as [`pack`] does samples.
 pub fn pack_rows(table: &Table) -> Vec<u8> {
     let mut bytes = payload::pack(table);
     detail::append(table, &mut bytes);
@@ -106,14 +106,14 @@ pub fn pack_rows(table: &Table) -> Vec<u8> {
 /// Reads the rows of the wanted channels, as [`unpack`] does samples.
 ///
 /// # Errors
-/// [`SeriesError`] says why the bytes are no rows.
+/// [`SeriesError`] says why the bytes are not valid rows.
 pub fn unpack_rows(bytes: &[u8], mut wanted: impl FnMut(&NodeId, &Channel) -> bool) -> Result<Table, SeriesError> {
     let mut table = Table::new();
     each_rows(bytes, &mut wanted, None, |source, rows| drop(table.insert(source, rows)))?;
     Ok(table)
 }
 
-/// Gives the samples of each wanted channel within a time to `take`, one channel after the other.
+/// Calls `take` with each wanted channel's samples in a time range.
 ///
 /// # Errors
 /// As [`unpack`]. Earlier channels were given by then.
@@ -140,7 +140,7 @@ pub fn each_rows(
     mut take: impl FnMut(Source, Vec<Row>),
 ) -> Result<(), SeriesError> {
     let (rows, details) = detail::split(bytes).map_or((bytes, None), |(rows, details)| (rows, Some(details)));
-    // The details are read one step behind the rows, and so are those of the channel that was read last.
+    // Details are read right after the rows, so they belong to the channel read last.
     let current = core::cell::RefCell::new(None::<Source>);
     let is_current = |node: &NodeId, channel: &Channel| {
         current.borrow().as_ref().is_some_and(|it| (&it.0, &it.1) == (node, channel))
@@ -160,7 +160,7 @@ pub fn each_rows(
     Ok(())
 }
 
-/// Puts records in order of time. Of several at one time, the last one given stays.
+/// Sorts records by time. For equal times, the last one wins.
 pub fn arrange<T: Dated>(records: &mut Vec<T>) {
     records.sort_by_key(Dated::time);
     records.dedup_by(|later, existing| {
@@ -172,13 +172,13 @@ pub fn arrange<T: Dated>(records: &mut Vec<T>) {
     });
 }
 
-/// Adds what another history knows: samples, or rows. What both have of one channel and time stays as it is.
+/// Merges another history's samples or rows. For the same channel and time, the existing record wins.
 ///
 /// Both must be in order. Takes linear time.
 pub fn merge<T: Dated>(into: &mut BTreeMap<Source, Vec<T>>, other: BTreeMap<Source, Vec<T>>) {
     for (source, theirs) in other {
         let ours = into.entry(source).or_default();
-        // What follows on the last of ours, as the next block does, is only appended.
+        // Records that are all newer than ours, as in the next block, are just appended.
         if ours.last().zip(theirs.first()).is_none_or(|(ours, theirs)| ours.time() < theirs.time()) {
             ours.extend(theirs);
             continue;

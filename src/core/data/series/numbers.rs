@@ -10,9 +10,9 @@ use super::column::{self, Column};
 
 /// Powers of ten that are tried.
 const POWERS_OF_TEN: [f64; 13] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12];
-/// Stands for the power where the integers are the numbers' bits.
+/// Exponent sentinel: the integers are the floats' raw bits.
 const BITS: u64 = 15;
-/// Up to here every whole number is exact, and so is half of one.
+/// Up to this value, `f64` represents all integers and halves exactly.
 const INTEGER_MAX: f64 = (1u64 << 52) as f64;
 
 /// Writes related columns of equal length, all but the first as differences from the first. The reader must know their
@@ -41,7 +41,7 @@ pub(super) fn put<const N: usize>(columns: &[Vec<f64>; N], bits: &mut Writer) {
 /// Reads columns of `count` numbers. Allocates for them, so the caller must bound `count`.
 ///
 /// # Errors
-/// [`SeriesError`] if there are fewer, or if the bytes are no numbers.
+/// [`SeriesError`] if there are fewer, or if the bytes are not valid numbers.
 pub(super) fn take<const N: usize>(bits: &mut Reader, count: usize) -> Result<[Vec<f64>; N], SeriesError> {
     let mut columns = [const { Vec::new() }; N];
     if count == 0 {
@@ -94,7 +94,7 @@ fn take_integers(bits: &mut Reader, count: usize) -> Result<Vec<i64>, SeriesErro
 
 /// The fewest decimal places with which all numbers can be written, if they can.
 pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Option<usize> {
-    // More places never hurt a number that has fewer, as long as it stays below the largest whole one.
+    // Extra decimal places are lossless while the scaled number stays below `INTEGER_MAX`.
     let more = |decimals, number: &f64| {
         (decimals..POWERS_OF_TEN.len()).find(|decimals| scaled_integer(*number, *decimals).is_some())
     };
@@ -102,7 +102,7 @@ pub(super) fn places<'a>(numbers: impl Iterator<Item = &'a f64> + Clone) -> Opti
     numbers.clone().all(|number| scaled_integer(*number, decimals).is_some()).then_some(decimals)
 }
 
-/// The number with its point moved to the right, if that is whole and gives the very same number back.
+/// The number times 10^`decimals`, if that is an integer and round-trips exactly.
 fn scaled_integer(number: f64, decimals: usize) -> Option<i64> {
     let moved = number * POWERS_OF_TEN[decimals];
     let integer = (moved + 0.5f64.copysign(moved)) as i64;
@@ -110,7 +110,7 @@ fn scaled_integer(number: f64, decimals: usize) -> Option<i64> {
     (same && moved.abs() < INTEGER_MAX).then_some(integer)
 }
 
-/// The number with so many decimal places, if it can be written so.
+/// The number with this many decimal places, if it can be written so.
 pub(super) fn rounded(number: f64, decimals: usize) -> Option<f64> {
     let ten = POWERS_OF_TEN.get(decimals)?;
     let moved = number * ten;

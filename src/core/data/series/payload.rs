@@ -23,29 +23,29 @@ use crate::time::Wall;
 /// The only format there is so far.
 const FORMAT: u8 = 1;
 
-/// What a payload can hold of a channel.
+/// A record type that a payload can store.
 pub(super) trait Record: Dated + Clone {
     /// Tells payloads of different records apart.
     const KIND: u8;
 
-    /// All of it but time and numbers.
+    /// All fields except the time and the numbers.
     fn label(&self) -> Label<&str>;
 
-    /// A record whose numbers are still to be read. Those that the label promises are there.
+    /// A record with placeholders for the numbers that its label declares.
     fn blank(time: Wall, label: &Label<SmolStr>) -> Self;
 
     /// Writes the numbers of all records.
     fn put_numbers(records: &[Self], bits: &mut Writer);
 
-    /// Reads them into blank records.
+    /// Reads the numbers into blank records.
     ///
     /// # Errors
-    /// [`SeriesError`] if the bytes are none.
+    /// [`SeriesError`] if the bytes are invalid.
     fn take_numbers(records: &mut [Self], bits: &mut Reader) -> Result<(), SeriesError>;
 }
 
-/// Most records that a payload of so many bytes may hold, so that a few bytes cannot ask for all memory. Only where
-/// nearly all channels never change would they take less, and then zeros are added.
+/// Maximum number of records in a payload of this size, so that a small input cannot exhaust memory. Payloads of nearly
+/// constant channels could exceed it, and are padded with zeros.
 fn records_max(bytes: usize) -> usize {
     RECORDS_FREE + RECORDS_PER_BYTE * bytes
 }
@@ -53,7 +53,7 @@ fn records_max(bytes: usize) -> usize {
 const RECORDS_FREE: usize = 1 << 18;
 const RECORDS_PER_BYTE: usize = 4;
 
-/// Writes all records down. Channels without any are left out.
+/// Encodes all records. Empty channels are omitted.
 pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     let channels = channels.iter().filter(|(_, records)| !records.is_empty());
     let channels: Vec<_> = channels.map(|(source, records)| (source, ascending(records))).collect();
@@ -84,10 +84,10 @@ pub(super) fn pack<R: Record>(channels: &BTreeMap<Source, Vec<R>>) -> Vec<u8> {
     payload
 }
 
-/// Reads the records of the wanted channels. Others are passed over, whatever their bytes are.
+/// Reads the records of the wanted channels. Others are skipped without validation.
 ///
 /// # Errors
-/// [`SeriesError`] if the bytes are no such payload, or not a whole one.
+/// [`SeriesError`] if the payload is invalid or truncated.
 pub(super) fn unpack<R: Record>(
     bytes: &[u8],
     wanted: impl FnMut(&NodeId, &Channel) -> bool,
@@ -195,7 +195,7 @@ fn ascending<R: Record>(records: &[R]) -> Cow<'_, [R]> {
     arranged.into()
 }
 
-/// Different columns of times, numbered as they come.
+/// Distinct time columns, numbered in insertion order.
 #[derive(Default)]
 struct Times {
     columns: Vec<Vec<i64>>,

@@ -14,7 +14,7 @@ pub struct Picker<W> {
 }
 
 impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
-    /// One that knows no channel yet.
+    /// Creates a picker with an empty channel cache.
     pub fn new(wanted: W) -> Self {
         Self { wanted, known: Lookup::default() }
     }
@@ -22,7 +22,7 @@ impl<W: FnMut(&NodeId, &Channel) -> bool> Picker<W> {
     /// Reads samples, as [`unpack`](super::unpack) does.
     ///
     /// # Errors
-    /// [`SeriesError`] says why the bytes are no samples.
+    /// [`SeriesError`] says why the bytes are not valid samples.
     pub fn unpack(&mut self, bytes: &[u8]) -> Result<Series, SeriesError> {
         payload::channels(bytes, |contents, entry| self.classify(contents, entry), None)?.collect()
     }

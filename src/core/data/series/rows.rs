@@ -38,7 +38,7 @@ impl Span {
 pub struct Row {
     /// Its beginning.
     pub from: Wall,
-    /// Samples that count for nothing else here: not good, or in a unit that cannot be converted into the last one.
+    /// Number of excluded samples: not good, or in a unit that does not convert to the last one.
     pub missing: u64,
     /// The summary of the other samples; `None` if there are none.
     pub values: Option<Summary>,
@@ -54,15 +54,16 @@ pub struct Summary {
     pub count: u64,
     pub min: f64,
     pub max: f64,
-    /// Their mean by time. In a stored row it is rounded to three more decimal places than `min`, `max` and `last` have if
-    /// those are whole numbers, as of switches, and else to one more in a minute and two in an hour. The rest is noise, and would take most of a row's bytes.
+    /// The time-weighted mean. Stored rows round it to more decimals than `min`, `max` and `last` have: three more if
+    /// those are integers, as for switches, otherwise one for minutes and two for hours. Further digits are noise, and
+    /// would dominate a row's size.
     pub mean: f64,
     /// The latest one.
     pub last: f64,
     /// The largest uncertainty that was stated for any. That of the mean is never larger, however the errors depend on
     /// each other.
     pub sigma: Option<f64>,
-    /// Unit of them all.
+    /// The unit of all values.
     pub unit: Option<SmolStr>,
 }
 
@@ -184,7 +185,7 @@ fn rounded(mut row: Row, span: Span, profile: Profile) -> Row {
         detail.resets = 0.0;
     }
     if let Some(tally) = &mut detail.tally {
-        // Sums and differences of decimal fractions end in noise.
+        // Sums and differences of decimals have floating-point error.
         let clean =
             |number: f64| if number.abs() < 1e-3 { number } else { numbers::rounded(number, 8).unwrap_or(number) };
         let needs_sum = matches!(profile.kind, Kind::Counter | Kind::Sum) && values.min != values.max;
@@ -227,7 +228,7 @@ impl Record for Row {
         column::put(&rows.iter().map(|row| row.missing as i64).collect::<Vec<_>>(), bits);
         column::put(&all.iter().map(|values| values.count as i64).collect::<Vec<_>>(), bits);
         let numbers = |number: fn(&Summary) -> f64| all.iter().map(|values| number(values)).collect();
-        // Few samples a minute are often equal: then the others are no distance from the least.
+        // With few samples per minute the four are often equal, so their deltas from the minimum are zero.
         let columns = [numbers(|v| v.min), numbers(|v| v.max), numbers(|v| v.mean), numbers(|v| v.last)];
         numbers::put(&columns, bits);
         numbers::put(&[all.iter().filter_map(|values| values.sigma).collect()], bits);

@@ -27,17 +27,18 @@ pub struct Sample {
     pub note: Option<SmolStr>,
 }
 
-/// The note of a sample that takes the place of one that a correction has struck out.
+/// The note of a tombstone, which replaces a sample that a correction has struck out.
 const TOMBSTONE_NOTE: &str = "struck out by a correction";
 
 impl Sample {
-    /// What is written over the sample of this time to strike it out. The block with the original stays as it is.
+    /// The tombstone for the sample at this time. The block with the original is unchanged.
     #[doc(hidden)]
     pub fn struck(time: Wall) -> Self {
         Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(TOMBSTONE_NOTE.into()) }
     }
 
-    /// A strike in the past of a gateway that is gone. It is in another chain than the reading, so it wins in any order.
+    /// A tombstone in the history of a gateway that is gone. It is in another chain than the reading, so it wins in any
+    /// order.
     #[doc(hidden)]
     pub fn struck_for_good(time: Wall) -> Self {
         Self { sigma: Some(0.0), ..Self::struck(time) }
@@ -47,7 +48,7 @@ impl Sample {
         self.sigma.is_some() && self.is_struck()
     }
 
-    /// True if it is no reading, and stands for one that was struck out.
+    /// True if this sample is a tombstone.
     #[doc(hidden)]
     pub fn is_struck(&self) -> bool {
         self.value.is_none() && self.note.as_deref() == Some(TOMBSTONE_NOTE)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::{Kind, Sample, Sealed, Series, Source, pack, unpack};
 
 const DAY_MS: u64 = 24 * 3_600_000;
-/// Versions of one sample that are sealed at a time: the first ones, and the last.
+/// Maximum number of versions of a sample in one seal. The earliest ones and the last are kept.
 const VERSIONS_MAX: usize = 4;
 
 /// Seals packed samples, which are given in the order of writing.
@@ -18,7 +18,7 @@ pub(crate) fn seal<'a>(
 ) -> Vec<Sealed> {
     let mut all = Series::new();
     for payload in payloads {
-        // What cannot be read was never ours, or is damaged: the rest does not suffer.
+        // An unreadable payload is foreign or corrupt: skip it, and seal the rest.
         let unpacked = unpack(payload, |_, _| true).unwrap_or_default();
         if all.keys().eq(unpacked.keys()) {
             all.values_mut().zip(unpacked.into_values()).for_each(|(earlier, samples)| earlier.extend(samples));

@@ -5,7 +5,7 @@
 //! matter how often a sensor repeats itself. Rows say when their first and last sample came, so the time between two rows
 //! is counted when they are put together.
 //!
-//! Invariant: a span comes to the same from its samples as from its rows, but for the rounding of their means.
+//! Invariant: a span's samples and its rows give the same result, except for the rounding of their means.
 
 use smol_str::SmolStr;
 
@@ -16,9 +16,9 @@ use crate::fusion::params::FusionParams;
 use crate::fusion::units::{self, Conversion};
 use crate::time::Wall;
 
-/// A counter that falls below this share of its value was reset. Less is noise, as Home Assistant takes it.
+/// A counter that drops below this fraction of its value was reset. Smaller drops are noise, as in Home Assistant.
 const RESET_BELOW: f64 = 0.9;
-/// A value below this share of the one before has fallen.
+/// A value below this fraction of the previous one counts as a drop.
 const FALL_BELOW: f64 = 0.99;
 /// A reset to more than this share of the value before is implausible.
 const PLAUSIBLE_BELOW: f64 = 0.5;
@@ -88,7 +88,7 @@ pub struct Summarizer {
     span: Totals,
 }
 
-/// What belongs to one span alone.
+/// The totals of the current span.
 #[derive(Clone, Debug, Default)]
 struct Totals {
     first_at: Option<Wall>,
@@ -97,7 +97,7 @@ struct Totals {
     range: Option<(f64, f64)>,
     sigma: Option<f64>,
     by_time: Weighted,
-    /// For values that have held for no time.
+    /// Weighted by count, for values with zero duration.
     by_count: Weighted,
     first: Option<f64>,
     resets: f64,
@@ -137,7 +137,7 @@ impl Summarizer {
         self.span.first_at.is_none()
     }
 
-    /// Begins a later span. The last value holds on into it, and a counter goes on from there.
+    /// Starts a later span. The last value and the counter state carry over.
     pub fn restart(&mut self, from: Wall) {
         self.from = from;
         self.span = Totals { first: self.last, ..Totals::default() };
@@ -216,7 +216,7 @@ impl Summarizer {
         self.span.tally.add(found);
     }
 
-    /// Counts the time for which the last value has held in this span, up to then.
+    /// Accumulates the duration of the last value within this span, up to `until`.
     fn hold_last_value(&mut self, until: Wall) {
         let (Some((since, _)), Some(end), Some(value)) = (self.newest, self.valid_until(), self.last) else { return };
         let duration_ms = until.min(end).as_millis().saturating_sub(since.max(self.from).as_millis());
@@ -232,7 +232,7 @@ impl Summarizer {
         }
     }
 
-    /// Goes on in this unit. Values that cannot be converted into it are left out.
+    /// Switches to this unit. Values that cannot be converted into it are left out.
     fn convert(&mut self, unit: &Option<SmolStr>) {
         if self.unit == *unit {
             return;

@@ -16,9 +16,9 @@ pub struct Tally {
     pub replaced: u64,
     /// The least and the greatest uncertain value that is left out, each in its own unit.
     pub doubted: Option<(f64, f64)>,
-    /// How often the value has fallen by more than a hundredth.
+    /// Number of drops by more than 1%.
     pub falls: u64,
-    /// Falls that look like no reset of a counter.
+    /// Number of drops that do not look like a counter reset.
     pub implausible: u64,
     /// The largest rise from one value to the next.
     pub(super) rise_max: f64,

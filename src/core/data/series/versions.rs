@@ -5,11 +5,11 @@ use std::fmt::Write as _;
 use super::Sample;
 use crate::reading::{NOTE_BYTES_MAX, Reading};
 
-/// Begins the last part of the note of a replacement.
+/// Prefix of the last part of a replacement's note.
 const REPLACES: &str = "replaces the stored ";
-/// Stands for that text in a note that a writer has sent, as in an imported export. It must not make the note longer.
+/// Substituted for `REPLACES` in notes from writers, as in an imported export. Must not make the note longer.
 const CLAIMED: &str = "is said to replace ";
-/// Earlier values that a note names, from the original on.
+/// Maximum number of earlier values listed in a note, starting with the original.
 const LISTED_MAX: usize = 3;
 
 impl Sample {

@@ -58,7 +58,7 @@ pub struct KeyRef<'a> {
 }
 
 impl KeyRef<'_> {
-    /// The key with names of its own.
+    /// An owned copy of the key.
     pub fn to_key(self) -> Key {
         Key::new(self.origin.clone(), self.channel.clone())
     }
@@ -82,7 +82,7 @@ pub enum ValueError {
     /// A line break or another control character between tokens: a value is one line.
     #[error("value contains a control character")]
     Control,
-    /// Not what this channel holds.
+    /// The value does not match the channel's type.
     #[error("value of {channel} is malformed: {why}")]
     Malformed { channel: String, why: String },
 }
@@ -246,7 +246,7 @@ pub struct KeyedEntry {
     /// True while the origin waits for its direct neighbours to CONFIRM; not part of the entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirm: bool,
-    /// True if it has left its tree on the way, by a repair or by a link that is no parent (P14); not part of the entry.
+    /// True if the entry left its push tree, through a repair or a non-parent link (P14); not part of the entry.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repaired: bool,
 }
@@ -318,7 +318,7 @@ pub enum EntryRefusal {
     Expired,
     /// Its origin was forgotten up to a later stamp.
     Forgotten,
-    /// Of another region's scope.
+    /// Scoped to another region.
     Foreign,
     /// Malformed.
     Malformed,

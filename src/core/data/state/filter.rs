@@ -1,7 +1,7 @@
 //! A Bloom filter of fingerprints: tells roughly which entries a replica has, in a few bits for each.
 //!
-//! Repair uses filters if two replicas differ in too many entries for symbols (R5). A filter names a few entries by
-//! mistake. These are found by the next repair, whose filter has another salt.
+//! Repair uses filters if two replicas differ in too many entries for symbols (R5). A filter has a few false positives.
+//! These are found by the next repair, whose filter has another salt.
 //!
 //! Source: Bloom, CACM 1970; two hashes for all probes: Kirsch and Mitzenmacher, ESA 2006.
 
@@ -12,15 +12,15 @@ pub struct Filter {
     salt: u64,
 }
 
-/// Bits for each member, if there is room. With these, three in a thousand other fingerprints pass as members.
+/// Bits per member, if there is room. Gives a false positive rate of 0.3%.
 const BITS: usize = 12;
-/// Smallest filter. A shorter one would let too many other fingerprints pass.
+/// Minimum filter size. A smaller one would have too many false positives.
 const BYTES_MIN: usize = 32;
 /// Number of bits that each member sets.
 const PROBES: u64 = 8;
 
 impl Filter {
-    /// The filter of `n` members, in at most `bytes_max` bytes. If they need more, other fingerprints pass more often.
+    /// The filter of `n` members, in at most `bytes_max` bytes. If they need more, the false positive rate rises.
     pub fn of(n: usize, bytes_max: usize, salt: u64, members: impl Iterator<Item = u64>) -> Self {
         let fitting = n.saturating_mul(BITS).div_ceil(8).max(BYTES_MIN);
         let bytes = if n == 0 { 0 } else { fitting.min(bytes_max) };

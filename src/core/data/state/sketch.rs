@@ -67,7 +67,7 @@ impl Hashed {
     }
 }
 
-/// Numbers of the symbols that a fingerprint is mapped to: 0, then ever thinner.
+/// Indexes of the symbols that a fingerprint maps to: 0, then increasingly sparse.
 #[derive(Clone, Copy)]
 struct SymbolIndices {
     state: u64,
@@ -109,7 +109,7 @@ const SYMBOLS_MAX: usize = 1 << 24;
 
 /// Number of changes that are collected before they are applied to the symbols.
 const PENDING_MAX: usize = 64;
-/// A burst begins with this many additions since the last flush, and defers at most the second number.
+/// A burst starts after this many additions since the last flush, and defers at most `DEFERRED_MAX`.
 const BURST_MIN: usize = 1024;
 const DEFERRED_MAX: usize = 14_000;
 
@@ -120,11 +120,12 @@ const DEFERRED_MAX: usize = 14_000;
 #[derive(Clone, Debug, Default)]
 pub struct Sketch {
     symbols: Vec<Symbol>,
-    /// Changes that `symbols` lack.
+    /// Changes not yet applied to `symbols`.
     pending: Vec<Change>,
     /// Fingerprints added since the last flush.
     added: usize,
-    /// Those of them that `symbols` lack, in a burst. Most are removed before a repair needs them, and never touch a symbol.
+    /// Fingerprints added in a burst and not yet applied to `symbols`. Most are removed before a repair needs them, and
+    /// never touch a symbol.
     deferred: HashTable<u64>,
 }
 
@@ -163,7 +164,7 @@ impl Sketch {
         }
     }
 
-    /// Ends a burst. Until then, each reading of the symbols takes time for what is deferred.
+    /// Ends a burst. Until then, each read of the symbols must apply the deferred fingerprints.
     pub(crate) fn flush(&mut self) {
         self.added = 0;
         for fingerprint in std::mem::take(&mut self.deferred) {
@@ -292,7 +293,7 @@ pub fn difference(ours: &[Symbol], theirs: &[Symbol]) -> Option<Difference> {
             found.ours.push(fingerprint)
         }
         if found.theirs.len() + found.ours.len() > left.len() {
-            // So many fingerprints do not fit into these symbols: they are false.
+            // More fingerprints than these symbols can encode: the symbols are invalid.
             return None;
         }
         let Hashed { symbol, indices: places } = Hashed::of(fingerprint);
@@ -347,7 +348,7 @@ pub struct Run {
 /// Why bytes are not a run of symbols. Nothing was changed; the peer that sent them is at fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RunError {
-    /// The bytes end within a symbol.
+    /// The last symbol is truncated.
     #[error("a run of symbols ends within a symbol")]
     Cut,
     /// A count is impossible for any set.
@@ -363,8 +364,8 @@ impl Run {
     }
 
     /// Writes the run of a set of `total` fingerprints: symbols of 8 bytes sum and 4 bytes check, little-endian, and
-    /// the count; then counts alone, apart. A count is what it is above the expected `2 total / (i + 2)`, as a
-    /// zigzag varint: one or two bytes.
+    /// the count; then counts alone, apart. A count is encoded as its difference from the expected `2 total / (i + 2)`,
+    /// as a zigzag varint: one or two bytes.
     pub fn encode(&self, total: u64) -> (Vec<u8>, Vec<u8>) {
         let mut symbols = Vec::with_capacity(self.symbols.len() * 14);
         let mut counts = Vec::new();

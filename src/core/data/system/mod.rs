@@ -75,7 +75,7 @@ pub struct NodeInfo {
     /// True if it keeps a history, and confirms the segments of others. An older version does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub confirms: bool,
-    /// True if its readings stay in its region. An older version does not say.
+    /// True if its readings stay in its region. Older versions omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub regional: bool,
     /// Its keepalive interval and tolerated silence on cross-region links, in milliseconds. An older version has one
@@ -100,12 +100,12 @@ fn is_level_zero(level: &u32) -> bool {
     *level == 0
 }
 
-/// How far a gateway with a metered uplink has come (M1).
+/// A gateway's progress in switching to a metered uplink (M1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[doc(hidden)]
 pub enum Metering {
-    /// Its settings say so, but its region still votes at the top.
+    /// Configured as metered, but its region still votes at the top.
     Wanted,
     /// Other regions do not dial it.
     On,
@@ -115,7 +115,7 @@ pub enum Metering {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct UplinkReport {
-    /// The stamp of the writer's start. After a new one, the report is void.
+    /// The writer's start stamp. A restart invalidates the report.
     pub start: Hlc,
     /// The gateway at the other end, and the stamp of its start; none if the writer has no such link now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -212,7 +212,7 @@ pub struct Outline {
 }
 
 impl Outline {
-    /// Most regions in `stale`.
+    /// Maximum number of regions in `stale`.
     const STALE_MAX: usize = 16;
 
     /// The outline of a global document.
@@ -314,7 +314,7 @@ pub struct Probe {
     pub timeout_ms: u64,
 }
 
-/// All system channels begin with this, and so they stand together in the order of names.
+/// Prefix of all system channels, so they sort together.
 pub const FIRST: &str = "@";
 /// Channel of [`NodeInfo`].
 pub const NODE: &str = "@node";
@@ -340,9 +340,9 @@ pub const TOLD: &str = "@told";
 pub const TELL: &str = "@tell";
 /// Channel of the excursions that the writer has found and no leader has seen.
 pub(crate) const MISSED: &str = "@missed";
-/// Channel of the alarms that the writer has sent, and whose ends it has not.
+/// Channel of the alarms that the writer has notified as firing but not yet as ended.
 pub(crate) const INCIDENTS: &str = "@incidents";
-/// The channel of the history that has a record of each correction. No entry has it.
+/// The history channel that records each correction. No replica entry uses it.
 #[doc(hidden)]
 pub const CORRECTION: &str = "@correction";
 /// Channel of [`Turn`].
@@ -406,7 +406,7 @@ pub fn channel(name: &str) -> Channel {
     Channel::new(name).expect("system channel names are valid")
 }
 
-/// A value, read as what its channel contains. Large ones are boxed, since one is passed along with every reading.
+/// A value, decoded according to its channel. Large ones are boxed, since one is passed along with every reading.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SystemValue {
     /// A sensor's reading of this time.
@@ -457,10 +457,10 @@ pub enum SystemValue {
     Unknown,
 }
 
-/// Reads a value as what its channel contains.
+/// Decodes a value according to its channel.
 ///
 /// # Errors
-/// [`ValueError`] if it is too long, or something else.
+/// [`ValueError`] if it is too long, or of the wrong type.
 #[inline]
 pub fn understand(channel: &Channel, value: &Value) -> Result<SystemValue, ValueError> {
     match RawReading::of(value.as_str()) {

@@ -1,4 +1,4 @@
-//! `@output/<target>`: a gateway's part in the delivery to one target, and how much that target has.
+//! `@output/<target>`: a gateway's role in the delivery to one target, and the delivery progress.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::time::Wall;
 pub struct OutputProgress {
     /// Whether the writer can send there now.
     pub reaches: bool,
-    /// The cluster whose checkpoints these are. One that was recovered counts them anew.
+    /// The cluster that these checkpoints belong to. A recovered cluster renumbers them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
     /// The newest checkpoint of its region when the writer began.
@@ -22,13 +22,13 @@ pub struct OutputProgress {
     /// The last checkpoint that the target has confirmed, as far as the writer knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<Index>,
-    /// How far the target has the readings of each chain that the writer holds.
+    /// Delivery progress for each chain that the writer stores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readings: Vec<ChainProgress>,
     /// The start of the first gateway with this output. The target gets all readings of later starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Hlc>,
-    /// True once the target has acknowledged something. One that then stops to do so is down.
+    /// True once the target has sent an acknowledgement. From then on, missing ones mean that it is down.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub acknowledges: bool,
     /// The writer's settings for the output.
@@ -40,7 +40,7 @@ pub struct OutputProgress {
     /// The writer sends the estimates. No other gateway begins to until this claim ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub claims_estimates: bool,
-    /// The same for the readings of these gateways.
+    /// The gateways whose readings the writer has claimed to send.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<NodeId>,
     /// The writer lacks the readings from which the values after this checkpoint are computed. Another gateway may have them.
@@ -71,11 +71,11 @@ pub struct OutputSettings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SenderState {
-    /// It waits for the progress of the other gateways.
+    /// The output waits for the other gateways' progress.
     Starting,
     /// It has shut down cleanly, and its progress is final.
     Stopped,
-    /// It has another address, whose entry has taken over the progress.
+    /// The output's address has changed, and the new entry has inherited the progress.
     Replaced,
     /// It sends, or waits for the target.
     #[default]
@@ -83,7 +83,7 @@ pub enum SenderState {
     Running,
 }
 
-/// How much of a chain of readings a target has.
+/// A target's delivery progress for one chain of readings.
 ///
 /// Live readings overtake a backlog, so the position in the chain depends on the time of a reading. The target has a
 /// reading if its segment is at or before the position for its time.
@@ -134,7 +134,7 @@ impl ChainProgress {
         }
     }
 
-    /// The chain that this is of.
+    /// The chain that this progress refers to.
     pub fn chain(&self) -> Voter {
         Voter { node: self.node.clone(), store: self.store }
     }

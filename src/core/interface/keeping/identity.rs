@@ -15,7 +15,7 @@ use crate::keeping::{Segment, TailPosition};
 
 const COPY_OF: &[u8; 8] = b"copy-of1";
 const FOLLOWS: &[u8; 8] = b"follows1";
-/// Ranges in an inventory. Each start of the gateway adds one.
+/// Maximum number of ranges in an inventory. Each start of the gateway adds one.
 const RANGES_MAX: usize = 256;
 
 /// The store in which a segment was made, and its position there.
@@ -27,7 +27,7 @@ impl Segment {
         Self { place: position, samples }.with_trailer(previous, FOLLOWS)
     }
 
-    /// Of the first segment after a start, the last one that its gateway had recovered.
+    /// For the first segment after a start: the position of the last recovered segment.
     pub(crate) fn previous(&self) -> Option<TailPosition> {
         self.trailer(FOLLOWS).map(|(_, position)| position)
     }

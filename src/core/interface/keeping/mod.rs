@@ -51,7 +51,7 @@ pub struct Segment {
 pub struct Block {
     /// Its header.
     pub header: Header,
-    /// The last segment of the tail that is in it or in an earlier one.
+    /// The last tail segment covered by this block or an earlier one.
     pub covers: TailPosition,
     /// Its payload; absent once pruned.
     #[serde(skip)]
@@ -70,7 +70,7 @@ impl Block {
     }
 }
 
-/// How far a chain goes.
+/// The head of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// Number of its newest block.
@@ -84,13 +84,13 @@ pub struct Head {
 /// An item to store. A failure to store it is not fatal.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Keep {
-    /// More of this store's own tail.
+    /// New segments of this store's own tail.
     Tail(Vec<Arc<Segment>>),
-    /// A block, of its own or of another chain. Segments of the own tail that an own block covers may go.
+    /// A block, of its own or of another chain. Segments of the own tail that an own block covers may be deleted.
     Block(Arc<Block>),
-    /// More of the tail of another store.
+    /// New segments of another store's tail.
     Copy { chain: Voter, pieces: Vec<Arc<Segment>> },
-    /// These segments of another store's tail may go.
+    /// These segments of another store's tail may be deleted.
     Release { chain: Voter, places: Vec<TailPosition> },
     /// The segments in the own blocks so far. Replaces the one before.
     #[doc(hidden)]
@@ -126,7 +126,7 @@ impl MemoryHistory {
         for item in items {
             match item {
                 Keep::Tail(pieces) => {
-                    // After a failed write the tail comes again as a whole.
+                    // After a failed write, the whole tail is written again.
                     self.tail.retain(|stored| pieces.iter().all(|segment| segment.place != stored.place));
                     self.tail.extend(pieces);
                 }

@@ -158,7 +158,7 @@ pub struct CheckpointPropose {
     pub parent: Option<Hash>,
     /// Its identity.
     pub hash: Hash,
-    /// Its exact bytes; empty where `difference` stands for them.
+    /// The document's exact bytes; empty if `difference` is sent instead.
     pub document: Text,
     /// The delta from the parent. A receiver that cannot apply it fetches the full document.
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::base64_bytes;
 use crate::id::Hash;
 
-/// What is asked for by hash.
+/// The kind of content requested by hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Content {
@@ -18,11 +18,11 @@ pub enum Content {
 /// Asks for a document or body by hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointFetch {
-    /// Which of the two.
+    /// Document or body.
     pub content: Content,
     /// Its identity.
     pub hash: Hash,
-    /// Bytes held already.
+    /// Number of bytes already received.
     pub offset: u64,
     /// Content of the same kind that the requester has, as the base for a delta.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -32,7 +32,7 @@ pub struct CheckpointFetch {
 /// A chunk of what was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckpointBody {
-    /// Which of the two.
+    /// Document or body.
     pub content: Content,
     /// Its identity.
     pub hash: Hash,

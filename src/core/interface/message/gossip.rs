@@ -84,7 +84,7 @@ pub struct StateRequest {
     /// Asks for all entries that are not in this filter, since too many differ for symbols.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rest: Option<Rest>,
-    /// True if young entries are wanted as well. Otherwise they are left to push.
+    /// True to include recent entries, which are otherwise left to push.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub young: bool,
 }

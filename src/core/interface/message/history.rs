@@ -56,7 +56,7 @@ pub struct HistoryReturn {
 pub struct HistoryFetch {
     /// Whose history.
     pub chain: Voter,
-    /// What of it.
+    /// The requested part.
     #[serde(flatten)]
     pub part: Part,
 }
@@ -67,7 +67,7 @@ pub struct HistoryFetch {
 pub enum Part {
     /// The segments of the tail after this one.
     After(TailPosition),
-    /// A chunk of the block with this number, from a byte of its payload on.
+    /// A chunk of a block: its number, and the byte offset in its payload.
     Block(u64, u64),
 }
 

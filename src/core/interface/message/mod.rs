@@ -48,7 +48,7 @@ macro_rules! messages {
     ($($(#[$about:meta])* $group:ident($kind:ident) {
         $($(#[$doc:meta])* $variant:ident($payload:ident) = $name:literal),* $(,)?
     })*) => {
-        /// One message, by the part of a node that reads it. On the wire all stand side by side, told apart by `type`.
+        /// A message, grouped by the component that handles it. On the wire the types are flat, tagged by `type`.
         #[derive(Clone, Debug, PartialEq, Serialize)]
         #[serde(untagged)]
         pub enum Message {
@@ -109,11 +109,11 @@ macro_rules! messages {
 }
 
 messages! {
-    /// What opens, keeps and closes a connection.
+    /// Connection setup, keepalive and teardown.
     Session(SessionMessage) {
         /// First frame each way.
         Hello(Hello) = "HELLO",
-        /// Says that an idle link lives.
+        /// Keepalive on an idle link.
         Keepalive(Keepalive) = "KEEPALIVE",
         /// Says what was refused, and what to do.
         Error(ErrorMessage) = "ERROR",
@@ -128,7 +128,7 @@ messages! {
         Prune(Prune) = "PRUNE",
         /// Send me these origins on this link again.
         Graft(Graft) = "GRAFT",
-        /// Give this link up, if you can spare it.
+        /// Asks the peer to close this link unless it needs it.
         Release(Release) = "RELEASE",
         /// Repair: count, fingerprint and first symbols of a set.
         StateDigest(StateDigest) = "STATE_DIGEST",
@@ -145,32 +145,32 @@ messages! {
         HeartbeatAck(HeartbeatAck) = "HEARTBEAT_ACK",
         /// A candidate asks for a vote.
         ElectionRequest(ElectionRequest) = "ELECTION_REQUEST",
-        /// Answers it.
+        /// The response to a vote request.
         ElectionVote(ElectionVote) = "ELECTION_VOTE",
         /// A leader proposes a document.
         CheckpointPropose(CheckpointPropose) = "CHECKPOINT_PROPOSE",
-        /// Answers it.
+        /// The response to a proposal.
         CheckpointAck(CheckpointAck) = "CHECKPOINT_ACK",
     }
-    /// Documents and bodies on their way between archives.
+    /// Transfer of documents and bodies between archives.
     Content(ContentMessage) {
         /// Asks for a document or body by hash.
         CheckpointFetch(CheckpointFetch) = "CHECKPOINT_FETCH",
-        /// A chunk of it.
+        /// A chunk of a document or body.
         CheckpointBody(CheckpointBody) = "CHECKPOINT_BODY",
     }
-    /// Messages of the top group that cross regions inside others.
+    /// Envelopes that carry the top group's messages across regions.
     Relay(RelayMessage) {
         /// A request of the top group to the voters of one region.
         Relay(Relay) = "RELAY",
-        /// Their answers.
+        /// The voters' responses.
         RelayAnswer(RelayAnswer) = "RELAY_ANSWER",
     }
     /// Reports from region leaders to the top-level leader.
     News(NewsMessage) {
         /// A region's newest checkpoint.
         RegionNews(RegionNews) = "REGION_NEWS",
-        /// The top-level leader has it.
+        /// The top-level leader acknowledges the report.
         RegionNewsAck(RegionNewsAck) = "REGION_NEWS_ACK",
     }
     /// Messages between a metered region and its hub.
@@ -207,10 +207,10 @@ messages! {
         /// A part of the answer on its way back.
         QueryAnswer(QueryAnswer) = "QUERY_ANSWER",
     }
-    /// Measuring how long entries take.
+    /// Propagation latency measurement.
     #[doc(hidden)]
     Probe(ProbeMessage) {
-        /// When a probe has reached the sender, and those behind it.
+        /// A probe's arrival times at the sender and its downstream nodes.
         ProbeAnswer(ProbeAnswer) = "PROBE_ANSWER",
     }
 }

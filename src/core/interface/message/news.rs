@@ -22,7 +22,7 @@ pub struct RegionNews {
     /// The checkpoint's summary, whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub summary: Option<Value>,
-    /// Or the earlier checkpoint from whose summary `difference` makes it.
+    /// If `summary` is absent: the earlier checkpoint whose summary is the base of `difference`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub base: Option<Index>,
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
@@ -32,7 +32,7 @@ pub struct RegionNews {
 /// The top-level leader acknowledges a report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegionNewsAck {
-    /// The rest of the way back.
+    /// The remaining return path.
     pub route: Vec<NodeId>,
     pub region: RegionId,
     pub index: Index,

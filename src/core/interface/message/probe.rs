@@ -28,7 +28,7 @@ pub struct Arrival {
     pub node: NodeId,
     /// Its region.
     pub region: RegionId,
-    /// The neighbour that sent it the probe. That one fills in this and the next four.
+    /// The neighbour that forwarded the probe. It fills in this field and the next four.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from: Option<NodeId>,
     /// Round trip of the link to that neighbour.

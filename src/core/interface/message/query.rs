@@ -9,7 +9,7 @@ use crate::roster::Role;
 /// A request, or a request for the next part of its response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
-    /// Drawn by the requester. The answer and all later parts have the same.
+    /// Chosen at random by the requester. All parts of the response carry the same id.
     pub id: u64,
     /// The gateway that is to answer.
     pub to: NodeId,
@@ -18,7 +18,7 @@ pub struct Query {
     /// Gateways that were dead ends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub avoid: Vec<NodeId>,
-    /// The role that the requester has checked its client for.
+    /// The client's role, as verified by the requester.
     pub role: Role,
     /// What is wanted.
     pub ask: Ask,
@@ -44,7 +44,7 @@ pub enum Ask {
 pub struct QueryAnswer {
     /// The id of the query.
     pub id: u64,
-    /// The gateway that answers. Only a failure may come from another one than was asked.
+    /// The responding gateway. Only a failure may come from a gateway other than the target.
     pub by: NodeId,
     /// The gateways that are left on the way back, the requester first.
     pub route: Vec<NodeId>,
@@ -75,7 +75,7 @@ pub struct Part {
     /// This part of the body, compressed by DEFLATE.
     #[serde(with = "base64_bytes")]
     pub data: Vec<u8>,
-    /// Whether the body goes on.
+    /// Whether more parts follow.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
 }

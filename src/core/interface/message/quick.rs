@@ -1,14 +1,14 @@
-//! Writes a `SENSOR_UPDATE`, and reads one that is written so: fields in their order, no spaces, no escapes in names.
+//! Fast path to encode and decode a canonical `SENSOR_UPDATE`: fields in order, no spaces, no escapes in names.
 //!
-//! Nothing else comes as often, and a reader that must expect any JSON takes twice as long. Whatever is written in another
-//! way is left to that one, which also says what is wrong.
+//! This is the most frequent message, and a general JSON parser takes twice as long. Other input falls back to that
+//! parser, which also reports errors.
 
 use crate::hlc::Hlc;
 use crate::message::gossip::SensorUpdate;
 use crate::state::entry::{KeyedEntry, Scope, Value};
 use crate::time::Wall;
 
-/// What stands before the first entry.
+/// The frame's prefix, up to the first entry.
 const START: &[u8] = br#"{"type":"SENSOR_UPDATE","entries":["#;
 
 /// Hardly any entry is shorter.
@@ -26,7 +26,7 @@ pub(super) fn write(update: &SensorUpdate, into: &mut Vec<u8>) {
     into.extend_from_slice(b"]}");
 }
 
-/// The update in a frame, if it is written so.
+/// Parses the update in a frame, if it is in canonical form.
 pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
     let rest = frame.strip_prefix(START)?;
     let mut rest = std::str::from_utf8(rest).ok()?;
@@ -76,7 +76,7 @@ fn flag<'a>(text: &'a str, flag: &str) -> (bool, &'a str) {
     text.strip_prefix(flag).map_or((false, text), |rest| (true, rest))
 }
 
-/// A whole number of at most 48 bits, without a zero before it.
+/// Parses an integer of at most 48 bits without leading zeros.
 fn number(text: &str) -> Option<(u64, &str)> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(digits);

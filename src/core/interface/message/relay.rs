@@ -39,7 +39,7 @@ pub struct RelayAnswer {
     pub answers: Vec<Carried>,
 }
 
-/// A message inside another: of those kinds alone that relays carry, so that nothing nests without end.
+/// A nested message. Limited to the kinds that relays carry, which bounds the nesting depth.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Carried {
@@ -50,7 +50,7 @@ pub enum Carried {
 }
 
 impl Carried {
-    /// The message, if it is one of agreement.
+    /// The message, if it is a consensus message.
     pub fn in_agreement(&self) -> Option<&AgreementMessage> {
         match self {
             Self::Agreement(message) => Some(message),

@@ -1,4 +1,4 @@
-//! What opens, keeps and closes a connection.
+//! Messages for connection setup, keepalive and teardown.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ pub struct Hello {
     pub wall: Wall,
 }
 
-/// Says that an idle link lives.
+/// Keepalive on an idle link.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keepalive {}
 
@@ -47,7 +47,7 @@ pub struct Keepalive {}
 pub struct ErrorMessage {
     /// What kind of refusal, for programs.
     pub code: ErrorCode,
-    /// The same for people: what differs and what to do.
+    /// A human-readable explanation: what differs and what to do.
     pub message: String,
 }
 

@@ -41,7 +41,7 @@ pub struct UplinkDigest {
 pub struct UplinkBatch {
     #[serde(with = "base64_bytes")]
     pub data: Vec<u8>,
-    /// True if the receiver is to send what it has collected, too.
+    /// True if the receiver should flush its own batch too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub poll: bool,
 }
@@ -57,7 +57,7 @@ impl UplinkBatch {
         Self { data: if text.is_empty() { text } else { deflate(&text) }, poll }
     }
 
-    /// The messages, which may take `bytes_max` together.
+    /// Decodes the messages, up to `bytes_max` bytes in total.
     ///
     /// # Errors
     /// What is wrong with the batch.

@@ -12,7 +12,7 @@ use crate::state::entry::Entry;
 use crate::system::Chains;
 use crate::time::Wall;
 
-/// Most chains that a document names: they take about 150 bytes each. The next one names the others.
+/// Maximum number of chains that a document names: they take about 150 bytes each. The next one names the others.
 const CHAINS_MAX: usize = 1024;
 const DAY_MS: u64 = 24 * 3_600_000;
 

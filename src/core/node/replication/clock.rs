@@ -21,12 +21,12 @@ pub(super) struct Timekeeper {
     /// Milliseconds by which each neighbour's wall clock is ahead of our *monotonic* one. So we notice at once when our
     /// wall clock is set.
     neighbours: VecMap<NodeId, i64>,
-    /// The same at a hub for gateways of sites, whose clocks do not count.
+    /// At a hub, the clock offsets of site gateways, which are excluded from the median.
     sites: VecMap<NodeId, i64>,
     pub hub: HubClock,
-    /// The numbers of `neighbours` in order.
+    /// The offsets in `neighbours`, sorted.
     ordered: Vec<i64>,
-    /// The two in the middle; the same one twice if their number is odd.
+    /// The lower and upper median; equal for an odd count.
     middle: Option<(i64, i64)>,
     /// True if our own wall clock was too wrong to be used at the last event.
     unused: bool,
@@ -45,7 +45,8 @@ pub(super) struct Timekeeper {
 
 /// The wall clock was set back if it loses at least this much against the monotonic one.
 const STEP_MIN: Duration = Duration::from_millis(100);
-/// A clock that is reset to the very limit waits this long. Otherwise neighbours refuse its next stamp, and call it fast.
+/// Delay after a clock is reset right to the skew limit. Otherwise neighbours would reject its next stamp as too far
+/// ahead.
 const LIMIT_WAIT: Duration = Duration::from_millis(250);
 
 impl Timekeeper {
@@ -89,7 +90,7 @@ impl Timekeeper {
         self.median_at(wall_offset(now))
     }
 
-    /// The same at the last event, when the present time is known by the clock for stamps alone.
+    /// The median offset at the last event, for when only the trusted time is available.
     pub(super) fn last_median(&self) -> Option<i64> {
         self.median_at(self.wall_offset)
     }
@@ -164,7 +165,7 @@ impl Timekeeper {
         Now { wall: self.trusted(now), ..now }
     }
 
-    /// Sets the time of this call anew, after the neighbours' clocks have changed.
+    /// Recomputes this call's trusted time after the neighbours' clocks have changed.
     fn update_trusted_time(&self, cx: &mut Cx<'_>) {
         cx.now = self.believed(cx.raw_now());
     }

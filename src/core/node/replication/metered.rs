@@ -14,7 +14,7 @@ impl Replication {
         &self.gossip
     }
 
-    /// The same, to change them.
+    /// Mutable access to gossip, for its uplinks.
     pub(crate) fn gossip_mut(&mut self) -> &mut Gossip {
         &mut self.gossip
     }
@@ -52,7 +52,7 @@ impl Replication {
         self.gossip.on_batched(cx, &mut self.replica, link, update);
     }
 
-    /// A peer has greeted again on a link in use (T9).
+    /// A peer has repeated HELLO on a link in use (T9).
     pub(crate) fn on_repeated_hello(&mut self, now: Mono, link: LinkId) {
         self.liveness.speed_up_keepalives(now, link);
     }

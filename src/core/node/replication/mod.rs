@@ -60,7 +60,7 @@ pub(super) struct Replication {
     own: Own,
     /// True if this node keeps a history.
     pub keeps_history: bool,
-    /// True among so many regions that a gateway's own neighbours tell the others of its death (L10).
+    /// True if there are so many regions that a gateway's death is reported by its own neighbours (L10).
     pub has_many_regions: bool,
     /// True while only the top can give our region voters, and so has to know this node (H17).
     pub needs_top: bool,
@@ -352,7 +352,7 @@ impl Replication {
             self.awake_since = cx.now.wall;
         }
         self.aged = cx.now.wall;
-        // First, since our own may all be too old then.
+        // Renew first, since all our own entries may have expired by then.
         self.renew(cx, part);
         let expiring = self.replica.expiring(cx.now.wall).into_iter();
         self.expired.extend(expiring.filter(|(key, _)| !self.gossip.is_foreign(&key.origin)));
@@ -367,8 +367,8 @@ impl Replication {
         }
     }
 
-    /// Publishes own entries again that are still true, before they expire. A reading counts as true for `retain` after
-    /// it was taken. That time begins anew when the gateway starts or wakes, since nobody could write meanwhile (S8).
+    /// Republishes own entries that are still valid before they expire. A reading is valid for `retain` after it was
+    /// taken. That period restarts when the gateway starts or wakes, since nobody could write meanwhile (S8).
     fn renew(&mut self, cx: &mut Cx<'_>, part: Part) {
         // After two fifths of `retain`, when no other node has dropped them yet.
         let half = cx.now.wall - self.params.retain * 2 / 5;
@@ -384,14 +384,14 @@ impl Replication {
                 Ok(SystemValue::Leader(_) | SystemValue::Voters(_)) if part.leads => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
-                // For gateways that have been away all that time.
+                // Renewed for gateways that have been offline the whole time.
                 Ok(SystemValue::Alarms(_) | SystemValue::Upgrade(_)) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope)
                 }
                 // Without this entry a gateway is not chosen as a history replica, so renew it even if nothing was
                 // sealed.
                 Ok(SystemValue::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
-                // Nodes of older versions may publish what it hides again.
+                // Older versions may republish the hidden entry.
                 Ok(SystemValue::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
                 }
@@ -584,7 +584,7 @@ impl Replication {
     /// entries see [`Replication::retract_future_entries`].
     pub(crate) fn drop_future_entries(&mut self, cx: &mut Cx<'_>) -> bool {
         let Some(bound) = self.clock.steps_back(cx) else { return false };
-        // Alarms must miss these sensors, whose next readings may be refused too.
+        // Alarms must treat these sensors as missing, since their next readings may be rejected too.
         let ahead = self.replica.iter().filter(|(key, entry)| !key.channel.is_system() && entry.stamp.wall() > bound);
         let local = ahead.filter(|(key, _)| *key.origin != self.me.node && !self.gossip.is_foreign(key.origin));
         self.expired.extend(local.map(|(key, entry)| (key.to_key(), entry.clone())));
@@ -598,7 +598,7 @@ impl Replication {
 
 #[cfg(test)]
 impl Replication {
-    /// The replica, to put into it what has not come by gossip.
+    /// Mutable access to the replica, to insert entries without gossip.
     pub(super) fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica
     }

@@ -73,7 +73,7 @@ impl Own {
 
 /// Own entries stamped while our clock was ahead. All peers reject them, so they are retracted.
 pub(in crate::node) struct Retracted {
-    /// All entries with later stamps were taken back.
+    /// All entries with later stamps were retracted.
     pub bound: Hlc,
     entries: Vec<(Key, Entry)>,
 }
@@ -133,8 +133,8 @@ impl Replication {
         Some(start)
     }
 
-    /// If our clock turns out to have been so far ahead that everybody refuses our
-    /// stamps, restarts the clock and takes back those entries, to be published again.
+    /// If our clock turns out to have been so far ahead that everybody refuses our stamps, restarts the clock and
+    /// retracts those entries, to be published again.
     pub(crate) fn retract_future_entries(&mut self, cx: &mut Cx<'_>) -> Option<Retracted> {
         if !self.clock.has_run_ahead(cx) {
             return None;
@@ -149,7 +149,7 @@ impl Replication {
         Some(Retracted { bound, entries })
     }
 
-    /// Publishes entries again that were taken back, with stamps that others accept.
+    /// Republishes retracted entries, with stamps that peers accept.
     pub(crate) fn republish_retracted(&mut self, cx: &mut Cx<'_>, taken: Retracted, part: Part) {
         self.republish(cx, taken.entries);
         self.publish_self(cx, part, false);
@@ -157,7 +157,7 @@ impl Replication {
     }
 
     fn republish(&mut self, cx: &mut Cx<'_>, dropped: Vec<(Key, Entry)>) {
-        // A batch is valid under its own stamp alone.
+        // A signature batch is only valid with its original stamp.
         for (key, entry) in dropped.into_iter().filter(|(key, _)| !is_batch(&key.channel)) {
             self.publish_scoped(cx, key.channel, entry.value, entry.scope);
         }
@@ -344,7 +344,7 @@ impl Replication {
         }
     }
 
-    /// An entry of our own is new in the replica: it is signed soon, and goes to disk if its kind does.
+    /// An entry of our own is new in the replica: it is signed soon, and written to disk if its kind is persistent.
     fn note_own_change(&mut self, cx: &Cx<'_>, channel: &Channel) {
         self.signing.note(channel);
         let name = channel.as_str();
@@ -497,7 +497,7 @@ impl Replication {
         cx.write(records)
     }
 
-    /// Another write is about to be synced. Own entries that have waited for half their time go with it.
+    /// Piggybacks own entries on another write that is about to be synced, once they have waited half their interval.
     pub(crate) fn flush_own_early(&mut self, cx: &mut Cx<'_>) {
         if self.own.flush_due <= cx.now.mono + self.params.store_interval / 2 {
             self.write_own(cx);
@@ -546,8 +546,8 @@ fn published_time(cx: &Cx<'_>, time: Wall) -> Wall {
     if now < time && time <= now + FAST_MAX { now } else { time }
 }
 
-/// Whether a reading of `time` is older than the `newest` (S6). If our clock has not reached the time of that one, it was set
-/// back since, and what comes now is newer.
+/// Whether a reading at `time` is older than `newest` (S6). If `newest` is in the future, our clock was set back, and
+/// the incoming reading is newer.
 fn is_late(cx: &Cx<'_>, time: Wall, newest: Wall) -> bool {
     time < newest && newest <= cx.raw_wall
 }

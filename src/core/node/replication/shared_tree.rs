@@ -13,7 +13,7 @@ use crate::system;
 use crate::system::SharedTree;
 use crate::time::Mono;
 
-/// An older entry, as a repair brings it to a new gateway, names the root and says nothing about the present load.
+/// An older entry, such as one that a new gateway gets by repair, identifies the root but not the current load.
 const AGE_MAX: Duration = Duration::from_secs(30);
 
 impl Replication {

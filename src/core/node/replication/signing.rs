@@ -41,7 +41,7 @@ struct Coverage {
     batches: [Option<u32>; 2],
 }
 
-/// The numbers of batches. A number is used again once its batch covers nothing.
+/// Allocates batch numbers. A number is reused once its batch covers no entry.
 #[derive(Default)]
 struct Slots {
     covered: Vec<u32>,
@@ -94,7 +94,7 @@ impl Replication {
         self.signing.signer = Some(signer);
     }
 
-    /// Begins to sign, with all that this node has published so far, or ends it.
+    /// Starts or stops signing. Starting also signs all entries published so far.
     pub(crate) fn set_signing(&mut self, is_needed: bool) {
         if is_needed == self.signing.is_on || self.signing.signer.is_none() {
             return;

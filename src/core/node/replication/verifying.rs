@@ -16,9 +16,9 @@ use crate::time::Mono;
 
 /// How long an entry waits for its signature. If that comes later, a repair brings the entry again.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Most bytes of the entries that wait. Beyond it the oldest is dropped.
+/// Maximum number of bytes of the entries that wait. Beyond it the oldest is dropped.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
-/// What an entry takes besides its value.
+/// Memory overhead of an entry besides its value, in bytes.
 const ENTRY_BYTES: usize = 256;
 
 /// Entries that wait for their signature, the oldest first.
@@ -71,7 +71,7 @@ impl Unverified {
     }
 }
 
-/// What one message has of one origin.
+/// One origin's entries in one message.
 #[derive(Default)]
 struct OfOrigin {
     entries: Vec<KeyedEntry>,
@@ -79,7 +79,7 @@ struct OfOrigin {
 }
 
 impl Replication {
-    /// Of the entries that the outpost `from` has sent on `link`, and of those that wait: the ones that may be merged now.
+    /// The entries that may be merged now, among those buffered and those that the outpost `from` sent on `link`.
     pub(crate) fn verified(
         &mut self,
         cx: &mut Cx<'_>,
@@ -161,7 +161,7 @@ impl Replication {
     fn could_change_replica(&self, keyed: &KeyedEntry) -> bool {
         let (key, entry) = keyed.clone().into_parts();
         let mut stored = self.replica.shared_entries(&key, Share::All);
-        // A global entry is also kept below one with the scope of the region (S5).
+        // A global entry is also stored when a region-scoped one shadows it (S5).
         !stored
             .any(|stored| !entry.supersedes(stored) && (stored.scope == Scope::Global || entry.scope == Scope::Region))
     }

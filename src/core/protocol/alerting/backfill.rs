@@ -30,10 +30,10 @@ const RECENT_MAX: usize = 20_000;
 const HANDOVER: Duration = Duration::from_secs(5);
 /// Readings that are older than this are archives, and notify nobody.
 const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Late readings that may wait, and readings that are evaluated in one tick.
+/// Maximum number of queued late readings, and of readings evaluated per tick.
 const WAITING_MAX: usize = 200_000;
 const READINGS_PER_TICK: usize = 2000;
-/// Recent own readings that may wait for a tick.
+/// Maximum number of recent own readings queued for a tick.
 const SKIPPED_MAX: usize = 20_000;
 /// Late readings are evaluated together after this pause in their arrival, or once the oldest has waited for the limit
 /// below.
@@ -43,7 +43,7 @@ const UPLOAD_MAX: Duration = Duration::from_secs(60);
 const SAME_ALARM_WITHIN: Duration = Duration::from_secs(1);
 /// An open episode is given up after this time without a late reading, or with a leader.
 const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
-/// Episodes in one entry. Beyond that number, those of one subject are merged.
+/// Maximum episodes per entry. Beyond it, episodes of the same subject are merged.
 const LISTED_MAX: usize = 32;
 /// An open episode is stored again when it has gone on for this long.
 const STORED_EVERY: Duration = Duration::from_secs(60);
@@ -53,7 +53,7 @@ const STORED_EVERY: Duration = Duration::from_secs(60);
 #[serde(default)]
 pub(super) struct Missed {
     episodes: Vec<(u64, Episode)>,
-    /// Those that go on, and that no leader has seen. Only their writer reads them, after a restart.
+    /// Ongoing episodes that no leader has seen. Only their writer reads them, after a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     open: Vec<Episode>,
 }
@@ -87,7 +87,7 @@ pub(super) struct Backfill {
 #[derive(Debug, Default)]
 struct Late {
     arrived: Vec<(Channel, Reading)>,
-    /// Those that a rule watches, and when the first and the last of them came.
+    /// Late readings that a rule watches, and the first and last arrival time.
     upload: Vec<(Key, Reading)>,
     first: Mono,
     last: Mono,
@@ -150,14 +150,14 @@ impl Backfill {
         self.leader = None;
     }
 
-    /// Takes what this gateway had listed before its start.
+    /// Restores the episodes listed before this start.
     pub(crate) fn recall(&mut self, earlier: Missed) {
         self.listed.episodes.extend(earlier.episodes);
         self.listed.episodes.sort_by_key(|(id, _)| *id);
         self.listed.episodes.dedup_by_key(|(id, _)| *id);
         let excess = self.listed.episodes.split_off(LISTED_MAX.min(self.listed.episodes.len()));
         self.waiting.extend(excess.into_iter().map(|(_, episode)| episode));
-        // Their further course is unknown, so they end here.
+        // It is unknown how the open episodes continued, so they end here.
         for episode in earlier.open {
             let mut known = self.listed.episodes.iter().map(|(_, known)| known).chain(&self.waiting);
             if !known.any(|known| known.is_same(&episode)) {
@@ -406,7 +406,7 @@ impl Backfill {
 
     /// As the leader or while there is none, makes alarms of the episodes that the gateways of the region list.
     pub(super) fn adopt(&self, now: Wall, inputs: &Inputs<'_>, rules: &[Checked], alarms: &mut Alarms) {
-        // Alarms that are not committed yet count only while this gateway leads.
+        // Alarms that are not committed yet are considered only while this gateway leads.
         let mut current = FiredAlarms::default();
         current.note(alarms.alarms.iter(), Some(now));
         for (node, missed) in inputs.replica.system_values::<Missed>() {

@@ -19,11 +19,13 @@ use crate::system;
 use crate::system::LeaderClaim;
 use crate::time::{Mono, Now};
 
-/// A receipt for another region is remembered this long after that has last asked, since its next leader may ask again.
+/// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
+/// again.
 const RECEIPT_RETAINED: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Such receipts that are remembered, at most.
+/// Maximum number of retained receipts for other regions.
 const RETAINED_MAX: usize = 4096;
-/// Up to this many receipts are published one by one. More wait for the next tick, so that a storm costs no more than its size.
+/// Up to this many receipts are published one by one. More wait for the next tick, so that the cost of an alarm storm
+/// stays linear.
 const PUBLISHED_AT_ONCE_MAX: usize = 32;
 
 #[derive(Debug, Default)]
@@ -31,7 +33,7 @@ pub(super) struct Dispatcher {
     /// The newest document that was committed before this start, once that is known.
     index_at_start: Option<Option<Index>>,
     in_flight: BTreeSet<DeliveryId>,
-    /// Those of them whose receiver was reported as failing.
+    /// In-flight deliveries whose receiver was reported as failing.
     retried: BTreeSet<DeliveryId>,
     receipts: BTreeMap<DeliveryId, Receipt>,
     /// The receipts that the alarm's region has not recorded yet.
@@ -151,7 +153,7 @@ impl Dispatcher {
         }
     }
 
-    /// Takes the receipts that this gateway published before its start.
+    /// Restores the receipts that this gateway published before its start.
     pub(crate) fn recall(&mut self, earlier: Marks) {
         for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
             for mark in marks {
@@ -166,7 +168,7 @@ impl Dispatcher {
         }
     }
 
-    /// Finds the receipts that are not noted yet, and drops those that nobody will need again.
+    /// Finds the receipts that their region has not recorded yet, and drops obsolete ones.
     fn update_receipts(&mut self, now: Mono, inputs: &Inputs<'_>, due: &[Notification]) {
         self.unnoted.clear();
         if self.receipts.is_empty() {
@@ -196,14 +198,15 @@ impl Dispatcher {
     }
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
-        // Agreed receipts may stay in the entry. Unconfirmed ones could be taken for those of the next time without a leader.
+        // Agreed receipts may stay in the entry. Unconfirmed ones could be misattributed to the next leaderless period.
         let has_unconfirmed = || inputs.replica.system(inputs.me()).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
         if !self.unnoted.is_empty() || has_unconfirmed() {
             inputs.publish_if_changed(&self.marks(), facts);
         }
     }
 
-    /// The unnoted receipts that fit into an entry, the newest first: a site that is cut off notes none for a long time.
+    /// The unrecorded receipts that fit into an entry, the newest first: a site that is cut off records none for a long
+    /// time.
     fn marks(&self) -> Marks {
         let mut unnoted: Vec<_> =
             self.unnoted.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();

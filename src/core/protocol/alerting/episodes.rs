@@ -54,12 +54,12 @@ impl Episode {
 struct Open {
     episode: Episode,
     delay: Duration,
-    /// How long its last reading counts.
+    /// How long the last reading stays valid.
     ttl: Duration,
     /// Whether this gateway has seen enough of it to report it.
     is_reportable: bool,
     is_reported: bool,
-    /// Whether its last reading is not beyond the limit, and does not end it either.
+    /// Whether the last reading is within the limit but does not end the episode.
     has_receded: bool,
 }
 
@@ -108,7 +108,7 @@ impl Tracker {
         self.groups.put(&inputs.params.region, &key.origin, &key.channel, reading);
     }
 
-    /// Goes on with an episode that began earlier.
+    /// Continues an episode that began earlier.
     pub(super) fn resume(&mut self, episode: Episode, delay: Duration) {
         let subject = (episode.rule.clone(), episode.about.clone());
         self.open.insert(subject, Open::new(episode, delay));

@@ -23,10 +23,10 @@ use crate::system;
 use crate::time::{Mono, Now, Wall};
 use crate::work::{Looked, Sights, Work};
 
-/// Time between evaluations. It grows by itself for each so many readings.
+/// Base interval between evaluations. One more is added per `READINGS_PER_INTERVAL` readings.
 const INTERVAL: Duration = Duration::from_secs(1);
 const READINGS_PER_INTERVAL: usize = 10_000;
-/// Readings between two evaluations that are checked one by one, at most.
+/// Maximum number of readings checked individually between two evaluations.
 const CHANGES_MAX: usize = 20_000;
 /// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
 const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
@@ -53,7 +53,7 @@ pub(super) struct Evaluator {
     /// The readings of the last evaluation, if such a rule watches groups.
     last_entries: Vec<(Key, Entry)>,
     expired: Vec<(Key, Entry)>,
-    /// How many of those were evaluated, and when all are dropped.
+    /// Number of expired readings already evaluated, and when all are dropped.
     expired_evaluated: usize,
     expired_until: Mono,
 }
@@ -62,11 +62,11 @@ pub(super) struct Evaluator {
 #[derive(Debug)]
 pub(super) struct Unconfirmed {
     pub alarms: Alarms,
-    /// The same without the numbers that documents do not know. `None` once there is a leader again.
+    /// The alarms for display, without uncommitted numbers. `None` once there is a leader again.
     pub shown: Option<Alarms>,
     /// Whether this gateway is the one that requests notifications of other regions.
     pub requests_remote: bool,
-    /// The last number that documents knew when it began.
+    /// The last alarm number in documents when unconfirmed evaluation began.
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
     sent: Vec<Mark>,
@@ -92,7 +92,7 @@ impl Unconfirmed {
                 return false;
             }
             if let Some(number) = firing.get(&(&alarm.rule, &alarm.about)) {
-                // The leader goes on with an alarm that was resolved here, and takes its receivers for notified.
+                // The leader continues an alarm that was resolved here, and assumes that its receivers were notified.
                 let is_sent = alarm.number.is_some() && alarm.told.values().all(|delivery| delivery.news > 0);
                 return *number <= last_agreed && alarm.is_on() && !is_sent;
             }
@@ -113,7 +113,7 @@ impl Unconfirmed {
         self.flaws = (!undelivered.is_empty()).then(|| RuleWarnings { undelivered, ..RuleWarnings::default() });
     }
 
-    /// A minority may lack the very sensors for which an agreed alarm fires, so a part of a group does not resolve that.
+    /// A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
     fn distrust_partial(&self, evaluation: &mut Looked) {
         let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
         let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
@@ -162,7 +162,7 @@ impl Evaluator {
         self.presence = Presence::default();
     }
 
-    /// A value that is back before the next evaluation may have to fire.
+    /// A value that recovers before the next evaluation may still have to fire an alarm.
     #[inline]
     pub(super) fn on_reading(&mut self, key: &Key, entry: &Entry) {
         if let Some(changes) = self.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
@@ -302,7 +302,7 @@ impl Evaluator {
         if self.is_outdated {
             return;
         }
-        // Ticks are an interval apart, and the next one must not find this a moment too early.
+        // Ticks are one interval apart: leave slack, so that the next tick does not just miss the deadline.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(inputs, &evaluation.rules, &mut evaluation.found);
         if let Some(unconfirmed) = &mut self.unconfirmed {
@@ -325,7 +325,7 @@ impl Evaluator {
     }
 }
 
-/// As the leader, goes on with the alarms that gateways have brought from before a restore.
+/// As the leader, imports the alarms that gateways carried over from before a restore.
 fn take_over_carried(inputs: &Inputs<'_>, alarms: &mut Alarms, now: Wall) {
     /// A region that has just joined has its rules after this time.
     const RULES_WITHIN: Duration = Duration::from_secs(60);
@@ -370,7 +370,7 @@ fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
     let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
     let adapted = |mut rule: Checked| {
         if inputs.leadership == Leadership::None {
-            // A leader that is back soon knows more than a minority.
+            // Wait longer: a leader that returns soon has more data than a minority.
             rule = rule.with_double_delay();
         }
         if inputs.has_other_regions && !inputs.is_for_this_region(&rule) {
@@ -390,7 +390,7 @@ fn step_unconfirmed(
 ) {
     unconfirmed.distrust_partial(&mut evaluation);
     if unconfirmed.shown.is_none() {
-        // New alarms are the leader's.
+        // Only the leader opens new alarms.
         let active = unconfirmed.alarms.active();
         evaluation.found.retain(|(at, about), _| active.contains(&(evaluation.rules[*at].rule().name.as_str(), about)));
         evaluation.rules = evaluation.rules.iter().map(|rule| rule.clone().among_regions(|_| false)).collect();
@@ -449,7 +449,7 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
         if rule.one().as_ref() == Some(&alarm.about)
             || rule.rule().region.is_some() && rule.rule().region == alarm.about.other_region
         {
-            // What a rule names is missed until the rule is changed.
+            // A subject that a rule names explicitly stays missing until the rule changes.
             return None;
         }
         if !rule.matches(region, &alarm.about) {

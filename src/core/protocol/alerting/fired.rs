@@ -8,9 +8,9 @@ use crate::alarm::about::About;
 use crate::alarm::judge::Alarm;
 use crate::time::Wall;
 
-/// Alarms that are remembered, at most.
+/// Maximum number of remembered alarms.
 const FIRED_MAX: u64 = 2048;
-/// An agreed alarm covers this much of each end of a time without a leader. In between, a minority may have resolved it.
+/// An agreed alarm covers this much at each end of a leaderless period. In between, a minority may have resolved it.
 const LEADERLESS_MARGIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
@@ -47,7 +47,8 @@ impl Coverage {
 }
 
 impl FiredAlarms {
-    /// Those that still fire do so until `now`. Without that, as in a document of unknown age, only until their last reading.
+    /// Records alarms. Firing ones extend to `now`; without `now`, as for a document of unknown age, to their last
+    /// reading.
     pub(super) fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
         for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
             if alarm.is_provisional() {

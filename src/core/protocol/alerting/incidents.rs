@@ -20,13 +20,13 @@ use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now};
 
-/// Incidents in memory, at most. The disk has the newest ones that fit into an entry.
+/// Maximum number of incidents in memory. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;
 /// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
 const STORED_AT_ONCE_MAX: usize = 32;
 /// Room for the requests in a report, in bytes.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
-/// The request for a notification that may have been overtaken waits this long for the next one, which makes it needless.
+/// Delay of the resume request for a possibly superseded notification. A further notification makes it unnecessary.
 const NEXT_WITHIN: Duration = Duration::from_secs(60);
 
 /// A region, a rule, its subject, and a receiver.
@@ -35,14 +35,14 @@ type IncidentKey = (RegionId, String, About, String);
 #[derive(Debug, Default)]
 pub(super) struct Incidents {
     all: BTreeMap<IncidentKey, Incident>,
-    /// Until when the requests for some of them wait.
+    /// Until when each postponed resume request waits.
     postponed: BTreeMap<IncidentKey, Mono>,
     last_request: u64,
     has_changed: bool,
 }
 
 impl Incidents {
-    /// Takes what this gateway had stored before its start.
+    /// Restores the incidents stored before this start.
     pub(crate) fn recall(&mut self, earlier: Vec<Incident>) {
         for incident in earlier {
             self.last_request = self.last_request.max(incident.request.unwrap_or_default());
@@ -74,7 +74,7 @@ impl Incidents {
             may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
             request: None,
         };
-        // A site that is down cannot withdraw its request, so this may be a repetition, of which it knows just as little.
+        // An offline site cannot withdraw its request, so this may be a duplicate that it has not recorded either.
         let is_unnoted = |known: &Incident| known.epoch.is_none() && known.alarm == incident.alarm;
         if notification.region.is_some()
             && !is_doubtful
@@ -110,7 +110,7 @@ impl Incidents {
         }
     }
 
-    /// Makes a request of each incident that its region's documents lack, until they have it.
+    /// Requests the resumption of each incident until its region's documents record it.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         let mut epochs = BTreeMap::new();
         let mut confirmed = BTreeMap::new();

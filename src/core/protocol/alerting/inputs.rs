@@ -83,7 +83,7 @@ impl Inputs<'_> {
         self.replica.get(&Key::new(node.clone(), system::channel(channel)))
     }
 
-    /// Publishes a value unless the replica has it. No entry stands for the default.
+    /// Publishes a value unless the replica has it. A missing entry means the default value.
     pub(super) fn publish_if_changed<T>(&self, new: &T, facts: &mut Vec<Fact>)
     where
         T: SystemChannel + Default + PartialEq,
@@ -101,7 +101,7 @@ impl Inputs<'_> {
         self.replica.system(node)
     }
 
-    /// Whether a gateway runs, as far as is known. A suspect does.
+    /// Whether a gateway is believed to be alive. Suspects count as alive.
     pub(super) fn is_alive(&self, node: &NodeId) -> bool {
         node == self.me() || matches!(self.cluster.liveness(node), Some(Liveness::Alive | Liveness::Suspect))
     }
@@ -128,7 +128,7 @@ impl Inputs<'_> {
     /// Takes the newest rules and receivers into `alarms`. Those of a dead gateway stay until it is removed (W1).
     pub(super) fn update_configs(&self, alarms: &mut Alarms) {
         for (node, mut config) in self.replica.system_values::<AlarmConfig>() {
-            // A restart with the same rules is no change, and wins over none.
+            // A restart with the same rules is not a change, and overrides no other gateway's rules.
             if let Some(known) = alarms.said.get(node).filter(|known| known.rules == config.rules) {
                 config.since = known.since;
             }

@@ -126,7 +126,7 @@ impl Alerting {
         self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
     }
 
-    /// Another node leads, or this one anew.
+    /// The leader has changed, or this node was re-elected.
     pub(crate) fn on_leadership_changed(&mut self) {
         self.evaluator.on_leadership_changed();
         self.backfill.on_leadership_changed();
@@ -157,7 +157,7 @@ impl Alerting {
         self.backfill.evaluate_excess(now, inputs);
     }
 
-    /// These readings have left the replica for their age.
+    /// These readings have expired from the replica.
     pub(crate) fn on_expired(&mut self, now: Mono, entries: Vec<(Key, Entry)>) {
         self.evaluator.on_expired(now, entries);
     }
@@ -211,7 +211,7 @@ impl Alerting {
         self.evaluator.leading()
     }
 
-    /// The same, or as it evaluates them while nobody leads.
+    /// This gateway's evaluated alarms, as leader or while there is no leader.
     pub(crate) fn evaluated(&self) -> Option<&Alarms> {
         self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
     }

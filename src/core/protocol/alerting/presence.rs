@@ -24,13 +24,13 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(45);
 const REDIAL_WITHIN: Duration = Duration::from_secs(120);
 /// A region counts as lost once its report is this long overdue, even if its gateways respond.
 const OVERDUE_MAX: Duration = Duration::from_secs(120);
-/// A gateway is challenged after this time without a sign of life that is needed.
+/// A gateway is challenged if a required proof of liveness is missing for this long.
 const CHALLENGE_AFTER: Duration = Duration::from_secs(10);
 /// A stamp may be this far ahead of our clock, above all just after its gateway has started.
 const STAMP_AHEAD_MAX: Duration = Duration::from_secs(10);
 /// Without a report from its region, a gateway's last entry proves it alive for this long.
 const SIGN_VALID: Duration = Duration::from_secs(60);
-/// A region that is no hub reports others only after this time, in which a hub may say that it does.
+/// A non-hub region waits this long before it reports other regions, so that a hub can claim that role.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
 /// A gateway counts as healthy again after this time without a problem. It finds its problems anew after each start.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ pub(super) struct Presence {
     timers: BTreeMap<Timer, Mono>,
 }
 
-/// A condition that counts once it has lasted.
+/// A condition that takes effect only after a delay.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     Missing(NodeId),
@@ -170,7 +170,7 @@ struct Survey<'a> {
     stopped: BTreeSet<NodeId>,
     /// When the alarm about each lost subject began.
     lost_since: BTreeMap<About, Wall>,
-    /// The timers of the last survey. One that this survey does not ask for starts anew.
+    /// The timers of the last survey. A timer that this survey does not use is reset.
     timers: BTreeMap<Timer, Mono>,
     facts: &'a mut Vec<Fact>,
     result: &'a mut Presence,
@@ -344,7 +344,7 @@ impl Survey<'_> {
         let mut needed = None;
         let lost_since =
             self.lost_since.get(&About { other_region: Some(region.to_string()), ..About::default() }).copied();
-        // Sites do not challenge each other, which would cost the square of their number.
+        // Sites do not challenge each other, which would have quadratic cost.
         if (state.is_hub || inputs.params.initial_voters.contains_key(&inputs.params.region))
             && !nodes().any(|node| self.peers.contains_key(node))
         {

@@ -6,23 +6,23 @@ use std::time::Duration;
 use crate::alarm::post::{FAILED_CHARS_MAX, ReceiverStates, SendFailure};
 use crate::time::{Mono, Now};
 
-/// The wait after the first failure. It doubles up to the longest.
+/// Backoff after the first failure. Doubles up to the maximum.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A receiver counts as failing after this many attempts in a row.
 const REPORTED_AFTER: u32 = 3;
-/// And no longer when nothing was sent to it for this long.
+/// A receiver stops counting as failing after this long without an attempt.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15 * 60);
 /// The leader may go on naming other senders for this long after a receiver works again.
 const RECOVERY: Duration = Duration::from_secs(10);
-/// Failing receivers that a report lists.
+/// Maximum number of failing receivers in a report.
 const REPORTED_MAX: usize = 16;
 
 /// The receivers of this gateway that cannot be sent to.
 #[derive(Debug, Default)]
 pub(super) struct Receivers {
     failing: BTreeMap<String, Failing>,
-    /// When each receiver that was reported has worked again.
+    /// When each receiver that was reported as failing recovered.
     recovered: BTreeMap<String, Mono>,
     /// Receivers outside their hours, as reported by the driver.
     pub off_hours: BTreeSet<String>,
@@ -45,7 +45,7 @@ impl Receivers {
             self.failing.remove(name);
             return;
         };
-        // Messages that were under way together are one attempt.
+        // Concurrent messages count as one attempt.
         if self.is_waiting(name, now.mono) {
             return;
         }
@@ -65,7 +65,7 @@ impl Receivers {
         self.failing.get(name).is_some_and(|failing| failing.attempts >= REPORTED_AFTER)
     }
 
-    /// Whether the leader may still take it for failing.
+    /// Whether the leader may still consider the receiver failing.
     pub(crate) fn was_reported(&self, name: &str, now: Mono) -> bool {
         self.is_reported(name) || self.recovered.get(name).is_some_and(|at| now < *at + RECOVERY)
     }

@@ -112,7 +112,7 @@ impl Skipped {
         }
     }
 
-    /// Takes the oldest episodes that have ended, while `is_due` holds for the time at which that was found.
+    /// Takes the oldest ended episodes, while `is_due` accepts their detection time.
     pub(crate) fn take_ended(&mut self, is_due: impl Fn(Mono) -> bool) -> Vec<Episode> {
         let count = self.ended.partition_point(|(at, _)| is_due(*at));
         self.ended.drain(..count).map(|(_, episode)| episode).collect()

@@ -11,7 +11,7 @@ use crate::ledger::document::Document;
 use crate::message::content::Content;
 use crate::vec_map::VecMap;
 
-/// Most documents in memory.
+/// Maximum number of documents in memory.
 pub(super) const DOCUMENTS_CACHED: usize = 64;
 /// Documents leave memory before that if all together have more bytes than this. One that names a thousand regions has
 /// 380 kB.

@@ -1,4 +1,4 @@
-//! Sending a document or body as what differs from a similar one that the receiver holds.
+//! Delta encoding of a document or body against a similar one that the receiver has.
 //!
 //! A global document references a new checkpoint of nearly every region. If gossip announces those checkpoints to every
 //! node anyway (H12), the difference only has the number of checkpoints by which each region has advanced. The receiver
@@ -19,7 +19,7 @@ use crate::vec_map::VecMap;
 /// checkpoint that is a few behind the newest one known.
 const ANNOUNCED_PER_REGION: usize = 6;
 /// A region's checkpoint that is younger than this when the global document is taken, in milliseconds, may be unknown
-/// to some receivers. The difference spells it out.
+/// to some receivers. The delta includes it in full.
 const YOUNG_MS: i64 = 500;
 
 /// What is needed to make differences and to apply them.

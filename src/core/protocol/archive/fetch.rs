@@ -26,14 +26,13 @@ const SOURCE_ATTEMPTS: u32 = 3;
 pub(super) struct Fetch {
     /// The peer that was asked.
     from: NodeId,
-    /// A similar document or body that we hold: the peer may answer with what differs from it. `None` once such an
-    /// answer was of no use.
+    /// A similar stored document or body, as the base for a delta. `None` after a delta has failed.
     base: Option<Hash>,
     /// The chunks received so far.
     pub(super) bytes: Vec<u8>,
     /// When another peer is asked.
     due: Mono,
-    /// How many peers have been asked in vain.
+    /// Number of failed attempts.
     attempts: u32,
     /// If the peer is about to receive the document itself: the node to try only after [`SOURCE_ATTEMPTS`].
     fallback: Option<NodeId>,
@@ -53,13 +52,13 @@ impl Fetch {
 enum Answer {
     /// With the whole body.
     Whole,
-    /// With what differs from a body that we hold.
+    /// With a delta against a stored body.
     Difference,
 }
 
 impl Archive {
     /// Asks `from` for a document or body, unless it is being fetched already. `base` is a document shortly before or
-    /// after it in the ledger: if we hold that one, or its body, the peer may answer with what differs.
+    /// after it in the ledger: if we hold that one, or its body, the peer may respond with a delta.
     pub fn fetch(&mut self, cx: &Cx<'_>, content: Content, hash: Hash, base: Option<&Document>, from: NodeId) {
         let key = (content, hash);
         if self.fetches.contains_key(&key) {
@@ -76,7 +75,7 @@ impl Archive {
         self.ask(key);
     }
 
-    /// Asks `source` for a global document that may not have reached it yet, and `leader` if it stays without (H15).
+    /// Asks `source` for a global document that may not have reached it yet, and falls back to `leader` (H15).
     pub(crate) fn fetch_forwarded(&mut self, cx: &Cx<'_>, hash: Hash, base: &Document, source: NodeId, leader: NodeId) {
         let key = (Content::Document, hash);
         if !self.fetches.contains_key(&key) && !self.cache.contains(key) {
@@ -193,7 +192,7 @@ impl Archive {
         self.try_next_peer(cx, key, peers);
     }
 
-    /// Has a complete body checked against its hash. That takes long for a large body, so it is done outside the node's
+    /// Verifies a complete body against its hash. That takes long for a large body, so it is done outside the node's
     /// own task and ends with [`Archive::on_body_made`].
     fn check_body(&mut self, cx: &mut Cx<'_>, hash: Hash, from: Source, answer: Answer) {
         let Some(fetch) = self.fetches.get_mut(&(Content::Body, hash)) else { return };
@@ -218,7 +217,7 @@ impl Archive {
             // The same peer is asked for the whole body.
             Some(Answer::Difference) => self.ask(key),
             Some(Answer::Whole) => self.on_bad_answer(cx, key, peers),
-            // The unsound body was the one on disk. The peer has not answered yet.
+            // The corrupt body was the one on disk. The peer has not answered yet.
             None => {}
         }
     }

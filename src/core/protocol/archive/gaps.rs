@@ -1,4 +1,4 @@
-//! Filling gaps: a node that was away fetches the older part of a ledger, document by document from the newest down.
+//! Filling gaps: a node that was offline fetches the older part of a ledger, document by document from the newest down.
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ impl Archive {
         match (next, gap.floor) {
             (Some(next), floor) if floor.is_none_or(|floor| floor.index < next.index) => gap.next = next,
             (next, floor) => {
-                // The two parts meet, unless what was held below belongs to another history.
+                // The gap is closed, unless the stored part below it belongs to a fork.
                 let forks = |ours: &Position| next.is_some_and(|next| next.index == ours.index && next != *ours);
                 self.facts.extend(floor.filter(forks).map(|ours| {
                     let group = gap.group.clone();

@@ -2,7 +2,7 @@
 //!
 //! [`cache`] keeps the newest few in memory, [`fetch`] gets missing ones from peers, [`serve`] answers peers that ask,
 //! [`gaps`] fetches the older part of a ledger, and [`adopt`] says what is written to disk and what is dropped from it.
-//! [`differences`] and [`proposals`] save bytes: a receiver that holds a similar document or body is sent what differs.
+//! [`differences`] and [`proposals`] save bytes: a receiver that holds a similar document or body is sent a delta.
 //!
 //! `consensus` decides what is committed. The archive only verifies that bytes match their hash. It retains bodies
 //! according to [`retention`]. The store prunes old documents.

@@ -1,8 +1,8 @@
-//! Proposals are sent as what differs from their parent document, which saves most of their bytes.
+//! Proposals are sent as deltas against their parent document, which saves most of their bytes.
 //!
-//! A group sends and receives whole documents only. Here its proposals are shortened on their way out, and made whole
-//! on their way in. A voter is sent the difference once, and the whole document every time after that. A voter that
-//! cannot make the document from the difference fetches it.
+//! A group sends and receives whole documents only. Here its proposals are delta-encoded when sent, and decoded when
+//! received. A voter is sent the difference once, and the whole document every time after that. A voter that cannot
+//! make the document from the difference fetches it.
 
 use crate::archive::Archive;
 use crate::cx::Cx;
@@ -14,7 +14,7 @@ use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::vec_map::VecMap;
 
-/// The newest proposal of each group, on its way out and in.
+/// Each group's newest outgoing and incoming proposal.
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// What we propose, and in which form each voter was sent it.
@@ -71,8 +71,8 @@ impl Archive {
         CheckpointPropose { document: "".into(), difference, ..propose.clone() }
     }
 
-    /// The voter that sent `answer`, if it must be sent the whole document: a program that does not know differences
-    /// takes a shortened proposal for a malformed one.
+    /// The voter that sent `answer`, if it must be sent the whole document: a version without deltas rejects a
+    /// shortened proposal as malformed.
     pub fn wants_whole<'a>(&self, answer: &'a AgreementMessage) -> Option<&'a Voter> {
         let AgreementMessage::CheckpointAck(ack) = answer else { return None };
         let sent = self.proposals.sent.get(&ack.group).filter(|(hash, _)| *hash == ack.hash);

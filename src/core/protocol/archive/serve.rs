@@ -12,20 +12,20 @@ use crate::work::{Source, Work};
 
 /// Bytes of a document or body carried by one CHECKPOINT_BODY, before base64.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
-/// Most peers that may wait for one document or body which we are fetching ourselves, or comparing.
+/// Maximum number of peers that may wait for one document or body which we are fetching ourselves, or comparing.
 const WAITING_MAX: usize = 64;
-/// Most documents and bodies that are read from disk for peers at a time.
+/// Maximum number of documents and bodies that are read from disk for peers at a time.
 const LOADS_MAX: usize = 64;
 
 /// Pending requests from peers, grouped by what they wait for.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
-    /// For our disk.
+    /// Waiting for a disk read.
     loads: VecMap<Key, Vec<Request>>,
-    /// For an answer of the peer that we have asked ourselves. A document spreads along the same tree as its
-    /// announcement, so a node is often asked before the document has reached it.
+    /// Waiting for our own fetch. A document spreads along the same tree as its announcement, so a node is often asked
+    /// before the document has reached it.
     fetches: VecMap<Key, Vec<Request>>,
-    /// For the comparison of two bodies: the one that they hold with the one that they ask for.
+    /// Waiting for the delta between the peer's body and the requested one.
     comparisons: VecMap<(Hash, Hash), Vec<Request>>,
 }
 
@@ -42,7 +42,7 @@ struct Request {
     by: NodeId,
     /// Bytes that the peer has already.
     offset: u64,
-    /// A similar document or body that the peer holds: what differs from it is enough.
+    /// A similar document or body that the peer has, as the base for a delta.
     base: Option<Hash>,
 }
 
@@ -116,8 +116,7 @@ impl Archive {
         }
     }
 
-    /// Sends what differs from the document or body that the peer holds, or the next chunk of the whole if that is
-    /// shorter.
+    /// Sends a delta against the peer's base, or the next chunk of the full content if that is shorter.
     fn answer(&mut self, key: Key, request: &Request) {
         let (content, hash) = key;
         let message = if request.offset == 0 { request.base.and_then(|base| self.difference(key, base)) } else { None };

@@ -375,7 +375,7 @@ impl Group {
     }
 }
 
-/// True if a region of `before` stands at a lower index in `after`, or not at all.
+/// True if a region of `before` has a lower index in `after`, or is missing.
 fn regresses(before: &Document, after: &Document) -> bool {
     let after = &after.header().regions;
     before.header().regions.iter().any(|(region, at)| after.get(region).is_none_or(|now| now.index < at.index))

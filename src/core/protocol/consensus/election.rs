@@ -15,8 +15,8 @@ use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::voters::Voters;
 
-/// A voter that has granted a pre-vote does not campaign for this part of its shortest election timeout (a sixth). That
-/// is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks
+/// A voter that has granted a pre-vote does not campaign for this fraction of its shortest election timeout (a sixth).
+/// That is longer than a round trip, which is at most a tenth, and much shorter than the time until the candidate asks
 /// again.
 const YIELD_DIVISOR: u32 = 6;
 

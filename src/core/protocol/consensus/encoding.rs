@@ -16,7 +16,7 @@ use crate::writes::Writes;
 /// One token of an encoded state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Token {
-    /// A number or a case.
+    /// A number or an enum variant.
     Number(u64),
     /// A node.
     Node(u8),

@@ -16,7 +16,7 @@ impl Group {
     pub(crate) fn set_idle_interval(&mut self, now: Mono, interval: Duration) {
         let shorter_by = std::mem::replace(&mut self.idle_interval, interval).saturating_sub(interval);
         if let (Part::Leader(leading), false) = (&mut self.part, shorter_by.is_zero()) {
-            // Answers that were recent enough until now stay so until the next round is answered.
+            // Responses that were fresh under the old interval stay fresh until the next round is answered.
             leading.last_answers.values_mut().for_each(|answer| answer.at = now.min(answer.at + shorter_by));
         }
     }
@@ -64,7 +64,7 @@ impl Group {
         if leading.round_began + self.idle_interval <= now {
             return false;
         }
-        // A voter that has been silent for long is left to the rounds, or its region would never be quiet.
+        // A long-silent voter gets only the regular rounds, or its region would never be idle.
         let is_silent = |voter: &Voter| {
             let answer = leading.last_answers.get(voter);
             let last_seen = answer.map_or(leading.since, |answer| answer.at);

@@ -188,7 +188,7 @@ impl Group {
         if let Some(voter) = voters.iter().find(|voter| lost(voter))
             && (even || several_lost || !free.is_empty() || replaced(voter))
         {
-            // Of two voters none may fail. So if one of three is lost, its replacement is added first.
+            // Two voters tolerate no failure. So if one of three is lost, its replacement is added first.
             let spare = if voters.len() == 3 && self.params.voters_max > 3 { free.first() } else { None };
             return spare.map_or_else(|| remove(voter), |spare| Some(VoterChange::Add((*spare).clone())));
         }

@@ -174,7 +174,7 @@ struct Leading {
     returned: VecMap<NodeId, Mono>,
     resend_due: Mono,
     checkpoint_due: Mono,
-    /// When the last one was due.
+    /// When the last checkpoint was due.
     checkpoint_made: Mono,
     last_answers: VecMap<Voter, LastAnswer>,
     since: Mono,

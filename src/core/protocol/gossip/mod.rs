@@ -70,7 +70,7 @@ pub struct Gossip {
     facts: Vec<Fact>,
 }
 
-/// What brought entries.
+/// The mechanism that delivered entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mechanism {
     Push,
@@ -78,7 +78,7 @@ enum Mechanism {
     Uplink,
 }
 
-/// The tree on which a new entry goes on.
+/// The tree on which a new entry is forwarded.
 #[derive(Clone, Copy, Debug)]
 enum Route {
     OfOrigin,
@@ -402,7 +402,7 @@ impl Gossip {
                     );
                 }
                 Outcome::Duplicate if way == Mechanism::Push => {
-                    // Copies between regions, or off their trees, go on when all trees are learned.
+                    // Cross-region and off-tree duplicates occur even after all trees have formed.
                     if is_reading && !remote && !repaired {
                         self.push.count_copy();
                     }

@@ -34,7 +34,7 @@ use crate::vec_map::VecMap;
 
 /// Number of symbols in the first answer, enough to find a few differences.
 const FIRST_SYMBOLS: usize = 32;
-/// Number of further counts in it, from which the number of differences is estimated to about a tenth.
+/// Number of further counts in the first response, from which the number of differences is estimated to about a tenth.
 const FIRST_COUNTS: usize = 224;
 /// Symbols are asked for with this factor above the estimate, which covers two standard deviations.
 const GUESS_MARGIN: (u64, u64) = (6, 5);
@@ -50,9 +50,9 @@ const MUCH_SMALLER: u64 = 64;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Maximum number of entries scanned for one chunk.
 const CHUNK_SCAN_MAX: usize = 20_000;
-/// Number of answers that wait for one peer. It has to ask again for others.
+/// Maximum number of queued responses per peer. It must repeat further requests.
 const ANSWERS_MAX: usize = 4;
-/// Every repair with this number goes to a member without a link, so that a region that lost its links to the others is
+/// One in this many repairs goes to a member without a link, so that a region that lost its links to the others is
 /// found. More of them would make up most of an idle node's traffic, since each needs a new connection.
 const UNLINKED_PARTNER_EVERY: u64 = 64;
 /// An exchange is given up once the peer has been silent for this many repair intervals.

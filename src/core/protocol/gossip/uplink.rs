@@ -28,7 +28,7 @@ use crate::vec_map::VecMap;
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
-/// Messages that wait at most.
+/// Maximum number of queued messages.
 const MESSAGES_MAX: usize = 256;
 /// Longest filter, in bytes.
 const FILTER_BYTES_MAX: usize = 512 << 10;
@@ -74,7 +74,7 @@ fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
 }
 
-/// True for the channels of a site that wait for its next batch.
+/// True for a site's channels whose entries may wait for the next batch.
 fn may_wait(channel: &Channel) -> bool {
     let name = channel.as_str();
     !channel.is_system()
@@ -175,7 +175,7 @@ impl Uplinks {
         }
         uplink.due = Mono::ZERO;
         if theirs.both && !uplink.is_own {
-            // A filter hides 0.3% of entries, so checksums are compared soon after the first one.
+            // A filter has 0.3% false positives, so checksums are compared soon after the first one.
             let is_first = uplink.digest_due == Mono::ZERO;
             uplink.digest_due = cx.now.mono + if is_first { BATCH_INTERVAL / 2 } else { DIGEST_INTERVAL };
             self.ask(cx, replica, link, false);

@@ -142,7 +142,7 @@ impl Hierarchy {
         &self.group
     }
 
-    /// The top group, to change it. `lead` is applied first (H1).
+    /// The top group, mutably. `lead` is applied first (H1).
     pub fn group_mut(&mut self, cx: &mut Cx<'_>, lead: Lead) -> &mut Group {
         self.evaluate(cx, lead);
         &mut self.group
@@ -160,8 +160,8 @@ impl Hierarchy {
         self.group.set_election_delay(later.or(self.is_later.then_some(LATER_REGION_DELAY)).unwrap_or_default());
     }
 
-    /// Steps down if this node leads for a later region, and another region does not answer whose leader `is_unreachable`
-    /// although it runs. A first region wins the next election (H11).
+    /// Steps down if this leader belongs to a later-added region, and another region is unresponsive whose running
+    /// leader `is_unreachable`. A founding region wins the next election (H11).
     pub(crate) fn yield_if_unreachable(&mut self, cx: &mut Cx<'_>, is_unreachable: impl Fn(&NodeId) -> bool) {
         let silent = self.routes.iter().filter(|(_, route)| route.unanswered >= UNANSWERED_LEADING_MAX);
         let mut leaders = silent.filter_map(|(region, _)| self.regions.leader(region));
@@ -185,7 +185,7 @@ impl Hierarchy {
         &self.regions
     }
 
-    /// The state of all regions, to change it.
+    /// The state of all regions, mutably.
     pub fn regions_mut(&mut self) -> &mut Regions {
         &mut self.regions
     }

@@ -15,13 +15,12 @@ use crate::system::CheckpointRef;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-/// Summaries that a sender remembers until one is acknowledged: those of two batches of a metered region.
+/// Maximum number of unacknowledged summaries at a sender: enough for two batches of a metered region.
 const UNACKNOWLEDGED_MAX: usize = 24;
-/// Summaries of a region that the top-level leader remembers, since acknowledgements are on their way.
+/// Maximum number of summaries per region at the top-level leader, since acknowledgements may be in flight.
 const BASES_MAX: usize = 4;
 
-/// What makes a checkpoint differ from the one before in more than its time: its body, the number of its rules, and the
-/// number of observers.
+/// The parts of a checkpoint that count as a change: its body, rule set number and observer count.
 pub(crate) type Substance = (Option<Hash>, u64, Option<u64>);
 
 /// A region leader's outgoing reports.

@@ -1,5 +1,5 @@
-//! Replicas complete their copies from each other while the gateway itself is dead. One that was away would otherwise
-//! show values that were replaced meanwhile.
+//! Replicas complete their copies from each other while the gateway itself is dead. A replica that was offline would
+//! otherwise show values that were replaced meanwhile.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +43,7 @@ impl History {
         }
     }
 
-    /// Another replica asks for our copy after this segment. It gets one message of it, and asks again.
+    /// Another replica asks for our copy after this segment. It gets one message per request.
     pub(super) fn on_copy_request(&mut self, from: &NodeId, chain: Voter, after: TailPosition) {
         let mut segments = self.pieces_after(&chain, after);
         let mut bytes = 0;

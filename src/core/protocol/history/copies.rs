@@ -42,7 +42,7 @@ pub(super) struct Copy {
     /// True if it was found on disk, and its gateway has sent nothing since.
     is_recovered: bool,
     unwritten: BTreeSet<TailPosition>,
-    /// The newest block that is known to cover nothing more of it.
+    /// The newest block known to cover no further segments of this copy.
     compared: u64,
 }
 
@@ -66,8 +66,8 @@ impl Copy {
         self.unwritten = self.pieces.keys().copied().collect();
     }
 
-    /// A block covers all that its gateway has up to here. Returns the dropped positions, and what the gateway may have
-    /// lost: segments of earlier incarnations whose recovery it has not reported yet.
+    /// Drops the segments up to `up_to`, which a block covers. Returns the dropped positions, and what the gateway may
+    /// have lost: segments of earlier incarnations whose recovery it has not reported yet.
     fn drop_covered(&mut self, up_to: TailPosition) -> (Vec<TailPosition>, Vec<Arc<Segment>>) {
         self.covered = self.covered.max(up_to);
         let forgotten = self.forgotten(up_to.life, up_to);
@@ -80,7 +80,7 @@ impl Copy {
         self.pieces.contains_key(&position)
     }
 
-    /// True if this segment is held, or is in a block that is.
+    /// True if this segment is stored, directly or in a block.
     fn has(&self, position: TailPosition) -> bool {
         (self.covered.life == position.life && position <= self.covered) || self.pieces.contains_key(&position)
     }
@@ -133,7 +133,7 @@ impl Copy {
 }
 
 impl History {
-    /// The chains of which something is held here.
+    /// The chains with data stored here.
     pub fn held(&self) -> BTreeSet<&Voter> {
         [&self.me].into_iter().chain(self.heads.keys()).chain(self.copies.keys()).collect()
     }
@@ -145,7 +145,7 @@ impl History {
         own.chain(copy).filter(|segment| segment.place > after).cloned().collect()
     }
 
-    /// All that is in no block yet, by chain. The newest own samples are a segment that is numbered 0.
+    /// All unsealed data, by chain. The newest own samples are a segment that is numbered 0.
     #[doc(hidden)]
     pub fn tails(&self) -> Vec<HistoryReturn> {
         let tail = |chain: &Voter| {
@@ -165,7 +165,7 @@ impl History {
         chains.into_iter().map(tail).filter(|tail| !tail.pieces.is_empty()).collect()
     }
 
-    /// The segments after this one of a chain's tail, as far as none is missing in between.
+    /// The contiguous segments of a chain's tail after `after`.
     pub(crate) fn pieces_following(&self, chain: &Voter, mut after: TailPosition) -> Vec<Arc<Segment>> {
         let mut segments = self.pieces_after(chain, after);
         let Some(copy) = self.copies.get(chain) else { return segments };

@@ -1,5 +1,5 @@
 //! Block transfer between the holders of a chain: one block at a time, in order, one chunk per request. So a gateway
-//! that was away for days catches up without delaying new data.
+//! that was offline for days catches up without delaying new data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,13 +30,13 @@ const REQUESTS_MAX: usize = 64;
 /// What is fetched, and what others fetch from us.
 #[derive(Debug)]
 pub(super) struct Fetching {
-    /// How far each chain goes at each gateway that holds it.
+    /// The length of each chain at each gateway that stores it.
     holders: BTreeMap<Voter, BTreeMap<NodeId, u64>>,
     in_flight: Option<InFlight>,
     due: Mono,
     /// Blocks whose payload our disk has lost.
     damaged: BTreeMap<(Voter, u64), Hash>,
-    /// Blocks whose payload only a gateway may have that has just died.
+    /// Blocks whose payload may exist only on a gateway that has just died.
     postponed: BTreeSet<(Voter, u64)>,
     /// Requests waiting for our disk: requester, block and byte offset.
     requested: Vec<(NodeId, Voter, u64, u64)>,
@@ -66,10 +66,10 @@ struct InFlight {
     chain: Voter,
     number: u64,
     from: NodeId,
-    /// Holders that have its header alone.
+    /// Holders that have only the block's header.
     thinned: BTreeSet<NodeId>,
     payload: Vec<u8>,
-    /// True once it is with the driver.
+    /// True once the complete block was handed to the driver.
     is_whole: bool,
 }
 
@@ -78,12 +78,12 @@ impl Fetching {
         self.due
     }
 
-    /// How far a chain goes anywhere.
+    /// The greatest length of a chain at any holder.
     pub(super) fn newest_of(&self, chain: &Voter) -> Option<u64> {
         self.holders.get(chain)?.values().max().copied()
     }
 
-    /// The chains of a gateway, and how far each goes anywhere.
+    /// A gateway's chains, each with its greatest length at any holder.
     pub(crate) fn chains_of(&self, node: &NodeId) -> impl Iterator<Item = (&Voter, u64)> {
         let chains = self.holders.iter().filter(move |(chain, _)| chain.node == *node);
         chains.filter_map(|(chain, holders)| Some((chain, *holders.values().max()?)))
@@ -251,7 +251,7 @@ impl History {
             if !alive.is_empty() {
                 return self.ask_for(cx, chain, number, alive, in_flight.thinned);
             }
-            // Later blocks do not wait for a repair, so that one can wait as long as it takes.
+            // Later blocks do not depend on a repair, so the repair can wait indefinitely.
             if dead.iter().any(|node| damaged.is_some() || self.steady.has(node)) {
                 self.fetching.postponed.insert((chain, number));
                 return self.fetch_next(cx);

@@ -1,4 +1,4 @@
-//! Corrections of the past of a gateway that is gone.
+//! Corrections to the history of a gateway that is gone.
 //!
 //! They are blocks of a further chain in that gateway's name, to which only the correcting store appends. So they are copied,
 //! proved and backed up together with the readings that they correct.

@@ -44,7 +44,7 @@ impl History {
         is_new
     }
 
-    /// The link to a peer is gone. If that is a guest and stays away, its tail goes into our own history.
+    /// The link to a peer is gone. If that is a guest and stays offline, its tail goes into our own history.
     pub(crate) fn on_guest_gone(&mut self, cx: &mut Cx<'_>, guest: &Voter) {
         if let Some(until) = self.guests.get_mut(guest) {
             *until = cx.now.mono + REPLACED_AFTER;

@@ -56,19 +56,20 @@ pub(crate) use {gone::is_correction_chain, keepers::keepers_among};
 const SEGMENT_INTERVAL: Duration = Duration::from_secs(1);
 /// If no other segment follows, the newest goes to the replicas again after this time.
 const RESEND_AFTER: Duration = Duration::from_secs(10);
-/// A segment with this many readings goes at once,
+/// A segment with this many readings is sent immediately, subject to `CHANNEL_SAMPLES_MIN`.
 const SEGMENT_SAMPLES_MAX: usize = 8192;
-/// unless it has fewer than this for each channel: packing a channel costs as much as packing many of its readings.
+/// Minimum readings per channel for an early send: a channel's packing overhead equals that of many readings.
 const CHANNEL_SAMPLES_MIN: usize = 32;
-/// Such a segment grows to this many times the readings, while its names and notes are shorter than the second number.
+/// A segment with too few readings per channel may grow to this multiple of `SEGMENT_SAMPLES_MAX`, while its names and
+/// notes stay below `SEGMENT_TEXT_BYTES_MAX`.
 const SEGMENT_GROWTH_MAX: usize = 4;
 const SEGMENT_TEXT_BYTES_MAX: usize = 256 << 10;
 /// Gateways seal within this time after the full hour, not all at once.
 const SEAL_SPREAD: Duration = Duration::from_secs(120);
-/// Others that begin at the same time are waited for this long before replicas are chosen.
+/// Delay before replicas are chosen, to wait for gateways that start at the same time.
 const MEMBERS_DELAY: Duration = Duration::from_millis(100);
 
-/// Another gateway takes the place of one that has been dead for this long, and fetches what that one had kept.
+/// A replica that has been dead for this long is replaced by another gateway, which fetches its data.
 pub(crate) const REPLACED_AFTER: Duration = Duration::from_secs(600);
 
 /// Bytes of samples in one message, before base64, if there are several segments.
@@ -81,7 +82,7 @@ pub enum Fact {
     Send { to: NodeId, message: HistoryMessage },
     /// The chains held here have grown.
     Grown,
-    /// The readings of a write are as safe in the history as was asked for, or why they are not.
+    /// A write's readings have reached the requested durability in the history, or the reason why not.
     Secured { request: RequestId, outcome: Result<(), String> },
 }
 
@@ -138,13 +139,13 @@ pub struct History {
     retention: Option<(Arc<Rules>, RegionId)>,
     /// The write with a correction for a gateway that is gone, and who waits for it.
     correcting: Option<(u64, RequestId)>,
-    /// Those that are alive: they get our tail.
+    /// The live gateways, from which the replicas of our tail are chosen.
     ring: Ring,
-    /// The same, with those that have been dead for a short time only: they keep our blocks.
+    /// The live and recently dead gateways, from which the replicas of our blocks are chosen.
     steady: Ring,
     /// The gateway of the hub that keeps our history, if we are alone in a metered region (M6).
     host: Option<NodeId>,
-    /// Gateways for which we do so, and until when their tails are held if their link is gone.
+    /// Gateways whose history we host, and until when their tails are retained after a disconnect.
     guests: VecMap<Voter, Mono>,
     catch_up_due: Mono,
     fetching: Fetching,
@@ -398,7 +399,7 @@ impl History {
         (self.tail.iter().chain(copies).cloned().collect(), &self.fresh)
     }
 
-    /// The chains that are held here and how far.
+    /// The heads of the locally stored chains.
     pub fn heads(&self) -> &BTreeMap<Voter, Head> {
         &self.heads
     }

@@ -1,5 +1,5 @@
-//! Segments that a gateway has lost go back to it, so that its own chain is whole again and all who ask it get them. If
-//! it does not take them, the replica adopts them into its own chain.
+//! Returns lost segments to their gateway, so that its chain and its query results are complete again. If it does not
+//! accept them, the replica adopts them into its own chain.
 //!
 //! Invariant: a chain takes a segment only if it has none with the same identity.
 
@@ -18,12 +18,13 @@ use crate::time::Mono;
 
 /// Segments that their gateway has not confirmed are sent again after this time.
 const RESEND_INTERVAL: Duration = Duration::from_secs(3);
-/// They are adopted after this time if their gateway is gone, or cannot take them. One that has just started is known by then.
+/// Segments are adopted after this time if their gateway is gone or cannot accept them. A gateway that has just started
+/// is known by then.
 const ADOPT_UNKNOWN_AFTER: Duration = Duration::from_secs(6);
-/// They are adopted after this time in any case.
+/// Segments are adopted after this time in any case.
 const ADOPT_AFTER: Duration = Duration::from_secs(60);
 
-/// Segments on their way back.
+/// Segments being returned to their gateways.
 #[derive(Debug)]
 pub(super) struct Returns {
     chains: BTreeMap<Voter, Pending>,
@@ -132,7 +133,7 @@ impl History {
         self.store_own(cx, Some((from.clone(), HistoryConfirm { chain, places: positions, medium: Medium::Disk })));
     }
 
-    /// A gateway has on its disk what was given back to it.
+    /// A gateway confirms that the returned segments are on its disk.
     pub(super) fn on_return_confirmed(&mut self, cx: &mut Cx<'_>, confirm: &HistoryConfirm) {
         let Some(Pending { pieces, .. }) = self.returns.chains.get_mut(&confirm.chain) else { return };
         let before = pieces.len();

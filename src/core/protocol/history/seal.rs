@@ -14,7 +14,7 @@ use crate::series::{self, Header, Sealed, Span};
 use crate::time::{Mono, Wall};
 use crate::work::Work;
 
-/// Samples and bytes that are sealed at a time, more or less. An unpacked sample takes a hundred bytes of memory.
+/// Approximate number of samples and bytes per seal. An unpacked sample takes a hundred bytes of memory.
 pub(super) const SEAL_SAMPLES: usize = 250_000;
 pub(super) const SEAL_BYTES_MAX: usize = 4 << 20;
 /// The parts of a correction that come within this time are sealed together.
@@ -26,7 +26,7 @@ impl History {
         self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
     }
 
-    /// Has a correction sealed soon. In a tail that replicas adopt, it would count less than the block that it
+    /// Schedules an early seal for a correction. In a tail that replicas adopt, it would rank below the block that it
     /// corrects.
     pub(crate) fn seal_soon(&mut self, now: Mono) {
         self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
@@ -99,7 +99,7 @@ impl History {
         self.store_blocks(cx, &blocks, inventory);
     }
 
-    /// Adds the tail up to here to the inventory. Returns that if it says more than the head of the chain will.
+    /// Adds the tail up to `up_to` to the inventory. Returns the inventory unless the chain's new head implies it.
     fn record_sealed(&mut self, up_to: TailPosition) -> Option<Inventory> {
         let mut has_news = false;
         for segment in self.tail.iter().take_while(|segment| segment.place <= up_to) {

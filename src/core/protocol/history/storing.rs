@@ -16,7 +16,7 @@ use crate::message::history::HistoryConfirm;
 use crate::series::Kind;
 use crate::time::Mono;
 
-/// How far the segments are on disk.
+/// The progress of writing segments to disk.
 #[derive(Debug)]
 pub(super) struct Storing {
     /// The newest own segment that is on disk.
@@ -35,11 +35,11 @@ struct Write {
     seq: u64,
     /// The newest own segment that is on disk after it.
     tail: TailPosition,
-    /// Is sent once it is durable.
+    /// The confirmation to send once the write is durable.
     confirm: Option<(NodeId, HistoryConfirm)>,
 }
 
-/// Copies that may leave the disk once the own tail is durable up to `after`.
+/// Copies that may be deleted once the own tail is durable up to `after`.
 #[derive(Debug)]
 struct Release {
     after: TailPosition,
@@ -101,7 +101,7 @@ impl History {
         }
     }
 
-    /// No copy of this chain leaves the disk before all that is in the own tail now is durable.
+    /// Defers deleting copies of this chain until the current own tail is durable.
     pub(super) fn delay_releases(&mut self, chain: &Voter) {
         for release in self.storing.releases.iter_mut().filter(|release| release.chain == *chain) {
             release.after = self.last;
@@ -187,7 +187,7 @@ impl History {
         let head = block.head();
         self.fetching.on_kept(&chain, head.number);
         if self.number_of(&chain) >= head.number {
-            // It was damaged, and is whole again.
+            // A damaged block has been repaired.
             return self.fetch_next(cx);
         }
         self.heads.insert(chain.clone(), head);

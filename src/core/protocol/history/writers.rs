@@ -15,19 +15,19 @@ use crate::message::HistoryMessage;
 use crate::message::history::{HistoryConfirm, HistoryTail, Medium};
 use crate::time::Mono;
 
-/// Replicas that have not confirmed are asked again after this time, which doubles up to the second.
+/// Initial and maximum backoff for re-requesting confirmations from replicas.
 const REQUEST_RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(16)];
 /// No client waits longer than this.
 const WAIT_MAX: Duration = Duration::from_secs(200);
 
-/// Where the readings of a write have to be.
+/// The durability that a write requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Safety {
     /// On this gateway's disk. That is also required if the region has fewer replicas than `copies`.
     pub own_disk: bool,
-    /// With this many replicas, of whom there are two at most.
+    /// Number of replicas required. There are at most two.
     pub copies: usize,
-    /// Where the replicas have them.
+    /// The medium on which the replicas must store the readings.
     pub medium: Medium,
 }
 
@@ -169,7 +169,7 @@ impl History {
         }
     }
 
-    /// The own disk has failed: so do the writes that need it.
+    /// The local disk has failed: fails the writes that need it.
     pub(super) fn refuse_writers(&mut self, why: &str) {
         let durable = self.storing.durable;
         let failed = self.writers.waiting.extract_if(.., |_, writer| writer.safety.own_disk && writer.last > durable);

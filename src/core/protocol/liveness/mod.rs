@@ -46,7 +46,7 @@ pub enum Fact {
 
 /// A neighbour whose link broke is suspected unless it is reconnected within this time.
 const REDIAL_GRACE: Duration = Duration::from_secs(1);
-/// Longest wait before a suspicion, for a node that was wrong several times (L7).
+/// Maximum delay before suspecting a node after repeated false suspicions (L7).
 const SUSPICION_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Longer than a peer waits for signs of life on the older of two links (T9).
 const FAST_KEEPALIVES_FOR: Duration = Duration::from_secs(3);
@@ -117,7 +117,7 @@ impl FailureEvidence {
         self.broken.map_or(Mono::NEVER, |at| at + suspicion_delay(self.refuted))
     }
 
-    /// When our working link to a member counts more than the suspicions of others (L5).
+    /// When our working link to a member overrides the suspicions of others (L5).
     fn overruled_at(&self, timeout: Duration) -> Mono {
         self.suspected_while_linked.map_or(Mono::NEVER, |at| at + timeout)
     }
@@ -133,7 +133,8 @@ struct Watched {
     is_suspected: bool,
     kind: LinkKind,
     timers: Timers,
-    /// Until then keepalives are as frequent as within a region, since the peer wants to see that the link lives (T9).
+    /// Until then keepalives are as frequent as within a region, since the peer is checking that the link is alive
+    /// (T9).
     fast_keepalives_until: Mono,
 }
 
@@ -261,7 +262,7 @@ impl Liveness {
         self.first.take();
         if let Some(evidence) = &mut self.member(now, &peer.node).evidence {
             evidence.broken = None;
-            // The `@node` of a new start ends a suspicion of the one before, so nothing needs to be taken back.
+            // A restarted peer's `@node` clears suspicions of its previous incarnation, so they need not be withdrawn.
             evidence.suspicions.retain(|_, suspicion| suspicion.of >= peer.start);
         }
         self.mark_alive(now, &peer.node);
@@ -500,7 +501,7 @@ impl Liveness {
             } else if evidence.suspicions.get(own).is_some_and(|suspicion| suspicion.of < known) {
                 evidence.refuted += 1;
             }
-            // It lives, whether we have a link to it or not.
+            // The member is alive, whether we have a link to it or not.
             evidence.broken = None;
             evidence.suspicions.retain(|_, suspicion| suspicion.of >= known);
         }

@@ -27,11 +27,11 @@ use requests::Requests;
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(180);
 /// Answers are collected for this long: they share messages, and do not compete with the probe that is still spreading.
 const COLLECT: Duration = Duration::from_millis(25);
-/// Probes of all origins that a gateway remembers. Further ones are not answered.
+/// Maximum number of tracked probes, over all origins. Further ones are not answered.
 const PROBES_MAX: usize = 4096;
-/// Arrivals in one message.
+/// Maximum number of arrivals per message.
 const ARRIVALS_PER_MESSAGE: usize = 256;
-/// Arrivals of one probe that a gateway takes.
+/// Maximum number of arrivals accepted per probe.
 const ARRIVALS_PER_PROBE: usize = 16_384;
 
 /// The probes that are under way at one gateway.
@@ -67,12 +67,12 @@ struct ProbeState {
 /// A probe on one link.
 struct Hop {
     sent: Mono,
-    /// From the first answer. Later ones keep it, so that all times behind a link fit together.
+    /// Measured on the first response and then reused, so that all times downstream of a link are consistent.
     round_trip_us: Option<u64>,
 }
 
 impl Probes {
-    /// Knows no probe.
+    /// Starts without any probes.
     pub(crate) fn new(params: &Params) -> Self {
         let me = params.node.clone();
         let region = params.region.clone();

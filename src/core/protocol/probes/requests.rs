@@ -12,11 +12,11 @@ use crate::message::probe::Arrival;
 use crate::probes::micros;
 use crate::time::Mono;
 
-/// Probes that a gateway starts within any second.
+/// Maximum number of probes started per second.
 const PER_SECOND_MAX: usize = 50;
-/// Clients that wait.
+/// Maximum number of waiting clients.
 const OPEN_MAX: usize = 256;
-/// Gateways that these wait for or have heard of, in all.
+/// Maximum total number of gateways awaited by or reported to these clients.
 const GATEWAYS_MAX: usize = 262_144;
 
 #[derive(Default)]
@@ -73,7 +73,7 @@ impl Requests {
         self.answer(cx, |request| request.awaited.is_empty());
     }
 
-    /// Answers the clients whose time is over with what has come.
+    /// Replies to timed-out clients with the arrivals so far.
     pub(super) fn expire(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.answer(cx, |request| request.until <= now);

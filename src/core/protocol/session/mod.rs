@@ -86,12 +86,12 @@ const HELLO_RETRY: Duration = Duration::from_secs(2);
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
 /// A frame proves the older link alive only if it arrives this long after the competing link's HELLO.
 const TRIAL_GRACE: Duration = Duration::from_millis(600);
-/// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link lives.
+/// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link is alive.
 const TRIAL_FRAME_GAP: Duration = Duration::from_millis(400);
-/// A slow link may deliver the frames of a dead peer one by one. So a peer with the same store and address is refused only if
-/// the older link still lives this long after it has won its first trial.
+/// A slow link may deliver the frames of a dead peer one by one. So a peer with the same store and address is refused
+/// only if the older link is still alive this long after it has won its first trial.
 const RESTART_GRACE: Duration = Duration::from_secs(15);
-/// If the older link has not proved that it lives after this time, the newer one takes its place.
+/// If the older link has not proved alive within this time, the newer one replaces it.
 const TRIAL_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// All links of one node.
@@ -102,7 +102,7 @@ pub struct Sessions {
     start: Option<Hlc>,
     incarnation: u32,
     cluster: Option<ClusterId>,
-    /// True if something is committed in it.
+    /// True if the cluster has committed something.
     committed: bool,
     links: VecMap<LinkId, Link>,
     /// Links that are neither in use nor closing, ordered by their earliest possible deadline.
@@ -111,7 +111,7 @@ pub struct Sessions {
     trials: BTreeSet<LinkId>,
     /// The link in use for each peer.
     in_use: VecMap<NodeId, LinkId>,
-    /// A first voter that we still wait for. As long as it has not come, the others need not be counted.
+    /// A first voter that has not connected yet. Until it does, the others need not be checked.
     awaited: Option<NodeId>,
     refusals: Refusals,
     breaks: Breaks,
@@ -203,7 +203,7 @@ impl Sessions {
         self.refusals.recent(now)
     }
 
-    /// Peers to which links break again and again.
+    /// Peers with flapping links.
     pub fn breaking(&self, now: Mono) -> Vec<NodeId> {
         self.breaks.many(now)
     }

@@ -15,11 +15,11 @@ use crate::view::Liveness;
 /// A gateway of this region for whose readings others have to be asked.
 pub struct Source {
     pub origin: NodeId,
-    /// The others that hold its history, those that should have all of it first.
+    /// Other gateways that store its history. Those that should have all of it come first.
     keepers: Vec<NodeId>,
     holders: Holders,
     pub info: Option<NodeInfo>,
-    /// Until when this gateway has its tail.
+    /// The time up to which the local gateway has the source's tail.
     synced: Option<Wall>,
     /// The time of its newest entry here.
     last_seen: Option<Wall>,
@@ -38,7 +38,7 @@ pub struct Source {
     is_kept: bool,
 }
 
-/// The gateways of this region whose past the pattern can match, also if they have no current reading.
+/// The gateways of this region whose history the pattern can match, also if they have no current reading.
 pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     let Some(history) = node.history() else { return Vec::new() };
     let me = &node.params().node;
@@ -112,7 +112,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     origins.into_iter().zip(usual_keepers).map(source).collect()
 }
 
-/// Whether the last process of a gateway is suspected, and by nobody for a refused connection.
+/// Whether a gateway's latest incarnation is suspected, and no suspicion is due to a refused connection.
 fn fell_silent(node: &Node, origin: &NodeId, info: Option<&NodeInfo>) -> bool {
     let Some(info) = info else { return false };
     let channel = system::suspect_channel(origin);

@@ -38,15 +38,15 @@ impl Holders {
         Self { chains, keepers }
     }
 
-    /// True if these have all blocks, but for those of the chain `except`.
+    /// True if the responders have all blocks, ignoring the chain `except`.
     pub fn has_blocks(&self, answered: &Answered, except: Option<StoreId>) -> bool {
         self.chains
             .iter()
             .all(|(store, holders)| Some(*store) == except || holders.iter().any(|it| answered.contains_key(it)))
     }
 
-    /// True if these have all of the tail that its gateway has sent. A replica that has restarted since may lack a
-    /// part.
+    /// True if the responders have all of the tail that its gateway has sent. A replica that has restarted since may
+    /// lack a part.
     pub(crate) fn has_tail(&self, answered: &Answered) -> bool {
         let answers = || self.keepers.iter().map(|keeper| answered.get(keeper));
         answers().all(|answer| answer.is_some()) || answers().flatten().any(Option::is_some)

@@ -12,7 +12,7 @@ use crate::time::Wall;
 
 /// A batch takes no further block or segment once it has this many readings.
 const BATCH_READINGS: usize = 50_000;
-/// Spans of time that the progress records of a seal which the target has in part.
+/// Maximum number of time spans recorded in the progress for a partly delivered seal.
 const SPANS_MAX: usize = 3;
 
 /// The readings that a target is to get.
@@ -112,8 +112,8 @@ impl Batch {
     }
 }
 
-/// Records in the progress which spans of time the target has of a seal that it got in part, segment by segment. Unlike
-/// the segments, that record outlasts a restart.
+/// Records in the progress which time spans of a seal were already delivered as segments. Unlike the segments, this
+/// record survives a restart.
 pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl BlockStore, selection: &Selection<'_>) {
     if task.progress.lowest_within(&selection.times) >= seal.covers {
         return;

@@ -31,9 +31,9 @@ pub(super) fn position(position: TailPosition) -> Position {
 /// A chain that this gateway sends.
 #[derive(Clone, Debug)]
 pub struct ChainTask {
-    /// What the target has.
+    /// The delivery progress.
     pub progress: ChainProgress,
-    /// The pattern that the chain's own gateway has for this output, which counts before the sender's.
+    /// The origin gateway's pattern for this output, which overrides the sender's.
     pub sensors: Option<String>,
     /// The newest block.
     pub(super) head: u64,
@@ -42,7 +42,7 @@ pub struct ChainTask {
     /// Segments that were sealed while the target had only some of them. Blocks do not record which segment a reading
     /// was in.
     pub(super) sealed: Vec<Arc<Segment>>,
-    /// What the target has of the chains from which segments were adopted or returned.
+    /// Delivery progress for the chains from which segments were adopted or returned.
     pub(super) originals: Vec<ChainProgress>,
 }
 
@@ -73,7 +73,7 @@ impl ChainTask {
         Self { progress, sensors: None, head, pieces: segments, sealed: Vec::new(), originals: Vec::new() }
     }
 
-    /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy holds nothing up.
+    /// The task of sending a chain again, from its beginning or from `progress` on. A gap in a copy does not block it.
     pub fn again(history: &History, chain: &Voter, progress: Option<ChainProgress>) -> Self {
         let progress = progress.unwrap_or_else(|| ChainProgress::at(chain, Position::default()));
         let segments = history.pieces_after(chain, TailPosition { life: progress.life, number: progress.piece });
@@ -164,7 +164,7 @@ impl ChainState {
     }
 }
 
-/// Whether another gateway has stopped in order, is starting, or has not been seen since our own start.
+/// Whether another gateway has shut down cleanly, is starting, or has not been seen since our own start.
 fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
     *gateway != node.params().node
         && match table.entries.get(gateway) {
@@ -173,8 +173,8 @@ fn may_be_restarting(node: &Node, table: &Table, gateway: &NodeId) -> bool {
         }
 }
 
-/// Where a chain begins of which the target has nothing: with the first start of its gateway since the target was named,
-/// or now if the gateway has run since before that.
+/// The start position for a chain with no progress: its gateway's first start since the target was configured, or now
+/// if the gateway was already running then.
 fn begin(history: &History, table: &Table, chain: &Voter) -> ChainProgress {
     let covered = history.heads().get(chain).map(|head| head.covers).unwrap_or_default();
     let newest = history.pieces_after(chain, covered).last().map_or(covered, |segment| segment.place);

@@ -1,8 +1,9 @@
-//! Delivery: which gateway sends what to the target of an output, and how far the target has got.
+//! Delivery: which gateway sends what to the target of an output, and the delivery progress.
 //!
-//! The ledger and the history keep what is to be sent, so nothing is put aside while a target is down. Each gateway publishes
-//! its progress in an `@output` entry, which is also on its disk. A sender claims its work in that entry, and ends the claim
-//! together with its final progress, so the next sender repeats nothing. Requests to targets are left to the driver.
+//! The ledger and the history keep what is to be sent, so nothing is buffered while a target is down. Each gateway
+//! publishes its progress in an `@output` entry, which is also on its disk. A sender claims its work in that entry, and
+//! ends the claim together with its final progress, so the next sender repeats nothing. Requests to targets are left to
+//! the driver.
 //!
 //! Invariant: progress never passes a reading that the target has neither accepted nor refused.
 
@@ -52,7 +53,7 @@ pub struct Delivery {
     published: Option<(OutputProgress, Mono)>,
     /// The last checkpoint that the target has accepted from this gateway.
     taken: Option<Index>,
-    /// How far the target has the chains that this gateway holds.
+    /// Delivery progress for the locally stored chains.
     progress: BTreeMap<Voter, ChainProgress>,
     chains: Chains,
     /// See [`OutputProgress::lacks_after`].
@@ -232,7 +233,7 @@ impl Delivery {
         self.last_skip.clone().or_else(|| node.serving(&self.channel)?.last_skip.as_deref().cloned())
     }
 
-    /// The target has this much of a chain.
+    /// Records delivery progress for a chain.
     pub fn on_progress(&mut self, progress: &ChainProgress) {
         self.progress.insert(progress.chain(), progress.clone());
     }

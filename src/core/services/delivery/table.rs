@@ -29,13 +29,13 @@ pub struct Table {
     pub sender: Option<NodeId>,
     /// The last checkpoint that the target has acknowledged.
     pub taken: Option<Index>,
-    /// The newest checkpoint when the first of them began.
+    /// The newest checkpoint when the first gateway started this output.
     pub began: Option<Index>,
     /// The entry of each gateway that has the output.
     pub entries: BTreeMap<NodeId, OutputProgress>,
     /// The gateways that reach the target.
     pub reaching: BTreeSet<NodeId>,
-    /// How far the target has the readings of each chain.
+    /// Delivery progress for each chain.
     pub readings: BTreeMap<Voter, ChainProgress>,
     /// The start of the first gateway that was configured to send.
     pub since: Option<Hlc>,
@@ -58,7 +58,7 @@ pub(super) fn is_due(published: &OutputProgress, current: &OutputProgress, age: 
     urgent(published) != urgent(current)
         || published.claims != current.claims
         || published.lacks_after != current.lacks_after
-        // Where a chain begins is known to nobody else.
+        // No other gateway knows a chain's start position.
         || published.readings.len() != current.readings.len()
         || (current.claims_estimates && published.taken != current.taken && age >= ESTIMATES_INTERVAL)
         || (has_sent_readings && age >= READINGS_INTERVAL)
@@ -171,7 +171,7 @@ impl Table {
 
     /// Adds the progress of one gateway.
     pub(super) fn add(&mut self, output_progress: &OutputProgress, cluster: Option<ClusterId>) {
-        // A cluster that was recovered from an old checkpoint counts on from there.
+        // A cluster that was recovered from an old checkpoint continues numbering from there.
         if output_progress.cluster == cluster || (output_progress.cluster.is_none() && output_progress.reaches) {
             self.taken = self.taken.max(output_progress.taken);
             self.began = Some(self.began.map_or(output_progress.began, |began| began.min(output_progress.began)));
@@ -181,7 +181,7 @@ impl Table {
         self.join(&output_progress.readings);
     }
 
-    /// Adds how far the target has some chains.
+    /// Merges delivery progress for some chains.
     pub(super) fn join<'a>(&mut self, readings: impl IntoIterator<Item = &'a ChainProgress>) {
         for progress in readings {
             let known = self.readings.entry(progress.chain());

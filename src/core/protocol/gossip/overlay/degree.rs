@@ -35,7 +35,7 @@ impl Overlay {
         if everyone || self.is_kept(&asking.node) || asking.is_closing {
             return;
         }
-        // Among sites that only dial out, a replacement would be the same hub again.
+        // Among sites that only dial out, a replacement link would go to the same hub again.
         let is_scarce = asking.foreign && asking.ours && cx.now.mono < self.remote_hold_until;
         if is_scarce && !asking.temporary && self.count(true).0 <= self.remote_links_wanted() {
             return;

@@ -11,7 +11,7 @@ use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
-/// For this long a dial counts as a neighbour, so that no other one is dialed in its place.
+/// A pending dial counts as a neighbour for this long, so that no substitute is dialed.
 pub(super) const COUNTS_AS_NEIGHBOUR_FOR: Duration = Duration::from_secs(1);
 
 /// Dials under way, and connections that came of them, by address.

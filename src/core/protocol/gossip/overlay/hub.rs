@@ -1,4 +1,5 @@
-//! The one link of a metered region: its gateways dial no other region but for this link, and none dials them (M3).
+//! A metered region's single uplink. Its gateways make no other cross-region dials, and other regions never dial them
+//! (M3).
 
 use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;

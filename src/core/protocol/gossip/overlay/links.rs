@@ -21,7 +21,7 @@ pub(super) struct Neighbour {
     /// True if we dialed it.
     pub ours: bool,
     pub up: Mono,
-    /// We have asked the neighbour to give up the link. Until this time, it does so on purpose if it closes it.
+    /// We have sent RELEASE. If the neighbour closes the link before this time, that is intentional.
     pub requested_at: Mono,
     /// The link ends soon, and does not count towards `overlay_degree`.
     pub temporary: bool,

@@ -35,7 +35,7 @@ pub(super) struct Candidate {
     /// True if other regions do not dial it (M3).
     pub metered: bool,
     pub membership: Membership,
-    /// Its index in its pool, or the number of its death.
+    /// The member's index in its pool, or its key in `dead`.
     at: u32,
 }
 

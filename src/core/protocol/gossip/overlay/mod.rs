@@ -69,9 +69,10 @@ pub(super) struct Overlay {
     pinned: BTreeSet<NodeId>,
     /// Nodes to which a temporary link is made (O7), and until when it is needed.
     wanted: BTreeMap<NodeId, Mono>,
-    /// Until then, links to other regions that we need are not given up: we may find no others.
+    /// Needed cross-region links are not released before this time, since there may be no replacements.
     remote_hold_until: Mono,
-    /// When a member of another region is picked next. Failed dials put that off, since sites that only dial out stay so.
+    /// When a member of another region is picked next. Failed dials back off, since outbound-only sites stay
+    /// unreachable.
     far_retry: Retry,
     /// When nodes that must be reached are dialed again.
     retries: BTreeMap<NodeId, Retry>,
@@ -234,7 +235,7 @@ impl Overlay {
                 .for_each(|it| it.retry = retry);
         }
         if !parted {
-            // A link that breaks at once is not made again at once, over and over.
+            // Avoid a tight redial loop if the link breaks immediately.
             let wait = if now.since(gone.up) < SETTLE { self.params.gossip.redial_min * 2 } else { Duration::ZERO };
             self.lost.push(Lost { node: gone.node, due: now + wait, tries: 0 });
         }

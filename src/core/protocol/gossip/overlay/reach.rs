@@ -10,7 +10,7 @@ use crate::time::Mono;
 
 /// A node that founds no cluster dials this many bootstrap addresses at a time (O9).
 pub(super) const FIRST_AT_ONCE: usize = 8;
-/// They get this many times `redial_min` to answer before more are dialed.
+/// Bootstrap addresses get this many times `redial_min` to answer before more are dialed.
 const FIRST_WAIT: u32 = 5;
 /// With this many deaths in a second, a member may have lost all neighbours that monitored it.
 const DEATH_BURST: usize = 2;

@@ -23,7 +23,7 @@ pub(super) const MENTION_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Unmentioned {
     addrs: BTreeMap<NodeId, (Addr, Retry)>,
     due: Mono,
-    /// From then on they are forgotten everywhere, since `retain` has passed.
+    /// When these members expire on all nodes, since `retain` has passed.
     until: Mono,
 }
 

@@ -15,7 +15,7 @@ impl Busy {
         }
     }
 
-    /// Goes through the links in order, and keeps those for which `stays` holds.
+    /// Retains the links for which `stays` is true, visiting them in order.
     pub(super) fn retain(&mut self, mut stays: impl FnMut(&LinkId) -> bool) {
         self.0.retain(|link| stays(link));
     }

@@ -20,13 +20,13 @@ impl Push {
         self.sharing_voters = voters;
     }
 
-    /// True if this node leaves other regions to its voters.
+    /// True if this node relies on its region's voters for entries of other regions.
     pub(crate) fn is_served_by_voters(&self) -> bool {
         !self.sharing_voters.is_empty() && !self.sharing_voters.contains(&self.params.node)
     }
 
-    /// True if this node puts a new system entry of another region on the shared tree. An observer leaves one that was pushed
-    /// on its origin's tree: it may be the only way between the voters and that origin.
+    /// True if this node puts a new system entry of another region on the shared tree. An observer keeps a pushed entry
+    /// on its origin's tree: it may be the only path between the voters and that origin.
     pub(crate) fn marks_foreign(&self, is_from_repair: bool) -> bool {
         !self.sharing_voters.is_empty() && (is_from_repair || !self.is_served_by_voters())
     }

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-/// One arrival counts as this part of the mean (a sixteenth).
+/// Inverse weight of one arrival in the moving average.
 const WEIGHT: u32 = 16;
 /// A single entry may take this many times the mean lag.
 const SPREAD: u32 = 4;
@@ -36,7 +36,7 @@ impl Lag {
         self.mean * SPREAD <= self.least
     }
 
-    /// How long a parent may bring nothing while something is missing.
+    /// How long a parent may stay silent while entries are missing.
     pub(super) fn timeout(&self) -> Duration {
         (self.mean * SPREAD).clamp(self.least, self.least * LONGEST)
     }

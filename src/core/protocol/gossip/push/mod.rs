@@ -91,7 +91,7 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
-    /// The link that beat the parent with the newest entry. An older win does not count: its copies may come through us
+    /// The link that delivered the newest entry before the parent. Older wins do not count: it may be downstream of us
     /// by now.
     faster_link: Option<LinkId>,
     /// During a parent search: the grafted links that have not responded, if others remain to be tried.
@@ -258,7 +258,7 @@ impl Push {
             origin.missed_at = Mono::NEVER;
         }
         if origin.parent.is_none() || (origin.faster_link == Some(link) && origin.parent != Some(link)) {
-            // It was first twice in a row, and the parent brought nothing in between.
+            // This link delivered first twice in a row, with nothing from the parent in between.
             self.adopt(link, number);
         } else if origin.parent != Some(link)
             && !self.prefer_origin(link, number)
@@ -368,8 +368,8 @@ impl Push {
         }
     }
 
-    /// If `link` leads to the origin itself, it becomes the parent (P3): nothing is faster, and it cannot close a
-    /// circle. Returns whether it is the parent.
+    /// If `link` leads to the origin itself, it becomes the parent (P3): nothing is faster, and it cannot form a cycle.
+    /// Returns whether it is the parent.
     fn prefer_origin(&mut self, link: LinkId, number: u32) -> bool {
         let origin = &self.origins[number as usize];
         if self.push_links.get(&link).is_none_or(|push_link| push_link.node != origin.node || push_link.temporary) {
@@ -455,7 +455,7 @@ impl Push {
             Offer::Own { confirm } => (None, Mark { confirm, ..Mark::default() }),
             Offer::From { link, repaired } => (Some(link), Mark { repaired, ..Mark::default() }),
         };
-        // What has overtaken the tree is on its way to the parent anyway (P14).
+        // An entry that bypassed the tree will reach the parent anyway (P14).
         let parent = if mark.repaired { self.origins[number as usize].parent } else { None };
         // A refutation must arrive in time (L3), so system channels skip the pause (P15).
         let is_urgent = from.is_none() || has_priority(&key.channel);

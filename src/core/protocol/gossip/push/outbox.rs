@@ -10,7 +10,7 @@ use crate::system::has_priority;
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;
-/// Room is made for this many entries at once.
+/// Number of entries to preallocate for.
 const ENTRIES_EXPECTED: usize = 64;
 /// An empty queue keeps room for this many keys.
 const IDLE_CAPACITY: usize = 8;
@@ -159,7 +159,7 @@ impl Queue {
         }
     }
 
-    /// Begins the next round if this one is over, and gives back room if nothing waits.
+    /// Starts the next round if this one is over, and frees capacity if the queue is empty.
     fn finish_round(&mut self) {
         if self.len == 0 {
             self.round.clear();

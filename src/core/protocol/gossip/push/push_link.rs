@@ -11,9 +11,9 @@ use crate::message::GossipMessage;
 use crate::message::gossip::{Graft, Prune};
 use crate::time::Mono;
 
-/// From this many unwanted origins on, the first PRUNE may name the wanted ones instead (`all_but`),
+/// Minimum number of unwanted origins for the first PRUNE to list the wanted ones instead (`all_but`).
 const ALL_BUT_MIN: usize = 32;
-/// if there are this many times fewer of those.
+/// Minimum ratio of unwanted to wanted origins for `all_but`.
 const ALL_BUT_RATIO: usize = 4;
 
 /// A message sent this long ago has arrived.
@@ -26,7 +26,7 @@ pub(super) struct PushLink {
     pub node: NodeId,
     /// True if it belongs to another region.
     pub foreign: bool,
-    /// The link ends soon, and takes no other parent's place.
+    /// The link closes soon, and never replaces a parent.
     pub temporary: bool,
     /// Origins that the peer does not want from us.
     pub pruned: Bits,

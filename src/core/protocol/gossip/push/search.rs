@@ -177,9 +177,9 @@ impl Push {
 }
 
 impl Origin {
-    /// True if the neighbours were asked before an entry was written that a repair brought `lag` later: then they do
-    /// not send the origin. An older entry, for instance of the two seconds before a silent parent is given up, says
-    /// nothing about them.
+    /// True if the GRAFTs predate an entry that a repair delivered after `lag`: then the grafted neighbours do not
+    /// forward the origin. An older entry, such as one from the two seconds before a silent parent is dropped, proves
+    /// nothing.
     fn was_asked_before(&self, now: Mono, lag: Duration) -> bool {
         self.requested_at + lag.min(LAG_TRUSTED) < now
     }

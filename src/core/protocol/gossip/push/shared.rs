@@ -30,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(60);
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
 const RECENT_FOR: Duration = Duration::from_secs(3);
-/// Most entries that are remembered.
+/// Maximum number of entries that are remembered.
 const RECENT_MAX: usize = 512;
 
 /// The shared tree at one node.
@@ -48,7 +48,7 @@ pub(super) struct SharedTree {
     cautious_until: Mono,
     /// Entries that were passed on, and when, oldest first.
     recent: VecDeque<(Key, Hlc, Mono)>,
-    /// No entry that has left `recent` has a newer stamp.
+    /// Upper bound of the stamps evicted from `recent`.
     dropped: Hlc,
     /// Number of new entries so far that the tree could have carried.
     suitable: u64,
@@ -56,7 +56,7 @@ pub(super) struct SharedTree {
     copies: u64,
     /// Number of entries of other regions so far that this node has put on the tree.
     pub foreign: u64,
-    /// The next gateways on the way to the roots of other regions, for which nothing waits (P18).
+    /// The next hops towards the roots of other regions. Entries are sent to them without delay (P18).
     backbone: BTreeSet<NodeId>,
 }
 
@@ -115,7 +115,7 @@ impl SharedTree {
         self.send_at
     }
 
-    /// Drops what is too old or too much to be remembered.
+    /// Evicts recent entries by age and count.
     fn trim(&mut self, now: Mono) {
         while let Some((_, stamp, at)) = self.recent.front()
             && (*at + RECENT_FOR <= now || self.recent.len() > RECENT_MAX)
@@ -207,7 +207,7 @@ impl Push {
                 own => own,
             };
             self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
-            // These wait as long as the links of the tree: `forward_shared` shortens every pause to that.
+            // Cross-region links wait as long as the links of the tree: `forward_shared` shortens every pause to that.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
                 if let Some(push_link) = self.push_links.get_mut(link) {
                     push_link.paused_until = Mono::NEVER;
@@ -239,7 +239,7 @@ impl Push {
         }
     }
 
-    /// A marked copy came of an entry that we hold. It goes on, unless it has been passed on with the mark before.
+    /// Forwards a marked duplicate of a stored entry, unless it was already forwarded with the mark.
     pub(crate) fn on_marked_copy(&mut self, now: Mono, passing: SharedEntry<'_>) {
         let is_same = |(key, stamp, _): &(Key, Hlc, Mono)| *stamp == passing.stamp && key == passing.key;
         if passing.stamp > self.shared.dropped && !self.shared.recent.iter().rev().any(is_same) {
