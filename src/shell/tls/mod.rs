@@ -9,7 +9,7 @@ use rustls::crypto::{CryptoProvider, ring};
 use std::sync::Arc;
 
 /// The cheapest key exchange is preferred.
-#[allow(deprecated, reason = "nothing else gives the parts of `ring`")]
+#[allow(deprecated, reason = "only `ring` provides these algorithms")]
 pub fn provider() -> Arc<CryptoProvider> {
     let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })

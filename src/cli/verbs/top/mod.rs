@@ -156,7 +156,7 @@ enum Focus {
     Readings,
 }
 
-/// Rows that a page key moves.
+/// Rows that Page Up and Page Down scroll.
 const PAGE: u16 = 10;
 
 impl Top {

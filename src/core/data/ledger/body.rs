@@ -28,7 +28,7 @@ pub enum BodyError {
     #[error("body is not made from its base: {0}")]
     Difference(#[from] DifferenceError),
     /// A line is not a valid entry.
-    #[error("line {line} of the body is no entry: {why}")]
+    #[error("line {line} of the body is not a valid entry: {why}")]
     Line { line: usize, why: String },
 }
 

@@ -54,7 +54,7 @@ pub struct HistoryReturn {
 /// Asks for a part of a chain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryFetch {
-    /// Whose history.
+    /// The gateway that owns the history.
     pub chain: Voter,
     /// The requested part.
     #[serde(flatten)]
@@ -74,7 +74,7 @@ pub enum Part {
 /// A chunk of a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryBlock {
-    /// Whose history.
+    /// The gateway that owns the history.
     pub chain: Voter,
     /// The block's number.
     pub number: u64,

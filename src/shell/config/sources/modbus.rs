@@ -103,7 +103,7 @@ pub struct Register {
     /// Its data type.
     #[serde(rename = "type")]
     pub kind: Type,
-    /// In which order its bytes come.
+    /// The byte order.
     pub order: Order,
     /// The factor applied to the raw value.
     pub scale: f64,

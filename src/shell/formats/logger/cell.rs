@@ -30,7 +30,7 @@ pub(super) struct DecimalMarks {
 }
 
 impl DecimalMarks {
-    /// Looks at one more cell.
+    /// Examines one more cell.
     pub(super) fn learn(&mut self, text: &str) {
         let (_, digits, rest) = split(text);
         let may_point = !self.point && digits.contains('.');
