@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use crate::formats::json::BATCH_MAX;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_core::reading::Reading;
 use sensorctl_core::time::Wall;
 
 const STEP: Duration = Duration::from_millis(1);
+/// Maximum readings per request.
+pub const BATCH_MAX: usize = 10_000;
 /// How far the first reading of the largest batch is backdated. Older timestamps need not be remembered.
 const BACKDATED_MAX: Duration = Duration::from_millis(BATCH_MAX as u64);
 

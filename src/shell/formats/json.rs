@@ -19,8 +19,8 @@ use sensorctl_core::reading::plain::read_plain;
 use sensorctl_core::reading::{NOTE_BYTES_MAX, Quality, Reading, ReadingError};
 use sensorctl_core::time::{FAST_MAX, Wall};
 
-/// Maximum readings per request.
-pub const BATCH_MAX: usize = 10_000;
+pub use crate::formats::arrival::BATCH_MAX;
+
 /// Characters of the input that an error quotes.
 const EXCERPT_MAX: usize = 80;
 
