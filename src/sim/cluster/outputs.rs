@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::history::Times;
 use crate::queue::SimEvent;
@@ -97,7 +98,10 @@ impl Cluster {
             }
             // A hub may repeat the last hour of a metered site.
             let is_local = |node: &NodeId| self.members[self.by_name[node]].params.region == member.params.region;
-            for reading in sent.iter().filter(|((origin, _), _)| is_local(origin)) {
+            // After a fault, the last readings of a lost gateway are also in the chain of a replica. A backlog may delay both.
+            let disturbed = truth(self.week.disturbed);
+            let is_adopted = |origin: &NodeId, time| *origin != task.progress.node && time <= disturbed;
+            for reading in sent.iter().filter(|((origin, _), time)| is_local(origin) && !is_adopted(origin, *time)) {
                 repeated = repeated.max(arrivals.insert(reading.clone(), at));
             }
             has.extend(sent);
