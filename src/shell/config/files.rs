@@ -123,7 +123,7 @@ mod tests {
             ("url = \"/srv\"\ns3_region = \"eu-central-1\"", "outputs.s3_region requires"),
             ("url = \"/srv\"\nuser = \"me\"\npassword_file = \"/dev/null\"", "outputs.user requires"),
             ("url = \"s3://lab\"\ns3_endpoint = \"127.0.0.1:9000\"", "outputs.s3_endpoint is not a valid address"),
-            ("url = \"s3://lab\"\ns3_region = \"eu central\"", "outputs.s3_region is no region"),
+            ("url = \"s3://lab\"\ns3_region = \"eu central\"", "outputs.s3_region is not a region"),
             ("url = \"s3://lab\"\ntoken_file = \"/dev/null\"", "outputs.token_file does not apply"),
             ("url = \"s3://lab\"\nca_file = \"/dev/null\"\ns3_endpoint = \"http://h\"", "begins with https://"),
             ("url = \"/srv\"\n[history]\nkeep = false", "set history.keep = true"),

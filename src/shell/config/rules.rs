@@ -294,8 +294,8 @@ above = 41.0
     #[test]
     fn commands_settings_and_mistakes_are_refused_with_their_line() {
         let refused = [
-            (format!("{TEXT}[[send]]\nname = 'x'\ncommand = ['sh']"), "rules.toml:24", "send is no rule"),
-            (format!("[fusion]\nttl = '1s'\n{TEXT}"), "rules.toml:2", "fusion.ttl is no rule"),
+            (format!("{TEXT}[[send]]\nname = 'x'\ncommand = ['sh']"), "rules.toml:24", "send is not a rule"),
+            (format!("[fusion]\nttl = '1s'\n{TEXT}"), "rules.toml:2", "fusion.ttl is not a rule"),
             (TEXT.replace("[\"us\"]", "[\"eu\"]"), "rules.toml:20", "alarm.name is used by another"),
             (TEXT.replace("[\"us\"]", "\"us\""), "rules.toml:21", "alarm.regions must be a list"),
             (TEXT.replace("above = 41.0", "abvoe = 41.0"), "rules.toml:23", "abvoe"),

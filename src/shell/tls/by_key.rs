@@ -54,7 +54,7 @@ fn config(accepts: impl Fn(&Hash) -> bool + Send + Sync + 'static, keyring: Opti
 
 /// The server's key is unknown, so nothing was sent to it.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("another machine answers there, or a gateway with a new key; nothing was sent to it")]
+#[error("another machine answers there, or a gateway with a new key; no secret was sent to it")]
 pub struct UnknownKey;
 
 impl UnknownKey {

@@ -260,7 +260,7 @@ fn every_fault_is_found_soon_whether_or_not_an_uncertainty_is_stated() {
         };
         check(found(sigma, |_, _, _| 21.37), Fault::Stuck, 12.0, "has said 21.37 °C for ");
         let spikes = found(sigma, |value, _, rng| if rng.chance(0.3) { value + 15.0 } else { value });
-        check(spikes, Fault::Spike, 0.5, "again and again");
+        check(spikes, Fault::Spike, 0.5, "repeated spikes");
         check(found(sigma, |value, _, rng| value + 4.0 * (rng.unit() - 0.5)), Fault::Noise, 0.5, "scatters by ");
         let drift = found(sigma, |value, hours, _| value + 0.6 * hours);
         check(drift, Fault::Drift, 9.5, "above the others for ");
