@@ -8,6 +8,7 @@ use reqwest::Method;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::print_note;
+use sensorctl_shell::api::model::NodeStatus;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -26,6 +27,13 @@ enum Verb {
 pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
     let Verb::Finish = args.verb;
     let client = cx.client()?;
+    // A gateway of 0.1.0 knows only its own layout, and reports success.
+    if let Ok(node) = client.get::<NodeStatus>("/v1/node", TIMEOUT).await
+        && node.version == "0.1.0"
+    {
+        return Err(CliError::failed(format!("{} still runs version 0.1.0", node.id))
+            .hint("upgrade and restart all gateways, and try again"));
+    }
     client.command::<serde_json::Value>(Method::POST, "/v1/upgrade/finish", None::<&()>, TIMEOUT).await?;
     print_note("the upgrade is finished: all gateways write the newest layout, also those that come back later");
     Ok(())
