@@ -168,6 +168,13 @@ pub(crate) async fn for_gateway(client: &Client, args: &GatewayArgs) -> Result<(
         outpost: args.outpost,
         metered: args.metered,
     };
+    if let Some(path) = &args.file {
+        // An unwritable file must not leave a valid token behind.
+        let probe = path.with_added_extension(std::process::id().to_string());
+        std::fs::File::create(&probe)
+            .and_then(|_| std::fs::remove_file(&probe))
+            .map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error))?;
+    }
     let issued = make(client, &wanted).await?;
     let who = match (&args.name, args.uses) {
         (Some(name), _) => name.to_string(),
