@@ -61,11 +61,21 @@ struct Open {
     is_reported: bool,
     /// Whether the last reading is within the limit but does not end the episode.
     has_receded: bool,
+    /// Whether its start is that of a pending alarm, and no reading has followed yet.
+    is_resumed: bool,
 }
 
 impl Open {
     fn new(episode: Episode, delay: Duration) -> Self {
-        Self { episode, delay, ttl: Duration::ZERO, is_reportable: false, is_reported: false, has_receded: false }
+        Self {
+            episode,
+            delay,
+            ttl: Duration::ZERO,
+            is_reportable: false,
+            is_reported: false,
+            has_receded: false,
+            is_resumed: false,
+        }
     }
 
     fn has_fired(&self) -> bool {
@@ -111,7 +121,7 @@ impl Tracker {
     /// Continues an episode that began earlier.
     pub(super) fn resume(&mut self, episode: Episode, delay: Duration) {
         let subject = (episode.rule.clone(), episode.about.clone());
-        self.open.insert(subject, Open::new(episode, delay));
+        self.open.insert(subject, Open { is_resumed: true, ..Open::new(episode, delay) });
     }
 
     /// Evaluates readings in their order.
@@ -156,6 +166,11 @@ impl Tracker {
             }
             None => return,
         };
+        // A new leader's pending alarm may begin later than the readings show.
+        if std::mem::take(&mut open.is_resumed) && is_beyond && (self.begins_from..open.episode.since).contains(&time) {
+            open.episode.since = time;
+            open.episode.until = time;
+        }
         // Gossip may skip readings of other gateways, so they cannot show how long something has lasted.
         open.is_reportable |= key.origin == *inputs.me() || (inputs.is_voter && rule.is_instant());
         open.has_receded = !is_beyond;
