@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::evaluator::Unconfirmed;
 use super::fired::FiredAlarms;
 use crate::alarm::about::Sight;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
@@ -78,6 +79,9 @@ pub(super) struct Backfill {
     late: Late,
     skipped: Skipped,
     fired: FiredAlarms,
+    /// Agreed alarms as this gateway continues them without a leader. A leader may have resolved them unseen, so an
+    /// episode in their time is still listed for the next leader.
+    continued: FiredAlarms,
     /// Episodes without room in `listed`.
     waiting: VecDeque<Episode>,
     listed: Missed,
@@ -168,17 +172,18 @@ impl Backfill {
 
     /// An unconfirmed alarm that has reached all its receivers was not missed. It counts only since this gateway
     /// has `started`: an alarm of an old document may have been resolved before that.
-    pub(crate) fn note_unconfirmed(&mut self, alarms: &Alarms, started: Wall, now: Wall) {
+    pub(crate) fn note_unconfirmed(&mut self, unconfirmed: &Unconfirmed, started: Wall, now: Wall) {
         let is_delivered =
             |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
-        for alarm in alarms.alarms.iter().filter(is_delivered) {
+        for alarm in unconfirmed.alarms.alarms.iter().filter(is_delivered) {
             let spans_start = alarm.since < started && alarm.over.is_none_or(|over| started <= over);
             let observed = spans_start.then(|| Alarm {
                 since: started,
                 evidence: alarm.evidence.max(Some(started)),
                 ..alarm.clone()
             });
-            self.fired.note(std::iter::once(observed.as_ref().unwrap_or(alarm)), Some(now));
+            let fired = if unconfirmed.is_agreed(alarm) { &mut self.continued } else { &mut self.fired };
+            fired.note(std::iter::once(observed.as_ref().unwrap_or(alarm)), Some(now));
         }
     }
 
@@ -245,6 +250,7 @@ impl Backfill {
         }
         self.rules = rules;
         self.fired.prune(inputs.committed.last);
+        self.continued.prune(inputs.committed.last);
         self.fired.note(inputs.committed.alarms.iter(), None);
     }
 
@@ -355,7 +361,8 @@ impl Backfill {
         if late.sorted.is_empty() {
             tracker.report_open();
             let mut merged = VecDeque::new();
-            for episode in tracker.fired.drain(..).filter(|episode| !self.fired.covers(episode)) {
+            let is_missed = |episode: &Episode| !self.fired.covers(episode) && !self.continued.covers(episode);
+            for episode in tracker.fired.drain(..).filter(is_missed) {
                 push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
             }
             self.waiting.extend(merged);
@@ -371,7 +378,9 @@ impl Backfill {
         let mut merged = VecDeque::new();
         for episode in self.skipped.take_ended(is_due) {
             let mut known = self.listed.episodes.iter().map(|(_, known)| known).chain(&self.waiting);
-            if !self.fired.covers_within(&episode, SAME_ALARM_WITHIN) && !known.any(|known| known.overlaps(&episode)) {
+            let is_covered =
+                [&self.fired, &self.continued].iter().any(|it| it.covers_within(&episode, SAME_ALARM_WITHIN));
+            if !is_covered && !known.any(|known| known.overlaps(&episode)) {
                 push_or_merge(&mut merged, Episode { resolved: None, ..episode }, true);
             }
         }
@@ -419,7 +428,9 @@ impl Backfill {
                 }
                 alarms.backfilled.insert(node.clone(), id);
                 let is_merged = episode.peak.detail.is_some();
-                let is_notified = !is_merged && (self.fired.covers(&episode) || current.covers(&episode));
+                let is_continued = inputs.leadership == Leadership::None && self.continued.covers(&episode);
+                let is_notified =
+                    !is_merged && (is_continued || self.fired.covers(&episode) || current.covers(&episode));
                 if !is_notified && let Some(rule) = rules.iter().find(|rule| rule.rule().name == episode.rule) {
                     current.note_episode(alarms.last + 1, &episode);
                     add_alarm(alarms, inputs, rule, episode, now);

@@ -80,7 +80,7 @@ impl Alerting {
         self.publish_config(inputs);
         // Once a leader has taken over, these alarms list only the receivers that have got them.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
-            self.backfill.note_unconfirmed(&unconfirmed.alarms, inputs.started, cx.now.wall);
+            self.backfill.note_unconfirmed(unconfirmed, inputs.started, cx.now.wall);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);
         self.incidents.tick(cx.now, inputs, &mut self.facts);
