@@ -16,7 +16,8 @@ services:
   gw-1:
     <<: *gateway
     container_name: gw-1
-    volumes: [gw-1:/var/lib/sensorctl]
+    # With a token in `join`, a gw-1 that has lost its volume founds no second cluster.
+    volumes: [gw-1:/var/lib/sensorctl, join:/var/lib/sensorctl-join]
     environment:
       SENSORCTL_NODE_ID: gw-1
       SENSORCTL_NODE_LISTEN: 0.0.0.0:7401

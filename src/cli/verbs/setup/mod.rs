@@ -15,7 +15,7 @@ use clap::Args;
 
 use crate::client::DEFAULT_API;
 use crate::client::credentials::read_token;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use crate::values;
 use sensorctl_runtime::access;
 use sensorctl_runtime::access::Token;
@@ -27,6 +27,9 @@ use data::DataDir;
 use file::ConfigFile;
 use machine::Machine;
 use service::Service;
+
+/// Where the containers of the compose file and of the Kubernetes manifest find the token of their cluster.
+const SHARED_TOKEN: &str = "/var/lib/sensorctl-join/token";
 
 #[derive(Args)]
 pub struct SetupArgs {
@@ -80,6 +83,9 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
         data.switch_cluster()?;
     }
     if is_ours {
+        if args.run && !data.is_founded() {
+            refuse_second_cluster(Path::new(SHARED_TOKEN))?;
+        }
         data.found(&machine)?;
     }
     if let Some(host) = args.address {
@@ -102,6 +108,18 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     }
     let runs = service.run(is_new, changed, config.api_listen.as_deref()).await?;
     Ok(print_next_steps(&config, runs)?)
+}
+
+/// Fails if a token shows that the cluster exists already: the gateway that founded it has lost its volume.
+fn refuse_second_cluster(token: &Path) -> Result<(), CliError> {
+    let name = token.display();
+    if !token.try_exists().map_err(|error| CliError::because(format!("cannot read {name}"), &error))? {
+        return Ok(());
+    }
+    Err(CliError::new(Kind::Config, format!("this gateway has no data, but {name} shows that its cluster exists")).hint(
+        "run `sensorctl token gateway --name NODE` on another gateway, and put the token into SENSORCTL_ACCESS_TOKEN; \
+         or delete that file to found a new cluster",
+    ))
 }
 
 /// Parses the token, alone or within the full line that was printed with it.
