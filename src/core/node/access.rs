@@ -65,11 +65,6 @@ impl Node {
         }
     }
 
-    /// True if writes to this node would reach no other: it was removed, or all reachable peers reject its key.
-    pub(super) fn is_excluded(&self) -> bool {
-        self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
-    }
-
     /// Passes on what has changed of the roster. Returns true if anything has.
     pub(super) fn route_access_facts(&mut self, cx: &mut Cx<'_>) -> bool {
         self.replication.set_signing(self.access.has_outposts());
@@ -138,36 +133,13 @@ impl Node {
     /// The region of a gateway, however long it has been silent.
     #[doc(hidden)]
     pub fn region_of(&self, node: &NodeId) -> Option<RegionId> {
-        let roster = self.access.roster();
-        let as_voter = || {
-            let header = self.top().or(self.group())?.newest().header();
-            header
-                .all_regions()
-                .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
-                .map(|(region, _)| region.clone())
-        };
-        let known =
-            |node| roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region));
-        // A key without a region belongs to the region of the gateway that admitted it.
-        known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
+        self.topology().region_of(node)
     }
 
     /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again.
     #[doc(hidden)]
     pub fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
-        let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
-        let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
-        for (node, region) in self.access.roster().members() {
-            if let Some(region) = region
-                && *region != self.params.region
-                && !header.has_region(region)
-                && !header.regions.contains_key(region)
-            {
-                absent.entry(region.clone()).or_default().push(node.clone());
-            }
-        }
-        absent.retain(|_, nodes| nodes.iter().all(|node| self.replication.info_of(node).is_none()));
-        absent
+        self.topology().absent_regions()
     }
 
     /// All that a newcomer needs to run.
@@ -230,7 +202,7 @@ impl Node {
         let roster = self.access.roster();
         let mut changes = Vec::new();
         if closed.links && !roster.is_closed() {
-            let Some(group) = self.group() else { return refuse(cx, request, self.not_joined()) };
+            let Some(group) = self.group() else { return refuse(cx, request, self.topology().not_joined()) };
             let voters = group.voters();
             let unheard = voters.iter().filter(|voter| self.replication.info_of(&voter.node).is_none());
             let unheard: Vec<&str> = unheard.map(|voter| voter.node.as_str()).collect();

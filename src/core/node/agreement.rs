@@ -1,13 +1,15 @@
 //! Passes messages and facts between the region's group, the archive and the links.
 
+use crate::archive;
 use crate::archive::Archive;
+use crate::consensus;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy::news::Outbox;
-use crate::id::{GroupId, Hash, Index, LinkId, NodeId};
+use crate::id::{GroupId, Hash, LinkId, NodeId};
 use crate::ledger::document::Document;
 use crate::message::content::Content;
 use crate::message::{AgreementMessage, ContentMessage};
@@ -18,7 +20,6 @@ use crate::node::topology::topology;
 use crate::notice::Notice;
 use crate::system::CheckpointRef;
 use crate::work::{Done, Work};
-use crate::{archive, consensus};
 
 impl Node {
     /// Hands a message to its group, if it comes from the node that it names.
@@ -51,7 +52,7 @@ impl Node {
                 to.iter().for_each(|to| self.send_or_dial(cx, to, message.clone()));
             }
             consensus::Fact::Fetch { content, hash, from } => {
-                let from = self.linked_or_any_peer(cx, from);
+                let from = self.topology().linked_or_any_peer(cx, from);
                 let current = self.region.group().map(Group::newest);
                 self.archive.fetch(cx, content, hash, current, from);
             }
@@ -69,7 +70,7 @@ impl Node {
         if self.sessions.link_of(to).is_none() {
             self.replication.want_link(cx.now.mono, to);
         }
-        if let Some(link) = self.any_link_of(to) {
+        if let Some(link) = self.topology().any_link_of(to) {
             cx.send(link, message);
         }
     }
@@ -90,7 +91,7 @@ impl Node {
             archive::Fact::Send { to, message } => self.send_content(cx, &to, message),
             archive::Fact::Arrived { content, hash, from } => {
                 if content == Content::Document {
-                    self.on_maybe_genesis(cx, hash);
+                    self.joining.on_maybe_genesis(cx, topology!(self), &mut self.archive, hash);
                     self.resume_proposal(cx, hash);
                 }
                 if let Some(group) = self.region.group_mut() {
@@ -99,7 +100,7 @@ impl Node {
                 if let Some(hierarchy) = &mut self.hierarchy {
                     hierarchy.group_mut(cx, self.region.lead()).on_content(cx, &mut self.archive, &from);
                 }
-                self.resume_group_joins(cx, &from);
+                self.joining.resume_group_joins(cx, topology!(self), &mut self.archive, &from);
                 let records = self.archive.fill_gaps(cx, &from);
                 if !records.is_empty() {
                     cx.write(records);
@@ -121,31 +122,17 @@ impl Node {
         }
     }
 
-    /// A link to a node, if possible one in use.
-    fn any_link_of(&self, node: &NodeId) -> Option<LinkId> {
-        self.sessions.link_of(node).or_else(|| self.sessions.known_link_of(node))
-    }
-
     /// Sends a document or body, or a request for one, through a relay if there is no link.
     fn send_content(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: ContentMessage) {
         // The genesis is for a node that joins, even while a link to another of its name is in use (T7).
         let is_genesis =
             matches!(&message, ContentMessage::CheckpointBody(chunk) if Some(chunk.hash) == self.cluster());
         let joining = is_genesis.then(|| self.sessions.known_link_of(to)).flatten();
-        if let Some(link) = joining.or_else(|| self.any_link_of(to)) {
+        if let Some(link) = joining.or_else(|| self.topology().any_link_of(to)) {
             cx.send(link, message);
         } else if let Some(hierarchy) = &mut self.hierarchy {
             let sessions = &self.sessions;
             hierarchy.send_content(to, message, &|node| sessions.link_of(node).is_some());
-        }
-    }
-
-    /// Returns the node if there is a link to it, otherwise any peer: everybody holds committed documents.
-    pub(super) fn linked_or_any_peer(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
-        if self.any_link_of(&node).is_some() {
-            node
-        } else {
-            cx.rng.pick(&self.sessions.peers()).cloned().unwrap_or(node)
         }
     }
 
@@ -217,12 +204,13 @@ impl Node {
     }
 
     fn on_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
-        self.note_committed(cx, &self.region.id(), position, document);
+        self.ledgers.on_committed(cx, topology!(self), &mut self.archive, &self.region.id(), position, document);
+        self.sessions.on_committed();
         self.replication.flush_own_early(cx);
         self.pin_voters();
         self.find_own_writes(cx, document);
         self.answer_voting(cx);
-        self.join_top_if_created(cx, document);
+        self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, document);
         self.replication.republish_self(cx, self.region.part());
         self.rule_state.use_rules_of(topology!(self), document);
         self.tick_alarms(cx);
@@ -238,32 +226,6 @@ impl Node {
             self.announce(cx, checkpoint, document);
             self.publish_voters(cx, position.index);
         }
-    }
-
-    /// Writes a committed document to disk, drops bodies that are no longer kept, and fetches missing documents.
-    pub(super) fn note_committed(&mut self, cx: &mut Cx<'_>, group: &GroupId, position: Position, document: &Document) {
-        let accepted = self.region.group().and_then(|group| group.accepted().header().body);
-        let mut records = self.archive.on_committed(document, accepted);
-        if *group == GroupId::Top {
-            records.extend(self.archive.on_global(document, &self.params.region));
-        }
-        let below = self.newest_below(group, position.index);
-        let from = self.linked_or_any_peer(cx, document.header().proposer.clone());
-        if *group != GroupId::Top || self.follows_top() {
-            self.archive.note_gap(cx, group, document, below, &from);
-            self.ledger_top.insert(group.clone(), position);
-        }
-        records.extend(self.archive.fill_gaps(cx, &from));
-        if !records.is_empty() {
-            cx.write(records);
-        }
-        self.sessions.on_committed();
-    }
-
-    /// The highest known position of a ledger below `index`. Everything below is stored or being fetched. `None` in a
-    /// new node, which lacks everything down to the genesis.
-    fn newest_below(&self, group: &GroupId, index: Index) -> Option<Position> {
-        self.ledger_top.get(group).copied().filter(|top| top.index < index)
     }
 
     fn on_leadership_changed(&mut self, cx: &mut Cx<'_>) {

@@ -94,7 +94,7 @@ impl Node {
     }
 
     fn write_refusal(&self, readings: &[(Channel, Reading)], ack: Ack) -> Option<RefusedCommand> {
-        if self.is_excluded() {
+        if self.topology().is_excluded() {
             return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
         }
         if self.history.as_ref().is_some_and(History::refuses_writes) {
@@ -110,7 +110,7 @@ impl Node {
         }
         let peer_count = || self.sessions.peers().len() as u32;
         match ack {
-            Ack::Checkpoint if self.group().is_none() => Some(self.not_joined()),
+            Ack::Checkpoint if self.group().is_none() => Some(self.topology().not_joined()),
             Ack::Peers(wanted) if wanted > peer_count() => {
                 Some(RefusedCommand::TooFewPeers { wanted, there: peer_count() })
             }
@@ -130,7 +130,7 @@ impl Node {
     fn on_latest(&mut self, cx: &mut Cx<'_>, request: RequestId, linearizable: bool) {
         let leader = self.region.leader().cloned();
         let Some(group) = self.region.group_mut() else {
-            let why = self.not_joined();
+            let why = self.topology().not_joined();
             return refuse(cx, request, why);
         };
         read(cx, request, group, linearizable, leader);
@@ -213,7 +213,7 @@ impl Node {
     /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
     fn index_or_redirect(&self, cx: &mut Cx<'_>, request: RequestId) -> Option<Index> {
         match self.region.group() {
-            None => refuse(cx, request, self.not_joined()),
+            None => refuse(cx, request, self.topology().not_joined()),
             Some(group) if !group.is_leader() => redirect(cx, request, self.region.leader().cloned()),
             Some(group) => return Some(group.hard().accepted.index),
         }
@@ -261,7 +261,7 @@ impl Node {
                 self.clients.await_top(request);
             }
             None => {
-                let why = self.not_joined();
+                let why = self.topology().not_joined();
                 refuse(cx, request, why);
             }
         }

@@ -65,7 +65,7 @@ impl Node {
             }
             match self.region.group_mut() {
                 Some(group) => group.enter_epoch(cx, &mut self.archive, first),
-                None => self.join_epoch(cx, first),
+                None => self.joining.join_epoch(cx, &mut self.archive, self.region.id(), first),
             }
         }
     }

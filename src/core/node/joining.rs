@@ -3,18 +3,17 @@
 //! First voters found the cluster together. Any other node joins the cluster of a peer. If its region or the top came
 //! later, it joins their groups by the documents that created them.
 
-use std::collections::BTreeMap;
-
+use crate::archive::Archive;
 use crate::consensus::{Documents, Group};
 use crate::cx::Cx;
-use crate::event::RefusedCommand;
 use crate::hard_state::{Accepted, HardState, Position, Record};
 use crate::hierarchy::Hierarchy;
 use crate::id::{GroupId, Hash, Index, LinkId, NodeId, PersistSeq};
 use crate::ledger::document::{Document, TopOrigin};
 use crate::message::content::Content;
 use crate::node::Node;
-use crate::node::topology::Topology;
+use crate::node::ledgers::Ledgers;
+use crate::node::topology::{Topology, topology};
 use crate::notice::Notice;
 use crate::session;
 use crate::session::Standing;
@@ -50,6 +49,195 @@ struct JoiningGroup {
     write: PersistSeq,
 }
 
+impl Joining {
+    fn on_cluster_offered(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        cluster: Hash,
+        by: LinkId,
+        standing: Standing,
+    ) {
+        let is_declined = self.declined.get(&cluster).is_some_and(|(seen, _)| standing <= *seen);
+        if is_declined || matches!(self.cluster, Some(JoiningCluster::Writing { .. })) {
+            return;
+        }
+        let Some(from) = topology.sessions.name_on(by).cloned() else { return };
+        self.cluster = Some(JoiningCluster::Fetching(cluster, standing));
+        archive.fetch(cx, Content::Document, cluster, None, from);
+    }
+
+    /// A document has come. If it is the genesis of the cluster, joins that.
+    pub(super) fn on_maybe_genesis(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        hash: Hash,
+    ) {
+        let Some(JoiningCluster::Fetching(wanted, standing)) = self.cluster else { return };
+        if wanted != hash {
+            return;
+        }
+        let Some(document) = archive.document(&hash) else { return };
+        let has_our_name =
+            document.header().genesis.as_ref().is_some_and(|genesis| genesis.name == topology.params.cluster);
+        if !has_our_name || document.header().index != Index(0) {
+            self.cluster = None;
+            let why = format!("the cluster {} shown by a peer is not {:?}", hash.short(), topology.params.cluster);
+            cx.notice(Notice::RefusedByPeer { link: LinkId(0), why });
+            return;
+        }
+        if let Some(why) = reason_to_decline(topology, &document, standing) {
+            self.cluster = None;
+            cx.notice(Notice::PeerRefused { link: LinkId(0), why: why.clone() });
+            self.declined.insert(hash, (standing, why));
+            return;
+        }
+        self.join(cx, topology, archive, document, false);
+    }
+
+    fn join(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        genesis: Document,
+        founded: bool,
+    ) {
+        let mut records = archive.adopt(&genesis);
+        records.push(Record::Cluster(genesis.hash()));
+        // If the genesis lacks our region, that may have been added since then, or will be.
+        let groups = groups_of(topology, &genesis);
+        records.extend(groups.into_iter().map(|group| Record::Hard(group, HardState::new(genesis.hash()))));
+        let write = cx.write(records);
+        self.cluster = Some(JoiningCluster::Writing { genesis, founded, write });
+    }
+
+    /// The genesis of the cluster to join, and whether this node has founded it, once that is on disk.
+    fn take_durable_genesis(&mut self, cx: &Cx<'_>) -> Option<(Document, bool)> {
+        let Some(JoiningCluster::Writing { genesis, founded, write }) = &self.cluster else { return None };
+        if !cx.writes.is_durable(*write) {
+            return None;
+        }
+        let durable = (genesis.clone(), *founded);
+        self.cluster = None;
+        Some(durable)
+    }
+
+    /// A committed document of the region may say that the cluster has got a top level. If so, joins it.
+    pub(super) fn join_top_if_created(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        document: &Document,
+    ) {
+        let origin = match document.header().top {
+            Some(TopOrigin::Here) => document.hash(),
+            Some(TopOrigin::At(hash)) => hash,
+            None => return,
+        };
+        let from = document.header().proposer.clone();
+        self.join_top(cx, topology, archive, origin, &from);
+    }
+
+    /// Joins the top by this document of its ledger, as soon as it is available.
+    pub(super) fn join_top(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        hash: Hash,
+        from: &NodeId,
+    ) {
+        if topology.hierarchy.is_some() || topology.sessions.cluster().is_none() {
+            return;
+        }
+        self.awaited_top = Some(hash);
+        self.resume_group_joins(cx, topology, archive, from);
+    }
+
+    /// Joins the group of our region, if the newest global document has the region: by the checkpoint that it names, or
+    /// by the global document itself if it has just added the region.
+    pub(super) fn join_region(&mut self, cx: &mut Cx<'_>, topology: Topology<'_>, archive: &mut Archive) {
+        let region = &topology.params.region;
+        if topology.group().is_some() {
+            return;
+        }
+        let Some(document) = topology.top().and_then(Group::committed) else { return };
+        // A region that was recovered is joined by the first document of its epoch.
+        if document.header().has_region(region) && document.epoch_of(region) == 0 {
+            let known = document.header().regions.get(region).map(|at| at.hash);
+            let from = document.header().proposer.clone();
+            self.awaited_region = Some(known.unwrap_or(document.hash()));
+            self.resume_group_joins(cx, topology, archive, &from);
+        }
+    }
+
+    /// Joins the top and the region's group if their documents are available. Otherwise fetches what is missing.
+    pub(super) fn resume_group_joins(
+        &mut self,
+        cx: &mut Cx<'_>,
+        topology: Topology<'_>,
+        archive: &mut Archive,
+        from: &NodeId,
+    ) {
+        let groups = [(GroupId::Top, self.awaited_top), (topology.region.id(), self.awaited_region)];
+        for (group, sought) in groups {
+            let exists = match group {
+                GroupId::Top => topology.top().is_some(),
+                GroupId::Region(_) => topology.group().is_some(),
+            };
+            if exists || self.group.is_some() {
+                continue;
+            }
+            let Some(hash) = sought else { continue };
+            let document = archive.document(&hash);
+            let missing = match &document {
+                None => Some((Content::Document, hash)),
+                Some(document) => {
+                    let body = document.header().body.filter(|body| !archive.has_body(body));
+                    if group != GroupId::Top { body.map(|body| (Content::Body, body)) } else { None }
+                }
+            };
+            match (missing, document) {
+                (Some((content, hash)), _) => archive.fetch(cx, content, hash, None, from.clone()),
+                (None, Some(document)) => self.join_group_at(cx, archive, group, document),
+                (None, None) => {}
+            }
+        }
+    }
+
+    /// Writes to disk that this node joins a group by a document that others have committed. It takes the document with
+    /// ballot 0, which is below every proposal, and so promises nothing.
+    fn join_group_at(&mut self, cx: &mut Cx<'_>, archive: &mut Archive, group: GroupId, document: Document) {
+        let Some(index) = document.index_in(&group) else { return };
+        let position = Position { index, hash: document.hash() };
+        let accepted = Accepted { ballot: index.epoch_term(), index, hash: position.hash };
+        let committed = (index > Index(0)).then_some(position);
+        let hard = HardState { term: accepted.ballot, voted_for: None, accepted, committed, fork: None };
+        let mut records = archive.adopt(&document);
+        records.extend(committed.map(|position| Record::Committed(group.clone(), position)));
+        records.push(Record::Hard(group.clone(), hard.clone()));
+        let write = cx.write(records);
+        self.group = Some(JoiningGroup { group, hard, document, write });
+    }
+
+    /// Joins the `group` of our region by the first document of its epoch.
+    pub(super) fn join_epoch(&mut self, cx: &mut Cx<'_>, archive: &mut Archive, group: GroupId, first: Document) {
+        if self.group.is_none() {
+            self.join_group_at(cx, archive, group, first);
+        }
+    }
+
+    /// Why this node declined the clusters offered to it.
+    pub(super) fn declined(&self) -> Vec<String> {
+        self.declined.values().map(|(_, why)| why.clone()).collect()
+    }
+}
+
 impl Node {
     /// Continues in the groups of which the store has a state.
     pub(super) fn resume(&mut self, cx: &mut Cx<'_>, hard: Vec<(GroupId, HardState)>, documents: &[Document]) {
@@ -62,9 +250,9 @@ impl Node {
         for (group, hard) in hard.into_iter().filter(|(id, _)| *id == own || *id == GroupId::Top) {
             self.start_group(cx, group, hard, documents);
         }
-        self.join_region(cx);
+        self.joining.join_region(cx, topology!(self), &mut self.archive);
         if let Some(document) = self.region.group().and_then(Group::committed).cloned() {
-            self.join_top_if_created(cx, &document);
+            self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, &document);
         }
     }
 
@@ -73,77 +261,25 @@ impl Node {
         match fact {
             session::Fact::Up(peer) => self.on_peer_up(cx, peer),
             session::Fact::Down(peer) => self.on_peer_down(cx, &peer),
-            session::Fact::Shown { cluster, by, standing } => self.on_cluster_offered(cx, cluster, by, standing),
+            session::Fact::Shown { cluster, by, standing } => {
+                self.joining.on_cluster_offered(cx, topology!(self), &mut self.archive, cluster, by, standing)
+            }
             session::Fact::Complete { voters } => {
                 if self.joining.cluster.is_none() && !replaces_founder(self.topology()) {
                     let genesis = Document::genesis(&self.params.cluster, voters);
                     let genesis = genesis.expect("configuration names every initial voter once");
-                    self.join(cx, genesis, true);
+                    self.joining.join(cx, topology!(self), &mut self.archive, genesis, true);
                 }
             }
-            session::Fact::Outdone { theirs } => self.let_go(cx, theirs),
+            session::Fact::Outdone { theirs } => self.leave_unused_cluster(cx, theirs),
             session::Fact::ClockOffset { node, offset_ms } => self.on_clock_offset(cx, node, offset_ms),
             session::Fact::SelfDialed(addr) => self.replication.on_self_dialed(&addr),
         }
     }
 
-    fn on_cluster_offered(&mut self, cx: &mut Cx<'_>, cluster: Hash, by: LinkId, standing: Standing) {
-        let is_declined = self.joining.declined.get(&cluster).is_some_and(|(seen, _)| standing <= *seen);
-        if is_declined || matches!(self.joining.cluster, Some(JoiningCluster::Writing { .. })) {
-            return;
-        }
-        let Some(from) = self.sessions.name_on(by).cloned() else { return };
-        self.joining.cluster = Some(JoiningCluster::Fetching(cluster, standing));
-        self.archive.fetch(cx, Content::Document, cluster, None, from);
-    }
-
-    /// A document has come. If it is the genesis of the cluster, joins that.
-    pub(super) fn on_maybe_genesis(&mut self, cx: &mut Cx<'_>, hash: Hash) {
-        let Some(JoiningCluster::Fetching(wanted, standing)) = self.joining.cluster else { return };
-        if wanted != hash {
-            return;
-        }
-        let Some(document) = self.archive.document(&hash) else { return };
-        let named = document.header().genesis.as_ref().is_some_and(|genesis| genesis.name == self.params.cluster);
-        if !named || document.header().index != Index(0) {
-            self.joining.cluster = None;
-            let why = format!("the cluster {} shown by a peer is not {:?}", hash.short(), self.params.cluster);
-            cx.notice(Notice::RefusedByPeer { link: LinkId(0), why });
-            return;
-        }
-        if let Some(why) = reason_to_decline(self.topology(), &document, standing) {
-            self.joining.cluster = None;
-            cx.notice(Notice::PeerRefused { link: LinkId(0), why: why.clone() });
-            self.joining.declined.insert(hash, (standing, why));
-            return;
-        }
-        self.join(cx, document, false);
-    }
-
-    /// Why this node declined the clusters offered to it.
-    pub(super) fn declined(&self) -> Vec<String> {
-        self.joining.declined.values().map(|(_, why)| why.clone()).collect()
-    }
-
-    fn join(&mut self, cx: &mut Cx<'_>, genesis: Document, founded: bool) {
-        let mut records = self.archive.adopt(&genesis);
-        records.push(Record::Cluster(genesis.hash()));
-        // If the genesis lacks our region, that may have been added since then, or will be.
-        let groups = groups_of(self.topology(), &genesis);
-        records.extend(groups.into_iter().map(|group| Record::Hard(group, HardState::new(genesis.hash()))));
-        let write = cx.write(records);
-        self.joining.cluster = Some(JoiningCluster::Writing { genesis, founded, write });
-    }
-
     /// Begins to take part in the cluster, once that is on disk.
     pub(super) fn finish_joining(&mut self, cx: &mut Cx<'_>) {
-        let Some(JoiningCluster::Writing { genesis, founded, write }) = &self.joining.cluster else { return };
-        if !cx.writes.is_durable(*write) {
-            return;
-        }
-        let genesis = genesis.clone();
-        let founded = *founded;
-        self.joining.cluster = None;
+        let Some((genesis, founded)) = self.joining.take_durable_genesis(cx) else { return };
         let cluster = genesis.hash();
         for group in groups_of(self.topology(), &genesis) {
             self.start_group(cx, group, HardState::new(cluster), std::slice::from_ref(&genesis));
@@ -156,74 +292,22 @@ impl Node {
 
     /// Others have founded a cluster with the same name, and it has committed something (T8). Leaves our own cluster if
     /// this node has promised nothing in it: then nobody can depend on it.
-    fn let_go(&mut self, cx: &mut Cx<'_>, theirs: Hash) {
+    fn leave_unused_cluster(&mut self, cx: &mut Cx<'_>, theirs: Hash) {
         let Some(ours) = self.sessions.cluster() else { return };
         let mut groups = self.group().into_iter().chain(self.top());
         // A node without a group has not founded its cluster but joined it, and stays.
-        let has_part = self.group().is_some();
-        if self.joining.cluster.is_some() || !has_part || !groups.all(|group| group.hard().is_unbound()) {
+        let has_group = self.group().is_some();
+        if self.joining.cluster.is_some() || !has_group || !groups.all(|group| group.hard().is_unbound()) {
             return;
         }
         cx.write(vec![Record::NoCluster]);
         self.region.let_go();
         self.hierarchy = None;
-        self.ledger_top.clear();
-        let why = self.not_joined();
+        self.ledgers = Ledgers::default();
+        let why = self.topology().not_joined();
         self.clients.refuse_undecided(cx, &why);
         cx.notice(Notice::LetGo { ours, theirs });
         self.sessions.let_go(cx);
-    }
-
-    /// The refusal of a node that belongs to no cluster yet.
-    pub(super) fn not_joined(&self) -> RefusedCommand {
-        let names: Vec<String> = self.sessions.waiting_for().iter().map(ToString::to_string).collect();
-        RefusedCommand::NotJoined(names.join(", "))
-    }
-
-    /// Fetches the documents that are missing in the ledgers on disk (D4). A new node fetches its ledger from the
-    /// newest document down, and may have been stopped anywhere.
-    pub(super) fn note_recovered_gaps(
-        &mut self,
-        cx: &Cx<'_>,
-        ledger: &[(GroupId, Position)],
-        thinned: &BTreeMap<GroupId, Index>,
-    ) {
-        let mut stored: BTreeMap<&GroupId, BTreeMap<Index, Position>> = BTreeMap::new();
-        for (group, position) in ledger {
-            stored.entry(group).or_default().insert(position.index, *position);
-        }
-        let top = |(group, stored): (&&GroupId, &BTreeMap<Index, Position>)| {
-            Some(((*group).clone(), *stored.values().next_back()?))
-        };
-        self.ledger_top.extend(stored.iter().filter_map(top));
-        if !self.follows_top()
-            && let Some(stored) = stored.get(&GroupId::Top)
-        {
-            // This node stores only some global documents (H16). If it becomes a voter, it fetches all from the first
-            // gap on.
-            let whole = thinned.get(&GroupId::Top).copied().map_or(Index(0), Index::next);
-            let unbroken = (whole.get()..).map_while(|index| stored.get(&Index(index))).last();
-            match unbroken.or_else(|| stored.range(..whole).next_back().map(|(_, position)| position)) {
-                Some(position) => drop(self.ledger_top.insert(GroupId::Top, *position)),
-                None => drop(self.ledger_top.remove(&GroupId::Top)),
-            }
-        }
-        let top = if self.follows_top() { self.top() } else { None };
-        let groups = self.group().into_iter().chain(top).map(|group| (group.id().clone(), group.voters()));
-        for (own, voters) in groups.collect::<Vec<_>>() {
-            let mut others = voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node);
-            let (Some(peer), Some(stored)) = (others.next(), stored.get(&own)) else { continue };
-            // Documents missing below this index were pruned.
-            let whole = thinned.get(&own).copied().map_or(Index(0), Index::next);
-            let whole = whole.max(stored.keys().next_back().map_or(Index(0), |newest| newest.epoch_start()));
-            let mut below = stored.range(..whole).next_back().map(|(_, position)| *position);
-            for position in stored.range(whole..).map(|(_, position)| *position) {
-                if position.index > whole {
-                    self.archive.note_hole(cx, &own, position, below, &peer);
-                }
-                below = Some(position);
-            }
-        }
     }
 
     fn start_group(&mut self, cx: &mut Cx<'_>, id: GroupId, hard: HardState, documents: &[Document]) {
@@ -235,9 +319,9 @@ impl Node {
         if id == GroupId::Top {
             let region = self.params.region.clone();
             let params = self.params.top.clone();
-            let is_later = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
+            let is_added_region = self.access.roster().is_closed() && !self.params.initial_voters.contains_key(&region);
             let mut hierarchy = Hierarchy::recover(cx, me, region, params, hard, accepted, committed);
-            if is_later {
+            if is_added_region {
                 hierarchy.yield_to_first_regions();
             }
             self.hierarchy = Some(hierarchy);
@@ -245,93 +329,6 @@ impl Node {
         } else {
             let params = self.params.consensus.clone();
             self.region.take_up(Group::recover(cx, id, me, params, hard, accepted, committed));
-        }
-    }
-
-    /// A committed document of the region may say that the cluster has got a top level. If so, joins it.
-    pub(super) fn join_top_if_created(&mut self, cx: &mut Cx<'_>, document: &Document) {
-        let origin = match document.header().top {
-            Some(TopOrigin::Here) => document.hash(),
-            Some(TopOrigin::At(hash)) => hash,
-            None => return,
-        };
-        let from = document.header().proposer.clone();
-        self.join_top(cx, origin, &from);
-    }
-
-    /// Joins the top by this document of its ledger, as soon as it is available.
-    pub(super) fn join_top(&mut self, cx: &mut Cx<'_>, hash: Hash, from: &NodeId) {
-        if self.hierarchy.is_some() || self.sessions.cluster().is_none() {
-            return;
-        }
-        self.joining.awaited_top = Some(hash);
-        self.resume_group_joins(cx, from);
-    }
-
-    /// Joins the group of our region, if the newest global document has the region: by the checkpoint that it names, or
-    /// by the global document itself if it has just added the region.
-    pub(super) fn join_region(&mut self, cx: &mut Cx<'_>) {
-        let region = &self.params.region;
-        if self.group().is_some() {
-            return;
-        }
-        let Some(document) = self.top().and_then(Group::committed) else { return };
-        // A region that was recovered is joined by the first document of its epoch.
-        if document.header().has_region(region) && document.epoch_of(region) == 0 {
-            let known = document.header().regions.get(region).map(|at| at.hash);
-            let from = document.header().proposer.clone();
-            self.joining.awaited_region = Some(known.unwrap_or(document.hash()));
-            self.resume_group_joins(cx, &from);
-        }
-    }
-
-    /// Joins the top and the region's group if their documents are available. Otherwise fetches what is missing.
-    pub(super) fn resume_group_joins(&mut self, cx: &mut Cx<'_>, from: &NodeId) {
-        let groups = [(GroupId::Top, self.joining.awaited_top), (self.region.id(), self.joining.awaited_region)];
-        for (group, sought) in groups {
-            let exists = match group {
-                GroupId::Top => self.top().is_some(),
-                GroupId::Region(_) => self.group().is_some(),
-            };
-            if exists || self.joining.group.is_some() {
-                continue;
-            }
-            let Some(hash) = sought else { continue };
-            let document = self.archive.document(&hash);
-            let missing = match &document {
-                None => Some((Content::Document, hash)),
-                Some(document) => {
-                    let body = document.header().body.filter(|body| !self.archive.has_body(body));
-                    if group != GroupId::Top { body.map(|body| (Content::Body, body)) } else { None }
-                }
-            };
-            match (missing, document) {
-                (Some((content, hash)), _) => self.archive.fetch(cx, content, hash, None, from.clone()),
-                (None, Some(document)) => self.join_group_at(cx, group, document),
-                (None, None) => {}
-            }
-        }
-    }
-
-    /// Writes to disk that this node joins a group by a document that others have committed. It takes the document with
-    /// ballot 0, which is below every proposal, and so promises nothing.
-    fn join_group_at(&mut self, cx: &mut Cx<'_>, group: GroupId, document: Document) {
-        let Some(index) = document.index_in(&group) else { return };
-        let position = Position { index, hash: document.hash() };
-        let accepted = Accepted { ballot: index.epoch_term(), index, hash: position.hash };
-        let committed = (index > Index(0)).then_some(position);
-        let hard = HardState { term: accepted.ballot, voted_for: None, accepted, committed, fork: None };
-        let mut records = self.archive.adopt(&document);
-        records.extend(committed.map(|position| Record::Committed(group.clone(), position)));
-        records.push(Record::Hard(group.clone(), hard.clone()));
-        let write = cx.write(records);
-        self.joining.group = Some(JoiningGroup { group, hard, document, write });
-    }
-
-    /// Joins the group of our region by the first document of its epoch.
-    pub(super) fn join_epoch(&mut self, cx: &mut Cx<'_>, first: Document) {
-        if self.joining.group.is_none() {
-            self.join_group_at(cx, self.region.id(), first);
         }
     }
 
@@ -345,12 +342,10 @@ impl Node {
         if (group != GroupId::Top || self.follows_top())
             && let Some(position) = committed
         {
-            // The older documents of the ledger are fetched.
-            self.archive.note_gap(cx, &group, &document, None, &from);
-            self.ledger_top.entry(group).or_insert(position);
+            self.ledgers.on_joined(cx, &mut self.archive, group, position, &document);
         }
-        self.join_region(cx);
-        self.resume_group_joins(cx, &from);
+        self.joining.join_region(cx, topology!(self), &mut self.archive);
+        self.joining.resume_group_joins(cx, topology!(self), &mut self.archive, &from);
     }
 }
 

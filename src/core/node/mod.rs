@@ -28,6 +28,7 @@ mod region;
 mod clients;
 mod joining;
 mod agreement;
+mod ledgers;
 mod epochs;
 mod hub_time;
 mod uplink;
@@ -64,12 +65,12 @@ use crate::cx::Cx;
 use crate::effect::{Effect, StopReason};
 use crate::event::Event;
 use crate::fusion::document::Summary;
-use crate::hard_state::{Position, Recovered, StoreIdentity};
+use crate::hard_state::{Recovered, StoreIdentity};
 use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::Channel;
-use crate::id::{ClusterId, GroupId, LinkId, NodeId, PersistSeq, Voter};
+use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
 use crate::params::Params;
@@ -86,6 +87,7 @@ use crate::writes::Writes;
 
 use clients::Clients;
 use joining::Joining;
+use ledgers::Ledgers;
 use metering::Metering;
 use quiet::Quiet;
 use region::Region;
@@ -111,8 +113,7 @@ pub struct Node {
     sessions: Sessions,
     replication: Replication,
     archive: Archive,
-    /// The highest known position of each ledger. Missing documents below it are being fetched.
-    ledger_top: VecMap<GroupId, Position>,
+    ledgers: Ledgers,
     region: Region,
     /// The top level, if the cluster has one.
     hierarchy: Option<Hierarchy>,
@@ -165,7 +166,7 @@ impl Node {
                 &recovered.bodies_held,
             )
             .thinned_after(params.consensus.documents_kept),
-            ledger_top: VecMap::new(),
+            ledgers: Ledgers::default(),
             region: Region::new(&params, &me),
             hierarchy: None,
             quiet: Quiet::default(),
@@ -197,7 +198,7 @@ impl Node {
         }
         node.rule_state.recover_rules(topology!(node));
         node.tick_metering(&mut cx);
-        node.note_recovered_gaps(&cx, &recovered.ledger, &recovered.thinned);
+        node.ledgers.recover(&cx, topology!(node), &mut node.archive, &recovered.ledger, &recovered.thinned);
         node.writes = writes;
         node
     }

@@ -23,7 +23,7 @@ impl Node {
     ) {
         // Without a group, the node could not tell which gateways are missing.
         if self.group().is_none() {
-            return refuse(cx, request, self.not_joined());
+            return refuse(cx, request, self.topology().not_joined());
         }
         let timeout = timeout.min(TIMEOUT_MAX);
         match self.probes.admit(cx.now.mono, awaited.len()).and_then(|()| self.write_probe(cx, timeout)) {

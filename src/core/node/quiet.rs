@@ -18,8 +18,6 @@ use crate::system;
 use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
 use crate::view::Liveness;
 
-/// Above this many regions, non-preferred ones campaign later, and observers do not fetch every global document.
-const FEW_REGIONS: usize = 8;
 /// Above this many regions, leaders forward global documents to each other.
 const MANY_REGIONS: usize = 32;
 /// Number of regions to which a leader forwards global documents.
@@ -44,9 +42,7 @@ impl Node {
     /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
     #[doc(hidden)]
     pub fn follows_top(&self) -> bool {
-        let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
-        !self.replication.is_metered()
-            && (self.topology().count_regions() <= FEW_REGIONS || votes() || !self.topology().is_quiet())
+        self.topology().follows_top()
     }
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
@@ -58,7 +54,7 @@ impl Node {
         let theirs = trusted.and_then(|leader| self.replication.info_of(leader)?.cross_ms);
         let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
         let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
-        self.replication.has_many_regions = is_quiet && self.topology().count_regions() > FEW_REGIONS;
+        self.replication.has_many_regions = is_quiet && self.topology().has_many_regions();
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, lead);
         top.set_idle_interval(cx.now.mono, own);
@@ -116,8 +112,7 @@ impl Node {
     pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
         let preferred = self.topology().preferred_regions();
         let is_quiet = self.topology().is_quiet();
-        let waits =
-            is_quiet && self.topology().count_regions() > FEW_REGIONS && !preferred.contains(&self.params.region);
+        let waits = is_quiet && self.topology().has_many_regions() && !preferred.contains(&self.params.region);
         let rank = if waits { self.topology().rank() } else { None };
         let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
         hierarchy.set_rank(rank);

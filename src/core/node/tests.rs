@@ -30,8 +30,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::event::{Ack, Command, RefusedCommand, Reply};
-use crate::hard_state::{HardState, Record};
-use crate::id::{Channel, Hash, Index, RegionId, RequestId, StoreId};
+use crate::hard_state::{HardState, Position, Record};
+use crate::id::{Channel, GroupId, Hash, Index, RegionId, RequestId, StoreId};
 use crate::keeping::MemoryHistory;
 use crate::ledger::body::Body;
 use crate::ledger::document::Document;

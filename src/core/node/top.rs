@@ -1,9 +1,11 @@
 //! Passes messages and facts between the top level and the other parts: what crosses regions, and what the leaders of
 //! regions publish.
 
+use crate::consensus;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
+use crate::hierarchy;
 use crate::hierarchy::Hierarchy;
 use crate::id::{GroupId, Index, LinkId, NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
@@ -13,10 +15,11 @@ use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
 use crate::node::clients::{refuse, reply};
 use crate::node::compat;
+use crate::node::topology::topology;
 use crate::state::entry::Value;
+use crate::system;
 use crate::system::{CheckpointRef, Outline, SystemValue, TopClaim};
 use crate::view::Liveness;
-use crate::{consensus, hierarchy, system};
 
 impl Node {
     /// A message of the top group came on a direct link from its sender.
@@ -124,7 +127,8 @@ impl Node {
     }
 
     fn on_global_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
-        self.note_committed(cx, &GroupId::Top, position, document);
+        self.ledgers.on_committed(cx, topology!(self), &mut self.archive, &GroupId::Top, position, document);
+        self.sessions.on_committed();
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().settle_by(|region| document.header().has_region(region));
         }
@@ -132,7 +136,7 @@ impl Node {
         self.publish_top(cx);
         self.follow_epochs(cx);
         self.answer_regions(cx);
-        self.join_region(cx);
+        self.joining.join_region(cx, topology!(self), &mut self.archive);
         self.rule_state.note_rules(document);
         self.tick_rules(cx);
     }
@@ -186,7 +190,7 @@ impl Node {
             // The cluster has a top level that this node has not joined yet. Its first document may be a region's, and
             // older versions do not start on a store that has such a document without its body.
             if *index > Index(0) {
-                self.join_top(cx, *hash, from);
+                self.joining.join_top(cx, topology!(self), &mut self.archive, *hash, from);
             }
             return;
         }
@@ -250,7 +254,7 @@ impl Node {
             .filter_map(|(key, entry)| Some((key.origin.clone(), system::understand(key.channel, &entry.value).ok()?)))
             .collect();
         for (origin, system_value) in announced {
-            let from = self.linked_or_any_peer(cx, origin.clone());
+            let from = self.topology().linked_or_any_peer(cx, origin.clone());
             self.on_region_entry(cx, &from, &origin, &system_value);
         }
         self.tick_metering(cx);

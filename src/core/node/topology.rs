@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::access::Access;
 use crate::consensus::Group;
+use crate::cx::Cx;
+use crate::event::RefusedCommand;
 use crate::hierarchy::{Claim, Hierarchy};
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId, RegionId, Voter};
@@ -15,11 +17,15 @@ use crate::replica::Replica;
 use crate::roster::Setting;
 use crate::session::Sessions;
 use crate::state::entry::Entry;
-use crate::system::{self, UplinkReport};
+use crate::system;
+use crate::system::UplinkReport;
 use crate::view::Liveness;
 
 /// Number of first regions to whose leaders all others keep a link, and which campaign first.
 const PREFERRED: usize = 3;
+
+/// Above this many regions, non-preferred ones campaign later, and observers do not fetch every global document.
+const FEW_REGIONS: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Topology<'a> {
@@ -73,6 +79,16 @@ impl<'a> Topology<'a> {
     pub(crate) fn count_regions(&self) -> usize {
         let header = self.top().map(|top| top.newest().header());
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
+    }
+
+    pub(super) fn has_many_regions(&self) -> bool {
+        self.count_regions() > FEW_REGIONS
+    }
+
+    /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
+    pub(super) fn follows_top(&self) -> bool {
+        let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
+        !self.replication.is_metered() && (!self.has_many_regions() || votes() || !self.is_quiet())
     }
 
     /// The top-level leader, and its term.
@@ -155,6 +171,20 @@ impl<'a> Topology<'a> {
         self.sessions.peer_on(link).map(|peer| Voter { node: peer.node, store: peer.store })
     }
 
+    /// A link to a node, if possible one in use.
+    pub(super) fn any_link_of(&self, node: &NodeId) -> Option<LinkId> {
+        self.sessions.link_of(node).or_else(|| self.sessions.known_link_of(node))
+    }
+
+    /// Returns the node if there is a link to it, otherwise any peer: everybody holds committed documents.
+    pub(super) fn linked_or_any_peer(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
+        if self.any_link_of(&node).is_some() {
+            node
+        } else {
+            cx.rng.pick(&self.sessions.peers()).cloned().unwrap_or(node)
+        }
+    }
+
     pub(super) fn own_uplink(&self) -> Option<LinkId> {
         self.replication.gossip().uplink_of(&self.params.region)
     }
@@ -216,5 +246,49 @@ impl<'a> Topology<'a> {
         let is_own = *site == self.params.region;
         let (holder, report) = (is_metered || is_own).then(|| self.uplinks().remove(site))??;
         if is_own { Some(holder) } else { report.hub.map(|(hub, _)| hub) }
+    }
+
+    /// The refusal of a node that belongs to no cluster yet.
+    pub(super) fn not_joined(&self) -> RefusedCommand {
+        let names: Vec<String> = self.sessions.waiting_for().iter().map(ToString::to_string).collect();
+        RefusedCommand::NotJoined(names.join(", "))
+    }
+
+    /// True if writes to this node would reach no other: it was removed, or all reachable peers reject its key.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
+    }
+
+    /// The region of a gateway, however long it has been silent.
+    pub(super) fn region_of(&self, node: &NodeId) -> Option<RegionId> {
+        let roster = self.access.roster();
+        let as_voter = || {
+            let header = self.top().or(self.group())?.newest().header();
+            header
+                .all_regions()
+                .find(|(_, voters)| voters.iter().any(|voter| voter.node == *node))
+                .map(|(region, _)| region.clone())
+        };
+        let known =
+            |node| roster.last_region_of(node).cloned().or_else(|| Some(self.replication.info_of(node)?.region));
+        // A key without a region belongs to the region of the gateway that admitted it.
+        known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
+    }
+
+    /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again.
+    pub(super) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+        let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+        let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
+        for (node, region) in self.access.roster().members() {
+            if let Some(region) = region
+                && *region != self.params.region
+                && !header.has_region(region)
+                && !header.regions.contains_key(region)
+            {
+                absent.entry(region.clone()).or_default().push(node.clone());
+            }
+        }
+        absent.retain(|_, nodes| nodes.iter().all(|node| self.replication.info_of(node).is_none()));
+        absent
     }
 }

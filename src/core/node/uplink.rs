@@ -1,7 +1,7 @@
 //! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M7 of the protocol page).
 
 use crate::cx::Cx;
-use crate::id::{GroupId, LinkId, NodeId};
+use crate::id::{LinkId, NodeId};
 use crate::message::session::ErrorCode;
 use crate::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::message::{GossipMessage, Message, UplinkMessage};
@@ -19,10 +19,8 @@ impl Node {
         let is_metered = self.metering.is_metered(self.topology());
         self.replication.set_metered(cx, is_metered, self.region.part());
         // A site keeps no global ledger (H16), and none of its neighbours could fill a gap in it.
-        match is_metered.then(|| self.archive.drop_gaps(&GroupId::Top)).flatten() {
-            Some(Some(floor)) => drop(self.ledger_top.insert(GroupId::Top, floor)),
-            Some(None) => drop(self.ledger_top.remove(&GroupId::Top)),
-            None => {}
+        if is_metered {
+            self.ledgers.drop_global_gaps(&mut self.archive);
         }
     }
 

@@ -21,7 +21,7 @@ impl Node {
             cluster: self.sessions.cluster(),
             waiting_for: self.sessions.waiting_for(),
             refused: self.sessions.refused().map(str::to_owned),
-            declined: if self.sessions.cluster().is_none() { self.declined() } else { Vec::new() },
+            declined: if self.sessions.cluster().is_none() { self.joining.declined() } else { Vec::new() },
             group: group_view(self.topology()),
             in_region: self.group().is_some(),
             top: self.top_view(),
