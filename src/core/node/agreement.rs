@@ -5,7 +5,6 @@ use crate::archive::Archive;
 use crate::consensus;
 use crate::consensus::Group;
 use crate::cx::Cx;
-use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Position;
 use crate::hierarchy::news::Outbox;
@@ -19,7 +18,7 @@ use crate::node::region::TopLevel;
 use crate::node::topology::topology;
 use crate::notice::Notice;
 use crate::system::CheckpointRef;
-use crate::work::{Done, Work};
+use crate::work::Done;
 
 impl Node {
     /// Hands a message to its group, if it comes from the node that it names.
@@ -164,8 +163,9 @@ impl Node {
             Done::Body { hash, body } => {
                 let is_sound = body.is_ok();
                 self.archive.on_body_made(cx, hash, body, &self.sessions.peers());
-                if is_sound {
-                    self.on_body_available(cx, hash);
+                // Writes may wait for this body, if it is that of the newest checkpoint.
+                if is_sound && let Some(document) = self.region.committed_with(&self.archive, hash) {
+                    self.clients.find_own_writes(cx, &mut self.archive, &self.me.node, &document);
                 }
             }
             Done::Compared { base, hash, difference } => self.archive.on_compared(base, hash, difference),
@@ -184,31 +184,12 @@ impl Node {
         }
     }
 
-    /// A body is available. Writes may wait for it, if it is that of the newest checkpoint.
-    fn on_body_available(&mut self, cx: &mut Cx<'_>, hash: Hash) {
-        if let Some(document) = self.region.committed_with(&self.archive, hash) {
-            self.find_own_writes(cx, &document);
-        }
-    }
-
-    /// If writes wait for a checkpoint, searches a committed one for the entries of this node.
-    fn find_own_writes(&mut self, cx: &mut Cx<'_>, document: &Document) {
-        if !self.clients.want_checkpoint() {
-            return;
-        }
-        let body = document.header().body.and_then(|hash| self.archive.body_or_load(cx, &hash));
-        if let Some(body) = body.cloned() {
-            let origin = self.me.node.clone();
-            cx.fx.push(Effect::Compute { work: Work::Find { body, origin } });
-        }
-    }
-
     fn on_committed(&mut self, cx: &mut Cx<'_>, position: Position, document: &Document) {
         self.ledgers.on_committed(cx, topology!(self), &mut self.archive, &self.region.id(), position, document);
         self.sessions.on_committed();
         self.replication.flush_own_early(cx);
         self.pin_voters();
-        self.find_own_writes(cx, document);
+        self.clients.find_own_writes(cx, &mut self.archive, &self.me.node, document);
         self.answer_voting(cx);
         self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, document);
         self.replication.republish_self(cx, self.region.part());

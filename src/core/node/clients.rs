@@ -3,15 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::event::{RefusedCommand, Reply};
 use crate::hlc::Hlc;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
+use crate::ledger::document::Document;
 use crate::message::gossip::Confirm;
-use crate::node::replication::{Retracted, Stamped};
+use crate::node::replication::{Replication, Retracted, Stamped};
+use crate::session::Sessions;
 use crate::time::Mono;
+use crate::work::Work;
 
 /// All peers are asked again to confirm an entry after this time. A peer that got it by repair, or refused it at first
 /// as one from the future, confirms only when it is asked.
@@ -118,6 +122,19 @@ impl Clients {
         self.disk.push(DiskAck { write, request, reply });
     }
 
+    /// Replies `Done` once the command's write is on disk, or refuses a command that has written nothing.
+    pub(super) fn await_disk_or_refuse(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        write: Result<PersistSeq, RefusedCommand>,
+    ) {
+        match write {
+            Ok(write) => self.await_disk(request, write, Reply::Done),
+            Err(why) => refuse(cx, request, why),
+        }
+    }
+
     /// Holds back the answer to a write until [`on_history_durable`](Self::on_history_durable).
     pub(crate) fn await_history(&mut self, request: RequestId) {
         self.history.insert(request, None);
@@ -186,14 +203,32 @@ impl Clients {
         self.peers.values().flat_map(|ack| &ack.stamps).map(|(channel, _)| channel.clone()).collect()
     }
 
-    /// The channels that all peers are to be asked again to confirm, if that is due.
-    pub(crate) fn retry_confirmation(&mut self, now: Mono) -> BTreeSet<Channel> {
-        if self.confirm_due > now {
-            return BTreeSet::new();
+    /// Asks all peers again to confirm entries that too few of them have confirmed, if that is due.
+    pub(super) fn retry_confirmation(&mut self, cx: &mut Cx<'_>, sessions: &Sessions, replication: &mut Replication) {
+        if self.confirm_due > cx.now.mono {
+            return;
         }
         let channels = self.unconfirmed();
-        self.confirm_due = if channels.is_empty() { Mono::NEVER } else { now + CONFIRM_RETRY };
-        channels
+        if channels.is_empty() {
+            self.confirm_due = Mono::NEVER;
+            return;
+        }
+        self.confirm_due = cx.now.mono + CONFIRM_RETRY;
+        for link in sessions.peers().iter().filter_map(|peer| sessions.link_of(peer)) {
+            replication.confirm_with(cx, link, &channels);
+        }
+    }
+
+    /// If writes wait for a checkpoint, searches a committed one for the entries of this node.
+    pub(super) fn find_own_writes(&self, cx: &mut Cx<'_>, archive: &mut Archive, me: &NodeId, document: &Document) {
+        if !self.want_checkpoint() {
+            return;
+        }
+        let body = document.header().body.and_then(|hash| archive.body_or_load(cx, &hash));
+        if let Some(body) = body.cloned() {
+            let origin = me.clone();
+            cx.fx.push(Effect::Compute { work: Work::Find { body, origin } });
+        }
     }
 
     /// A write is durable: answers the requests that waited for it.

@@ -7,15 +7,17 @@ use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{Ack, Command, RefusedCommand, Reply};
 use crate::history::History;
-use crate::id::{Channel, Index, LinkId, NodeId, RegionId, RequestId, Voter};
+use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::lookup::Lookup;
 use crate::node::Node;
+use crate::node::admission;
 use crate::node::clients::{RegionChange, put, refuse, reply};
+use crate::node::compat;
+use crate::node::forgetting;
 use crate::node::topology::Topology;
+use crate::node::upgrade;
 use crate::reading::Reading;
 use crate::roster::NotAdmitted;
-use crate::state::entry::Key;
-use crate::view::Liveness as Life;
 
 type Readings = Vec<(Channel, Reading)>;
 
@@ -31,8 +33,14 @@ impl Node {
             Command::Latest { linearizable, top: true } => self.on_latest_global(cx, request, linearizable),
             Command::CorrectGone { node, samples } => self.on_correct_gone(cx, request, node, samples),
             Command::Correct { samples } => self.on_correct(cx, request, samples),
-            Command::Forget { node } => self.on_forget(cx, request, &node),
-            Command::ForgetChannel { key } => self.on_forget_channel(cx, request, key),
+            Command::Forget { node } => {
+                let write = forgetting::forget_node(cx, &self.me.node, &self.region, &mut self.replication, &node);
+                self.clients.await_disk_or_refuse(cx, request, write);
+            }
+            Command::ForgetChannel { key } => {
+                let write = forgetting::forget_channel(cx, &mut self.replication, key);
+                self.clients.await_disk_or_refuse(cx, request, write);
+            }
             Command::RemoveVoter { node } => self.on_remove_voter(cx, request, node),
             Command::AllowVoter { node } => self.on_allow_voter(cx, request, node),
             Command::Grow => self.on_grow(cx, request),
@@ -44,18 +52,29 @@ impl Node {
                 self.tick_alarms(cx);
                 reply(cx, request, Reply::Done);
             }
-            Command::Admit { newcomer, me } => self.on_admit(cx, request, &newcomer, me),
-            Command::Grant { token, grant } => self.on_grant(cx, request, token, grant),
-            Command::Revoke { about } => self.on_revoke(cx, request, about),
+            Command::Admit { newcomer, me } => {
+                self.change_roster(cx, request, admission::admit(self.topology(), cx.now.wall, &newcomer, me))
+            }
+            Command::Grant { token, grant } => {
+                self.change_roster(cx, request, admission::grant(self.topology(), cx.now.wall, token, grant))
+            }
+            Command::Revoke { about } => {
+                self.change_roster(cx, request, Ok(admission::revoke(self.topology(), cx.now.wall, about)))
+            }
             Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number),
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
             Command::SetDegraded { is_degraded } => self.on_degraded(cx, request, is_degraded),
             Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
             Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
-            Command::Close { closed } => self.on_close(cx, request, closed),
+            Command::Close { closed } => {
+                self.change_roster(cx, request, admission::close(self.topology(), cx.now.wall, closed))
+            }
             Command::Probe { timeout, awaited } => self.on_probe_request(cx, request, timeout, awaited),
             Command::TakeTurn => self.restart_leases.on_request(cx, &self.region, &mut self.replication, request),
-            Command::FinishUpgrade => self.on_finish_upgrade(cx, request),
+            Command::FinishUpgrade => {
+                let write = upgrade::announce_finish(cx, &mut self.replication);
+                self.clients.await_disk_or_refuse(cx, request, write);
+            }
         }
     }
 
@@ -70,7 +89,7 @@ impl Node {
         ack: Ack,
         published: fn(Readings) -> Readings,
     ) {
-        if let Some(why) = self.write_refusal(&readings, ack) {
+        if let Some(why) = write_refusal(self.topology(), self.history.as_ref(), &readings, ack) {
             return refuse(cx, request, why);
         }
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
@@ -93,40 +112,6 @@ impl Node {
         }
     }
 
-    fn write_refusal(&self, readings: &[(Channel, Reading)], ack: Ack) -> Option<RefusedCommand> {
-        if self.topology().is_excluded() {
-            return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
-        }
-        if self.history.as_ref().is_some_and(History::refuses_writes) {
-            return Some(RefusedCommand::HistoryBehind);
-        }
-        for (channel, reading) in readings {
-            if channel.is_system() {
-                return Some(RefusedCommand::SystemChannel(channel.clone()));
-            }
-            if let Err(error) = reading.check() {
-                return Some(RefusedCommand::Reading { channel: channel.clone(), why: error.to_string() });
-            }
-        }
-        let peer_count = || self.sessions.peers().len() as u32;
-        match ack {
-            Ack::Checkpoint if self.group().is_none() => Some(self.topology().not_joined()),
-            Ack::Peers(wanted) if wanted > peer_count() => {
-                Some(RefusedCommand::TooFewPeers { wanted, there: peer_count() })
-            }
-            _ => None,
-        }
-    }
-
-    /// Asks all peers again to confirm entries that too few of them have confirmed, if that is due.
-    pub(super) fn retry_confirmation(&mut self, cx: &mut Cx<'_>) {
-        let channels = self.clients.retry_confirmation(cx.now.mono);
-        if !channels.is_empty() {
-            let links: Vec<LinkId> = self.sessions.peers().iter().filter_map(|p| self.sessions.link_of(p)).collect();
-            links.into_iter().for_each(|link| self.replication.confirm_with(cx, link, &channels));
-        }
-    }
-
     fn on_latest(&mut self, cx: &mut Cx<'_>, request: RequestId, linearizable: bool) {
         let leader = self.region.leader().cloned();
         let Some(group) = self.region.group_mut() else {
@@ -146,46 +131,9 @@ impl Node {
         read(cx, request, top, linearizable, leader);
     }
 
-    /// Drops the entries of a dead node on all nodes.
-    fn on_forget(&mut self, cx: &mut Cx<'_>, request: RequestId, node: &NodeId) {
-        let is_known = self.replica().of_origin(node).next().is_some();
-        let votes = self.group().is_some_and(|group| group.voters().of_node(node).is_some());
-        let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Life::Alive);
-        if !is_known {
-            return refuse(cx, request, RefusedCommand::UnknownNode(node.clone()));
-        }
-        if votes {
-            return refuse(cx, request, RefusedCommand::IsVoter(node.clone()));
-        }
-        if is_alive {
-            return refuse(cx, request, RefusedCommand::IsAlive(node.clone()));
-        }
-        match self.replication.publish_forget(cx, node, self.region.part()) {
-            Some(write) => self.clients.await_disk(request, write, Reply::Done),
-            None => refuse(cx, request, RefusedCommand::DiskBehind),
-        }
-    }
-
-    /// Hides the entry of one channel on all nodes. Its node may be alive: what it writes from now on counts.
-    fn on_forget_channel(&mut self, cx: &mut Cx<'_>, request: RequestId, key: Key) {
-        if key.channel.is_system() {
-            return refuse(cx, request, RefusedCommand::SystemChannel(key.channel));
-        }
-        if self.replica().of_origin(&key.origin).next().is_none() {
-            return refuse(cx, request, RefusedCommand::UnknownNode(key.origin));
-        }
-        let Some(entry) = self.replica().get(&key).cloned() else {
-            return refuse(cx, request, RefusedCommand::UnknownChannel(key));
-        };
-        match self.replication.publish_forget_channel(cx, &key, &entry) {
-            Some(write) => self.clients.await_disk(request, write, Reply::Done),
-            None => refuse(cx, request, RefusedCommand::DiskBehind),
-        }
-    }
-
     /// Takes a node's vote away. A node without a vote will not get one.
     fn on_remove_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
-        let Some(after) = self.index_or_redirect(cx, request) else { return };
+        let Some(after) = index_or_redirect(cx, self.topology(), request) else { return };
         let voters = self.region.group().map(Group::voters);
         let voting = voters.as_ref().and_then(|voters| voters.of_node(&node)).cloned();
         if voting.is_some() && voters.is_some_and(|voters| voters.len() == 1) {
@@ -199,7 +147,7 @@ impl Node {
 
     /// Lets a node vote again.
     fn on_allow_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
-        let Some(after) = self.index_or_redirect(cx, request) else { return };
+        let Some(after) = index_or_redirect(cx, self.topology(), request) else { return };
         if self.replication.info_of(&node).is_none() {
             return refuse(cx, request, RefusedCommand::UnknownNode(node));
         }
@@ -208,16 +156,6 @@ impl Node {
         }
         self.region.allow_voter(node.clone());
         self.publish_voter_change(cx, request, node, true, after);
-    }
-
-    /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
-    fn index_or_redirect(&self, cx: &mut Cx<'_>, request: RequestId) -> Option<Index> {
-        match self.region.group() {
-            None => refuse(cx, request, self.topology().not_joined()),
-            Some(group) if !group.is_leader() => redirect(cx, request, self.region.leader().cloned()),
-            Some(group) => return Some(group.hard().accepted.index),
-        }
-        None
     }
 
     /// Makes a document soon that says which nodes may vote, and answers when it is committed.
@@ -238,7 +176,7 @@ impl Node {
 
     /// Acknowledges an alarm. The next document records that.
     fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
-        if self.index_or_redirect(cx, request).is_none() {
+        if index_or_redirect(cx, self.topology(), request).is_none() {
             return;
         }
         if self.acknowledge_alarm(cx, number) {
@@ -270,7 +208,7 @@ impl Node {
     /// Adds a region with these first voters. Their nodes must be known as nodes of that region.
     fn on_add_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId, nodes: &[NodeId]) {
         if let Some(why) = region_refusal(self.topology(), &region) {
-            return self.refuse_or_redirect_top(cx, request, why);
+            return refuse_or_redirect_top(cx, self.topology(), request, why);
         }
         let mut voters = BTreeSet::new();
         let mut is_metered = true;
@@ -294,7 +232,7 @@ impl Node {
         };
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wants_metering(region.clone(), is_metered);
-        self.mark_region_if_outdated(&region, nodes);
+        compat::mark_region_if_outdated(hierarchy, &self.replication, &region, nodes);
         self.clients.await_region(request, region, RegionChange::Add);
         self.plan_regions(cx);
     }
@@ -314,7 +252,7 @@ impl Node {
             Some(_) => None,
         };
         if let Some(why) = why {
-            return self.refuse_or_redirect_top(cx, request, why);
+            return refuse_or_redirect_top(cx, self.topology(), request, why);
         }
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.regions_mut().remove(region.clone());
@@ -322,14 +260,56 @@ impl Node {
         self.clients.await_region(request, region, RegionChange::Remove);
         self.plan_regions(cx);
     }
+}
 
-    pub(super) fn refuse_or_redirect_top(&self, cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
-        match self.topology().top_leader().filter(|leader| *leader != self.me.node) {
-            Some(leader) if why == RefusedCommand::NoLeader => {
-                reply(cx, request, Reply::Redirect { leader });
-            }
-            _ => refuse(cx, request, why),
+/// Why these readings cannot be written with this acknowledgement, if they cannot.
+fn write_refusal(
+    topology: Topology<'_>,
+    history: Option<&History>,
+    readings: &[(Channel, Reading)],
+    ack: Ack,
+) -> Option<RefusedCommand> {
+    if topology.is_excluded() {
+        return Some(RefusedCommand::NotAdmitted(NotAdmitted::Removed));
+    }
+    if history.is_some_and(History::refuses_writes) {
+        return Some(RefusedCommand::HistoryBehind);
+    }
+    for (channel, reading) in readings {
+        if channel.is_system() {
+            return Some(RefusedCommand::SystemChannel(channel.clone()));
         }
+        if let Err(error) = reading.check() {
+            return Some(RefusedCommand::Reading { channel: channel.clone(), why: error.to_string() });
+        }
+    }
+    let peer_count = || topology.sessions.peers().len() as u32;
+    match ack {
+        Ack::Checkpoint if topology.group().is_none() => Some(topology.not_joined()),
+        Ack::Peers(wanted) if wanted > peer_count() => {
+            Some(RefusedCommand::TooFewPeers { wanted, there: peer_count() })
+        }
+        _ => None,
+    }
+}
+
+/// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
+fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId) -> Option<Index> {
+    match topology.region.group() {
+        None => refuse(cx, request, topology.not_joined()),
+        Some(group) if !group.is_leader() => redirect(cx, request, topology.region.leader().cloned()),
+        Some(group) => return Some(group.hard().accepted.index),
+    }
+    None
+}
+
+/// Refuses a request for the top, unless it only lacks the leader and another gateway is known to lead.
+pub(super) fn refuse_or_redirect_top(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId, why: RefusedCommand) {
+    match topology.top_leader().filter(|leader| *leader != topology.me.node) {
+        Some(leader) if why == RefusedCommand::NoLeader => {
+            reply(cx, request, Reply::Redirect { leader });
+        }
+        _ => refuse(cx, request, why),
     }
 }
 

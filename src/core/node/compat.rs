@@ -5,33 +5,36 @@
 use std::time::Duration;
 
 use crate::cx::Cx;
+use crate::hierarchy::Hierarchy;
 use crate::id::{NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
-use crate::node::Node;
+use crate::node::region::Region;
+use crate::node::replication::Replication;
 use crate::node::topology::Topology;
 use crate::system::{Feature, NodeInfo};
 
-impl Node {
-    /// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
-    ///
-    /// Needed for the first and second 0.1.0.
-    pub(super) fn mark_region_if_outdated(&mut self, region: &RegionId, voters: &[NodeId]) {
-        let is_outdated = voters
-            .iter()
-            .filter_map(|node| self.replication.info_of(node))
-            .any(|info| !info.supports(Feature::Uplinks));
-        if is_outdated && let Some(hierarchy) = &mut self.hierarchy {
-            hierarchy.regions_mut().set_outdated(region.clone());
-        }
+/// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
+///
+/// Needed for the first and second 0.1.0.
+pub(super) fn mark_region_if_outdated(
+    hierarchy: &mut Hierarchy,
+    replication: &Replication,
+    region: &RegionId,
+    voters: &[NodeId],
+) {
+    let is_outdated =
+        voters.iter().filter_map(|node| replication.info_of(node)).any(|info| !info.supports(Feature::Uplinks));
+    if is_outdated {
+        hierarchy.regions_mut().set_outdated(region.clone());
     }
+}
 
-    /// Begins a checkpoint of this region, once the cluster has ceased to be quiet (H12).
-    ///
-    /// Needed for the first and second 0.1.0, which wait for a checkpoint that gossip announces.
-    pub(super) fn checkpoint_for_outdated_region(&mut self, cx: &mut Cx<'_>) {
-        if let Some(group) = self.region.group_mut() {
-            group.checkpoint_now(cx);
-        }
+/// Begins a checkpoint of this region, once the cluster has ceased to be quiet (H12).
+///
+/// Needed for the first and second 0.1.0, which wait for a checkpoint that gossip announces.
+pub(super) fn checkpoint_for_outdated_region(cx: &mut Cx<'_>, region: &mut Region) {
+    if let Some(group) = region.group_mut() {
+        group.checkpoint_now(cx);
     }
 }
 
@@ -56,9 +59,8 @@ pub(super) fn would_drop_metered(topology: Topology<'_>, candidate: &NodeId) -> 
 /// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
 ///
 /// Needed for every 0.1.0.
-pub(super) fn members_without_newest_layout(topology: Topology<'_>) -> Vec<&str> {
-    let outdated =
-        topology.replication.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
+pub(super) fn members_without_newest_layout(replication: &Replication) -> Vec<&str> {
+    let outdated = replication.members().filter(|(_, info)| !info.supports(Feature::CompressedStore) && !info.left);
     outdated.map(|(node, _)| node.as_str()).collect()
 }
 

@@ -10,6 +10,7 @@ use crate::id::{RegionId, RequestId, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
 use crate::node::clients::RegionChange;
+use crate::node::commands::refuse_or_redirect_top;
 use crate::node::compat;
 use crate::node::topology::Topology;
 use crate::state::entry::Scope;
@@ -23,7 +24,7 @@ impl Node {
     pub(super) fn on_recover_region(&mut self, cx: &mut Cx<'_>, request: RequestId, region: RegionId) {
         let first = match next_epoch(self.topology(), cx, &region) {
             Ok(first) => first,
-            Err(why) => return self.refuse_or_redirect_top(cx, request, why),
+            Err(why) => return refuse_or_redirect_top(cx, self.topology(), request, why),
         };
         if let Some(hierarchy) = &mut self.hierarchy {
             hierarchy.group_mut(cx, self.region.lead()).plan_epoch(cx, region.clone(), &first);

@@ -21,6 +21,7 @@
 //! [`uplink`] handle cross-region traffic, [`probes`] measures propagation, and [`viewing`] builds the view.
 
 mod access;
+mod admission;
 mod alarms;
 mod rules;
 mod replication;
@@ -46,6 +47,7 @@ mod restart_leases;
 mod upgrade;
 mod compat;
 mod commands;
+mod forgetting;
 mod delivery;
 mod history;
 mod queries;
@@ -356,7 +358,7 @@ impl Node {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
         self.replication.on_deadline(cx, self.region.part());
-        self.retry_confirmation(cx);
+        self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
         self.answer_probes(cx);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);

@@ -12,6 +12,7 @@ use crate::message::agreement::CheckpointPropose;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::node::Node;
+use crate::node::compat;
 use crate::node::topology::Topology;
 use crate::state::entry::Value;
 use crate::system;
@@ -93,7 +94,7 @@ impl Node {
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
         if was_quiet && !self.topology().is_quiet() {
-            self.checkpoint_for_outdated_region(cx);
+            compat::checkpoint_for_outdated_region(cx, &mut self.region);
         }
         self.tick_top(cx);
     }

@@ -1,0 +1,156 @@
+//! Turns requests to admit gateways, to grant or revoke tokens and to close the cluster into lines of the roster.
+//!
+//! Changes nothing itself: [`crate::access`] stores the lines and spreads them.
+
+use crate::access::USES_MAX;
+use crate::event::{RefusedCommand, Reply};
+use crate::id::{Hash, NodeId, RegionId};
+use crate::node::topology::Topology;
+use crate::roster::{Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, TOKEN_NAME_MAX, Welcome};
+use crate::system::NodeInfo;
+use crate::time::Wall;
+use crate::view::Liveness;
+
+/// A requested change of the roster that has passed the checks.
+pub(super) struct RosterChange {
+    pub lines: Vec<Change>,
+    /// The reply once the lines are stored.
+    pub reply: Reply,
+}
+
+/// Lets in a newcomer that has a token. `own_key` is the key of this node.
+pub(super) fn admit(
+    topology: Topology<'_>,
+    now: Wall,
+    newcomer: &Newcomer,
+    own_key: Hash,
+) -> Result<RosterChange, RefusedCommand> {
+    let is_known = |node: &_| *node == topology.me.node || topology.replication.info_of(node).is_some();
+    let roster = topology.access.roster();
+    let is_founder = topology.params.initial_voters.values().flatten().min() == Some(&topology.me.node);
+    let naming = if is_founder { Naming::Number } else { Naming::Key };
+    let newcomer = &Newcomer { region: region_to_bind(roster, newcomer), ..newcomer.clone() };
+    let (assignment, lines) = roster
+        .admit_naming(newcomer, own_key, &topology.me.node, now, is_known, naming)
+        .map_err(RefusedCommand::NotAdmitted)?;
+    let welcome = welcome(topology, assignment, lines.clone());
+    Ok(RosterChange { lines, reply: Reply::Admitted(Box::new(welcome)) })
+}
+
+/// Records a token.
+pub(super) fn grant(
+    topology: Topology<'_>,
+    now: Wall,
+    token: Hash,
+    grant: Grant,
+) -> Result<RosterChange, RefusedCommand> {
+    let objection = match &grant {
+        Grant::Closed(_) | Grant::Outpost(_) => Some("this is not a token".to_owned()),
+        // An admitted gateway may get a second key, to replace the first.
+        Grant::Gateway(assignment) if topology.access.roster().keys_of(&assignment.node).next().is_none() => {
+            Some("a gateway comes in by a token".to_owned())
+        }
+        Grant::Client { name, .. } if name.is_empty() || name.chars().count() > TOKEN_NAME_MAX => {
+            Some(format!("a token has a name of 1 to {TOKEN_NAME_MAX} characters"))
+        }
+        Grant::Newcomers { uses, .. } if !(1..=USES_MAX).contains(uses) => {
+            Some(format!("a token lets in 1 to {USES_MAX} gateways"))
+        }
+        Grant::Gateway(_) | Grant::Client { .. } | Grant::Newcomers { .. } => None,
+    };
+    if let Some(why) = objection {
+        return Err(RefusedCommand::Token(why));
+    }
+    let line = Line::new(grant, &topology.me.node, now);
+    Ok(RosterChange { lines: vec![(token, line)], reply: Reply::Done })
+}
+
+/// Removes keys and tokens for good.
+pub(super) fn revoke(topology: Topology<'_>, now: Wall, revoked: Vec<Hash>) -> RosterChange {
+    RosterChange { lines: topology.access.roster().removing(revoked, &topology.me.node, now), reply: Reply::Done }
+}
+
+/// Closes the cluster, or parts of it, or opens them again.
+pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result<RosterChange, RefusedCommand> {
+    let roster = topology.access.roster();
+    let mut changes = Vec::new();
+    if closed.links && !roster.is_closed() {
+        let Some(group) = topology.group() else { return Err(topology.not_joined()) };
+        let voters = group.voters();
+        let unheard = voters.iter().filter(|voter| topology.replication.info_of(&voter.node).is_none());
+        let unheard: Vec<&str> = unheard.map(|voter| voter.node.as_str()).collect();
+        if !unheard.is_empty() {
+            return Err(RefusedCommand::Unheard(unheard.join(", ")));
+        }
+        let is_alive = |node: &NodeId| {
+            *node == topology.me.node || topology.replication.liveness_of(node) == Some(Liveness::Alive)
+        };
+        let keyless =
+            topology.replication.members().filter(|(node, info)| info.key.is_none() && !info.left && is_alive(node));
+        let keyless: Vec<String> = keyless.map(|(node, _)| node.to_string()).collect();
+        if !keyless.is_empty() {
+            return Err(RefusedCommand::NoKey(keyless.join(", ")));
+        }
+        changes = lines_of_members(topology);
+        // Keys from when the cluster was closed before.
+        let others = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
+        let others = others
+            .flat_map(|(key, assignment)| roster.keys_of(&assignment.node).filter(move |existing| existing != key));
+        let others: Vec<Hash> = others.collect();
+        changes.extend(roster.removing(others, &topology.me.node, now));
+    }
+    if closed.api && !closed.links {
+        return Err(RefusedCommand::LinksOpen);
+    }
+    changes.push(roster.closing(closed, &topology.me.node, now));
+    Ok(RosterChange { lines: changes, reply: Reply::Done })
+}
+
+/// Roster lines for known gateways that are not listed yet, with their announced keys. All gateways write the same
+/// lines.
+pub(super) fn lines_of_members(topology: Topology<'_>) -> Vec<Change> {
+    let alive = topology.replication.members().filter(|(_, info)| !info.left);
+    let line = |(node, info): (&NodeId, NodeInfo)| {
+        let grant = Grant::Gateway(Assignment { node: node.clone(), region: None });
+        let key = info.key.filter(|key| !topology.access.roster().mentions(key))?;
+        Some((key, Line::new(grant, node, info.start.wall())))
+    };
+    alive.filter_map(line).collect()
+}
+
+/// The region of a newcomer's key, unless its token names one. A replacement keeps that of the key that it replaces.
+fn region_to_bind(roster: &Roster, newcomer: &Newcomer) -> Option<RegionId> {
+    newcomer.region.clone().or_else(|| match &roster.line(&newcomer.token)?.grant {
+        Grant::Newcomers { node: Some(node), region: None, .. } => roster.last_region_of(node).cloned(),
+        _ => None,
+    })
+}
+
+/// Gateways that a newcomer is told to contact first.
+const WELCOME_PEERS_MAX: usize = 5;
+
+/// All that a newcomer needs to run.
+fn welcome(topology: Topology<'_>, assignment: Assignment, changes: Vec<Change>) -> Welcome {
+    let mut roster = topology.access.roster().clone();
+    roster.merge(changes);
+    let newcomer = &assignment.node;
+    let is_dialed = |info: &NodeInfo| info.metered.is_none() || Some(&info.region) == assignment.region.as_ref();
+    let known =
+        topology.replication.members().filter(|(node, info)| !info.left && *node != newcomer && is_dialed(info));
+    let own = std::iter::once(topology.params.addr.to_string());
+    let others = known.map(|(_, info)| info.addr.to_string()).filter(|addr| **addr != *topology.params.addr);
+    let peers = own.chain(others).take(WELCOME_PEERS_MAX).collect();
+    Welcome {
+        cluster: topology.params.cluster.clone(),
+        peers,
+        cluster_id: topology.sessions.cluster(),
+        region: assignment
+            .region
+            .clone()
+            .or_else(|| topology.region_of(newcomer))
+            .unwrap_or_else(|| topology.params.region.clone()),
+        node: assignment.node,
+        voters: topology.params.initial_voters.clone(),
+        roster: roster.lines().map(|(hash, line)| (*hash, line.clone())).collect(),
+    }
+}
