@@ -12,10 +12,10 @@ use crate::id::{GroupId, Hash, LinkId, NodeId};
 use crate::ledger::document::Document;
 use crate::message::content::Content;
 use crate::message::{AgreementMessage, ContentMessage};
-use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::node::region::TopLevel;
 use crate::node::topology::topology;
+use crate::node::{Node, alarms};
 use crate::notice::Notice;
 use crate::system::CheckpointRef;
 use crate::work::Done;
@@ -138,7 +138,7 @@ impl Node {
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let top = self.top_level();
         let rules = self.rule_state.rules_for_document(topology!(self), false);
-        self.quiet.awaits_change = top == TopLevel::Present;
+        self.pace.on_checkpoint_begun(top);
         self.region.make_checkpoint(cx, &mut self.replication, top, rules);
     }
 
@@ -155,7 +155,7 @@ impl Node {
         match done {
             Done::Checkpoint(made) => {
                 let top = self.top_level();
-                let alarms = self.alarms_to_agree_on();
+                let alarms = alarms::for_next_document(self.topology(), &self.alerting);
                 if self.region.on_checkpoint_made(cx, made, &mut self.replication, &mut self.archive, top, alarms) {
                     self.make_checkpoint(cx);
                 }
@@ -178,7 +178,10 @@ impl Node {
             Done::Found { held } => {
                 if let Ok(held) = held {
                     self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
-                    self.want_checkpoint(cx);
+                    // Writes that this checkpoint lacks need another.
+                    if self.clients.want_checkpoint() {
+                        self.pace.request_checkpoint(cx, &mut self.region, &mut self.replication);
+                    }
                 }
             }
         }
@@ -196,7 +199,11 @@ impl Node {
         self.rule_state.use_rules_of(topology!(self), document);
         self.tick_alarms(cx);
         if self.is_leader() {
-            self.schedule_next_checkpoint();
+            if let Some(interval) = self.pace.next_interval(self.topology())
+                && let Some(group) = self.region.group_mut()
+            {
+                group.checkpoint_within(interval);
+            }
             let region = self.params.region.clone();
             let header = document.header();
             let taken_at = header.taken_at.time;

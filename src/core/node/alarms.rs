@@ -1,6 +1,6 @@
 //! Gives alerting its inputs, and acts on its facts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::alarm::judge::Alarms;
@@ -15,10 +15,10 @@ use crate::ledger::document::Document;
 use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::clients::reply;
-use crate::node::topology::Topology;
+use crate::node::topology::{Topology, topology};
 use crate::reading::Reading;
 use crate::system;
-use crate::system::NodeInfo;
+use crate::system::{NodeInfo, Outline};
 use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 use crate::work::Looked;
@@ -32,7 +32,7 @@ impl Node {
     /// The alarms as this node evaluates them, or as last agreed. While the region has no leader, they may fire without
     /// a number.
     pub fn alarms(&self) -> Option<&Alarms> {
-        self.alerting.evaluated().or_else(|| alarms_of(self.group()?.committed()?))
+        current(self.topology(), &self.alerting)
     }
 
     /// The alarm rules that count in this region: the agreed ones, and those of files.
@@ -54,28 +54,13 @@ impl Node {
         let has_leader = is_recent && (group.leader().is_some() || !group.is_voter());
         let is_degraded =
             self.alerting.stops_heartbeat() || reports_of_live_members(self.topology()).any(|report| report.degraded);
-        has_leader && !is_degraded && !self.has_undelivered_alarm(now)
+        has_leader && !is_degraded && !has_undelivered(self.topology(), &self.alerting, now)
     }
 
     /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
     #[doc(hidden)]
     pub fn are_alarms_unconfirmed(&self) -> bool {
         leadership(self.topology()) == Leadership::None
-    }
-
-    /// Whether a firing alarm of any region cannot reach one of its receivers.
-    pub(super) fn has_undelivered_alarm(&self, now: Wall) -> bool {
-        self.alarms().is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
-            || reports_of_live_members(self.topology())
-                .filter_map(|report| report.flaws)
-                .any(|warnings| !warnings.undelivered.is_empty())
-    }
-
-    /// The alarms for the next document.
-    pub(super) fn alarms_to_agree_on(&self) -> Option<Box<Alarms>> {
-        let alarms = self.alerting.leading().or_else(|| alarms_of(self.group()?.accepted()))?;
-        let alarms = Alarms { agreed: Vec::new(), ..alarms.clone() };
-        (alarms != Alarms::default()).then(|| Box::new(alarms))
     }
 
     /// Does what is due about alarms: called every second, and when a document is committed.
@@ -112,20 +97,9 @@ impl Node {
         self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) == Some(true)
     }
 
-    pub(super) fn on_off_hours(&mut self, cx: &mut Cx<'_>, request: RequestId, receivers: BTreeSet<String>) {
-        self.alerting.set_off_hours(receivers);
-        self.tick_rules(cx);
-        reply(cx, request, Reply::Done);
-    }
-
-    pub(super) fn on_degraded(&mut self, cx: &mut Cx<'_>, request: RequestId, is_degraded: bool) {
-        self.alerting.is_degraded = is_degraded;
-        self.tick_rules(cx);
-        reply(cx, request, Reply::Done);
-    }
-
-    pub(super) fn on_receiver_works(&mut self, cx: &mut Cx<'_>, request: RequestId, name: &str) {
-        self.alerting.on_receiver_works(cx.now, name);
+    /// Applies what the driver reports of receivers and outputs, and publishes the result in `@rules`.
+    pub(super) fn update_alerting(&mut self, cx: &mut Cx<'_>, request: RequestId, update: impl FnOnce(&mut Alerting)) {
+        update(&mut self.alerting);
         self.tick_rules(cx);
         reply(cx, request, Reply::Done);
     }
@@ -137,28 +111,27 @@ impl Node {
         call: impl FnOnce(&mut Alerting, &mut Cx<'_>, &Inputs<'_>) -> T,
     ) -> Option<T> {
         let started = self.replication.began()?;
-        let mut alerting = std::mem::take(&mut self.alerting);
+        let topology = topology!(self);
         let none = Alarms::default();
-        let committed = self.group().and_then(Group::committed);
+        let committed = topology.group().and_then(Group::committed);
         let (rule_set, agreed_rules) = self.rule_state.for_alerting(&self.params.region, committed.is_some());
         let inputs = Inputs {
             params: &self.params,
             started,
-            replica: self.replica(),
-            roster: self.roster(),
-            cluster: self,
-            leadership: leadership(self.topology()),
+            replica: topology.replica(),
+            roster: self.access.roster(),
+            cluster: &ClusterState { topology, outline: self.quiet.outline() },
+            leadership: leadership(topology),
             is_voter: self.region.part().votes,
             index: committed.map(|document| document.header().index),
             committed: committed.and_then(alarms_of).unwrap_or(&none),
-            accepted: self.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
+            accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
             rule_set,
             agreed_rules: &agreed_rules,
-            fusion: self.fusion_rules(),
-            has_other_regions: self.topology().count_regions() > 1,
+            fusion: self.rule_state.fusion(),
+            has_other_regions: topology.count_regions() > 1,
         };
-        let result = call(&mut alerting, cx, &inputs);
-        self.alerting = alerting;
+        let result = call(&mut self.alerting, cx, &inputs);
         self.route_alerting_facts(cx);
         Some(result)
     }
@@ -185,58 +158,89 @@ impl Node {
             }
         }
     }
+}
 
+/// The alarms as this node evaluates them, or as last agreed.
+pub(super) fn current<'a>(topology: Topology<'a>, alerting: &'a Alerting) -> Option<&'a Alarms> {
+    alerting.evaluated().or_else(|| alarms_of(topology.group()?.committed()?))
+}
+
+/// Whether a firing alarm of any region cannot reach one of its receivers.
+pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: Wall) -> bool {
+    current(topology, alerting)
+        .is_some_and(|alarms| alarms.fires_without_receivers() || !alarms.undelivered(now).is_empty())
+        || reports_of_live_members(topology)
+            .filter_map(|report| report.flaws)
+            .any(|warnings| !warnings.undelivered.is_empty())
+}
+
+/// The alarms for the next document.
+pub(super) fn for_next_document(topology: Topology<'_>, alerting: &Alerting) -> Option<Box<Alarms>> {
+    let alarms = alerting.leading().or_else(|| alarms_of(topology.group()?.accepted()))?;
+    let alarms = Alarms { agreed: Vec::new(), ..alarms.clone() };
+    (alarms != Alarms::default()).then(|| Box::new(alarms))
+}
+
+/// Answers the questions of alerting about other gateways and regions.
+struct ClusterState<'a> {
+    topology: Topology<'a>,
+    /// The newest global checkpoint that gossip has announced. This node may lack its document (H16).
+    outline: Option<&'a Outline>,
+}
+
+impl ClusterState<'_> {
     /// Whether a region's report is overdue according to the newest global document. `None` if that document is stale
     /// itself.
     fn is_overdue(&self, region: &RegionId, now: Wall) -> Option<bool> {
-        let by_document = self.top()?.committed().map(Document::header).map(|header| {
+        let by_document = self.topology.top()?.committed().map(Document::header).map(|header| {
             (
                 header.taken_at.time.wall(),
                 header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some()),
             )
         });
-        let outline = self.quiet.top.as_ref().and_then(|claim| claim.outline.as_ref());
         let (taken, is_stale) =
-            by_document.max(outline.map(|outline| (outline.taken_at, outline.stale.contains(region))))?;
-        let interval = self.params.top.checkpoint_interval * self.params.uplink.idle_factor;
+            by_document.max(self.outline.map(|outline| (outline.taken_at, outline.stale.contains(region))))?;
+        let interval = self.topology.params.top.checkpoint_interval * self.topology.params.uplink.idle_factor;
         (now < taken + interval + GLOBAL_LATE_MAX).then_some(is_stale)
     }
 }
 
-impl Cluster for Node {
+impl Cluster for ClusterState<'_> {
     fn liveness(&self, node: &NodeId) -> Option<Liveness> {
-        self.replication.liveness_of(node)
+        self.topology.replication.liveness_of(node)
     }
 
     fn is_remote(&self, node: &NodeId) -> bool {
-        if self.replication.is_remote(node) {
+        if self.topology.replication.is_remote(node) {
             return true;
         }
-        let Some(top) = self.top() else { return false };
-        if *node == self.me.node || self.replication.liveness_of(node).is_some() {
+        let Some(top) = self.topology.top() else { return false };
+        if *node == self.topology.me.node || self.topology.replication.liveness_of(node).is_some() {
             return false;
         }
         // The `@node` of a dead gateway expires before its readings do.
         let mut listed = top.newest().header().all_regions();
         let voting =
             listed.find(|(_, voters)| voters.iter().any(|voter| voter.node == *node)).map(|(region, _)| region);
-        let admitted = || self.roster().keys_of(node).find_map(|key| self.roster().gateway(&key)?.region.as_ref());
-        voting.or_else(admitted).is_some_and(|region| *region != self.params.region)
+        let roster = self.topology.access.roster();
+        let admitted = || roster.keys_of(node).find_map(|key| roster.gateway(&key)?.region.as_ref());
+        voting.or_else(admitted).is_some_and(|region| *region != self.topology.params.region)
     }
 
     fn epoch_of(&self, region: &RegionId) -> u64 {
-        self.top().and_then(Group::committed).map_or(0, |global| global.epoch_of(region))
+        self.topology.top().and_then(Group::committed).map_or(0, |global| global.epoch_of(region))
     }
 
     fn peers(&self) -> BTreeMap<NodeId, Mono> {
-        self.sessions.peers().into_iter().filter_map(|peer| Some((peer.clone(), self.sessions.heard(&peer)?))).collect()
+        let sessions = self.topology.sessions;
+        sessions.peers().into_iter().filter_map(|peer| Some((peer.clone(), sessions.heard(&peer)?))).collect()
     }
 
     fn regions(&self, now: Wall) -> BTreeMap<RegionId, RegionState> {
-        let absent = self.absent_regions();
-        let mut hubs = self.topology().preferred_regions();
+        let absent = self.topology.absent_regions();
+        let mut hubs = self.topology.preferred_regions();
         if hubs.is_empty() && !absent.is_empty() {
-            hubs.push(self.params.region.clone());
+            hubs.push(self.topology.params.region.clone());
         }
         let state = |region: &RegionId, voters| {
             (
@@ -245,7 +249,7 @@ impl Cluster for Node {
             )
         };
         let mut regions = BTreeMap::new();
-        if let Some(hierarchy) = &self.hierarchy {
+        if let Some(hierarchy) = self.topology.hierarchy {
             let listed = hierarchy.group().newest().header().all_regions();
             regions.extend(
                 listed.map(|(region, voters)| {
@@ -257,7 +261,8 @@ impl Cluster for Node {
             let voters = nodes.into_iter().map(|node| Voter { node, store: StoreId(0) }).collect();
             regions.insert(region, RegionState { voters, is_hub: false, is_overdue: None });
         }
-        regions.extend(self.group().map(|group| state(&self.params.region, group.voters().iter().cloned().collect())));
+        let own = &self.topology.params.region;
+        regions.extend(self.topology.group().map(|group| state(own, group.voters().iter().cloned().collect())));
         regions
     }
 }

@@ -63,9 +63,16 @@ impl Node {
             }
             Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number),
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
-            Command::SetDegraded { is_degraded } => self.on_degraded(cx, request, is_degraded),
-            Command::OffHours { receivers } => self.on_off_hours(cx, request, receivers),
-            Command::ReceiverWorks { name } => self.on_receiver_works(cx, request, &name),
+            Command::SetDegraded { is_degraded } => {
+                self.update_alerting(cx, request, |alerting| alerting.is_degraded = is_degraded)
+            }
+            Command::OffHours { receivers } => {
+                self.update_alerting(cx, request, |alerting| alerting.set_off_hours(receivers))
+            }
+            Command::ReceiverWorks { name } => {
+                let now = cx.now;
+                self.update_alerting(cx, request, |alerting| alerting.on_receiver_works(now, &name));
+            }
             Command::Close { closed } => {
                 self.change_roster(cx, request, admission::close(self.topology(), cx.now.wall, closed))
             }
@@ -107,7 +114,7 @@ impl Node {
             Ack::Peers(wanted) => self.clients.await_peers(cx.now.mono, request, wanted, stamps),
             Ack::Checkpoint => {
                 self.clients.await_checkpoint(request, stamps);
-                self.want_checkpoint(cx);
+                self.pace.request_checkpoint(cx, &mut self.region, &mut self.replication);
             }
         }
     }

@@ -91,6 +91,7 @@ use clients::Clients;
 use joining::Joining;
 use ledgers::Ledgers;
 use metering::Metering;
+use pace::Pace;
 use quiet::Quiet;
 use region::Region;
 use region_reports::RegionReports;
@@ -119,6 +120,7 @@ pub struct Node {
     region: Region,
     /// The top level, if the cluster has one.
     hierarchy: Option<Hierarchy>,
+    pace: Pace,
     quiet: Quiet,
     reports: RegionReports,
     metering: Metering,
@@ -171,6 +173,7 @@ impl Node {
             ledgers: Ledgers::default(),
             region: Region::new(&params, &me),
             hierarchy: None,
+            pace: Pace::new(&params),
             quiet: Quiet::default(),
             reports: RegionReports::default(),
             metering: Metering::default(),
@@ -227,7 +230,7 @@ impl Node {
                 self.on_sent_metered(now.mono, *link, message);
             } else if let Effect::Changed { key, entry } = effect {
                 self.alerting.on_changed(now.mono, key, entry);
-                self.checkpoint_sooner_for(key);
+                self.pace.on_entry_changed(&mut self.region, &self.replication, key);
             }
         }
         self.rng = rng;

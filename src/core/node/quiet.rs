@@ -4,16 +4,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::hard_state::Position;
+use crate::hierarchy::Hierarchy;
 use crate::id::NodeId;
 use crate::message::agreement::CheckpointPropose;
 use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::node::Node;
 use crate::node::compat;
-use crate::node::topology::Topology;
+use crate::node::topology::{Topology, topology};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
@@ -30,13 +32,82 @@ const IDLE_KEEPALIVES: u32 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     /// What this node has last published as its region's leader.
-    pub claim: Option<LeaderClaim>,
+    claim: Option<LeaderClaim>,
     /// The `@top` with the newest checkpoint.
-    pub top: Option<TopClaim>,
+    top: Option<TopClaim>,
     /// True if the region of the top-level leader has had an election since that one was last heard.
-    pub is_leader_deposed: bool,
-    /// True if no reading of the region has changed since its last checkpoint was begun.
-    pub awaits_change: bool,
+    is_leader_deposed: bool,
+}
+
+impl Quiet {
+    /// This node's claim to lead its region, if it differs from the one published last.
+    fn take_changed_claim(&mut self, topology: Topology<'_>) -> Option<LeaderClaim> {
+        let lead = topology.region.lead();
+        if !lead.leads {
+            self.claim = None;
+            return None;
+        }
+        let members = topology.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
+        let (quiet, metered) = members.fold((true, topology.params.uplink.metered), |(quiet, metered), info| {
+            (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
+        });
+        let claim = LeaderClaim { region: topology.params.region.clone(), term: lead.term, quiet, metered };
+        if self.claim.as_ref() == Some(&claim) {
+            return None;
+        }
+        self.claim = Some(claim.clone());
+        Some(claim)
+    }
+
+    /// Notes an election in the region of the top-level leader. Call it before the `hierarchy` learns of the claim.
+    fn on_leader_claim(&mut self, hierarchy: &Hierarchy, claim: &LeaderClaim) {
+        let top = hierarchy.group();
+        let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
+        let is_election = hierarchy.regions().leader(&claim.region).is_some_and(|known| known.term < claim.term);
+        // A node that loses its region's leadership steps down at the top (H1).
+        self.is_leader_deposed |= is_of_top_leader && is_election;
+    }
+
+    /// A heartbeat or a proposal of the top-level leader has arrived.
+    pub(super) fn on_top_leader_message(&mut self) {
+        self.is_leader_deposed = false;
+    }
+
+    /// The time between the heartbeats of an idle top-level leader. Zero if it may be dead or deposed.
+    fn leader_heartbeat_interval(&self, topology: Topology<'_>) -> Duration {
+        if !topology.is_quiet() || self.is_leader_deposed {
+            return Duration::ZERO;
+        }
+        let leader = topology.top().and_then(Group::leader);
+        let alive = leader.filter(|leader| topology.replication.liveness_of(leader) == Some(Liveness::Alive));
+        let timers = alive.and_then(|leader| topology.replication.info_of(leader)?.cross_ms);
+        Duration::from_millis(timers.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES
+    }
+
+    /// Stores a `@top` entry, unless a known one names a newer checkpoint.
+    pub(super) fn on_top_claim(&mut self, claim: &TopClaim) {
+        let index = |claim: &TopClaim| claim.committed.map(|(index, _)| index);
+        if self.top.as_ref().is_none_or(|known| index(known) <= index(claim)) {
+            self.top = Some(claim.clone());
+        }
+    }
+
+    /// The outline in the newest `@top`.
+    pub(super) fn outline(&self) -> Option<&Outline> {
+        self.top.as_ref()?.outline.as_deref()
+    }
+
+    /// The outline of the newest global checkpoint, if this node has not fetched it and will not (H16).
+    pub(super) fn newest_outline(&self, topology: Topology<'_>) -> Option<(Position, &Outline)> {
+        if topology.follows_top() {
+            return None;
+        }
+        let claim = self.top.as_ref()?;
+        let (index, hash) = claim.committed.filter(|(index, _)| {
+            topology.top().and_then(|top| top.hard().committed).is_none_or(|current| current.index < *index)
+        })?;
+        Some((Position { index, hash }, claim.outline.as_deref()?))
+    }
 }
 
 impl Node {
@@ -48,37 +119,22 @@ impl Node {
 
     /// Does what depends on who leads the top: called every second, and whenever that may have changed.
     pub(super) fn tick_top(&mut self, cx: &mut Cx<'_>) {
-        let is_quiet = self.topology().is_quiet();
-        let lead = self.region.lead();
-        let leader = if is_quiet && !self.quiet.is_leader_deposed { self.top().and_then(Group::leader) } else { None };
-        let trusted = leader.filter(|leader| self.replication.liveness_of(leader) == Some(Liveness::Alive));
-        let theirs = trusted.and_then(|leader| self.replication.info_of(leader)?.cross_ms);
-        let theirs = Duration::from_millis(theirs.map_or(0, |(keepalive, _)| keepalive.into())) * IDLE_KEEPALIVES;
-        let own = if is_quiet { self.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO };
-        self.replication.has_many_regions = is_quiet && self.topology().has_many_regions();
+        let topology = self.topology();
+        let own = own_heartbeat_interval(topology);
+        let of_leader = self.quiet.leader_heartbeat_interval(topology);
+        self.replication.has_many_regions = topology.is_quiet() && topology.has_many_regions();
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let top = hierarchy.group_mut(cx, lead);
+        let top = hierarchy.group_mut(cx, self.region.lead());
         top.set_idle_interval(cx.now.mono, own);
-        top.set_leader_interval(cx, theirs);
+        top.set_leader_interval(cx, of_leader);
         self.send_news(cx);
     }
 
     /// Publishes this node's claim to lead its region, if it has changed.
     pub(super) fn publish_leader(&mut self, cx: &mut Cx<'_>) {
-        let lead = self.region.lead();
-        if !lead.leads {
-            self.quiet.claim = None;
-            return;
-        }
-        let members = self.replication.local_members().map(|(_, info)| info).filter(|info| !info.left);
-        let (quiet, metered) = members.fold((true, self.params.uplink.metered), |(quiet, metered), info| {
-            (quiet && info.supports(Feature::Uplinks), metered && info.metered.is_some())
-        });
-        let claim = LeaderClaim { region: self.params.region.clone(), term: lead.term, quiet, metered };
-        if self.quiet.claim.as_ref() != Some(&claim) {
+        if let Some(claim) = self.quiet.take_changed_claim(topology!(self)) {
             self.replication.publish(cx, system::channel(system::LEADER), Value::of(&claim));
             self.on_leader_claim(cx, &self.me.node.clone(), &claim);
-            self.quiet.claim = Some(claim);
         }
     }
 
@@ -86,11 +142,7 @@ impl Node {
     pub(super) fn on_leader_claim(&mut self, cx: &mut Cx<'_>, origin: &NodeId, claim: &LeaderClaim) {
         let was_quiet = self.topology().is_quiet();
         let Some(hierarchy) = &mut self.hierarchy else { return };
-        let top = hierarchy.group();
-        let is_of_top_leader = top.leader().is_some_and(|leader| top.voters().region_of(leader) == Some(&claim.region));
-        let is_election = hierarchy.regions().leader(&claim.region).is_some_and(|known| known.term < claim.term);
-        // A node that loses its region's leadership steps down at the top (H1).
-        self.quiet.is_leader_deposed |= is_of_top_leader && is_election;
+        self.quiet.on_leader_claim(hierarchy, claim);
         hierarchy.on_region_leader(&claim.region, claim.term, origin);
         hierarchy.regions_mut().describe(claim);
         if was_quiet && !self.topology().is_quiet() {
@@ -98,72 +150,90 @@ impl Node {
         }
         self.tick_top(cx);
     }
+}
 
-    /// Learns the global checkpoint that `@top` names, unless this node can do without it (H16).
-    pub(super) fn follow_top(&mut self, cx: &mut Cx<'_>, claim: &TopClaim, from: &NodeId) {
-        let Some((index, hash)) = claim.committed else { return };
-        let current = || self.top().and_then(Group::committed).map(Outline::layout_of);
-        if self.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != current()) {
-            let Some(hierarchy) = &mut self.hierarchy else { return };
-            hierarchy.group_mut(cx, self.region.lead()).learn(cx, &mut self.archive, Position { index, hash }, from);
-        }
-    }
+/// The global checkpoint that `@top` names, unless this node can do without it (H16).
+pub(super) fn checkpoint_to_fetch(topology: Topology<'_>, claim: &TopClaim) -> Option<Position> {
+    let (index, hash) = claim.committed?;
+    let current = || topology.top().and_then(Group::committed).map(Outline::layout_of);
+    let is_needed =
+        topology.follows_top() || claim.outline.as_ref().is_none_or(|outline| Some(outline.layout) != current());
+    is_needed.then_some(Position { index, hash })
+}
 
-    /// The leaders of other regions to which this leader keeps a link (H15). Also sets its rank among the candidates.
-    pub(super) fn leaders_to_pin(&mut self) -> BTreeSet<NodeId> {
-        let preferred = self.topology().preferred_regions();
-        let is_quiet = self.topology().is_quiet();
-        let waits = is_quiet && self.topology().has_many_regions() && !preferred.contains(&self.params.region);
-        let rank = if waits { self.topology().rank() } else { None };
-        let Some(hierarchy) = &mut self.hierarchy else { return BTreeSet::new() };
-        hierarchy.set_rank(rank);
-        if !self.is_leader() {
-            return BTreeSet::new();
-        }
-        let Some(hierarchy) = self.hierarchy.as_ref() else { return BTreeSet::new() };
-        if !is_quiet || hierarchy.group().is_leader() {
-            return hierarchy.regions().leaders().cloned().collect();
-        }
-        let preferred = preferred.iter().filter_map(|region| hierarchy.regions().leader(region));
-        let leaders = preferred.map(|claim| &claim.node).chain(source(self.topology())).cloned();
-        leaders.chain(self.topology().top_claim().map(|claim| claim.node)).collect()
-    }
+/// Our region's rank among the candidates for the top, if it is to campaign after the preferred regions.
+pub(super) fn campaign_rank(topology: Topology<'_>) -> Option<usize> {
+    let waits = topology.is_quiet()
+        && topology.has_many_regions()
+        && !topology.preferred_regions().contains(&topology.params.region);
+    if waits { topology.rank() } else { None }
+}
 
-    /// A message of the top as it is sent to `to`. Among many regions a proposal goes without its document (H15).
-    pub(super) fn shortened_for_top(&mut self, to: &NodeId, mut message: Message) -> Message {
-        let agreement = match &mut message {
-            Message::Agreement(message) => Some(message),
-            Message::Relay(RelayMessage::Relay(relay)) => match &mut relay.message {
-                Carried::Agreement(message) => Some(&mut **message),
-                Carried::Content(_) => None,
-            },
-            _ => None,
-        };
-        match agreement {
-            Some(AgreementMessage::CheckpointPropose(propose))
-                if propose.leader == self.me.node && forwards_documents(self.topology()) =>
-            {
-                propose.document = "".into();
-                message
-            }
-            _ => self.archive.shortened(&self.me.node, to, message),
-        }
+/// The leaders of other regions to which this node keeps a link while it leads its own (H15).
+pub(super) fn leaders_to_pin(topology: Topology<'_>) -> BTreeSet<NodeId> {
+    let Some(hierarchy) = topology.hierarchy else { return BTreeSet::new() };
+    if !topology.is_leader() {
+        return BTreeSet::new();
     }
+    if !topology.is_quiet() || hierarchy.group().is_leader() {
+        return hierarchy.regions().leaders().cloned().collect();
+    }
+    let preferred = topology.preferred_regions();
+    let preferred = preferred.iter().filter_map(|region| hierarchy.regions().leader(region));
+    let leaders = preferred.map(|claim| &claim.node).chain(source(topology)).cloned();
+    leaders.chain(topology.top_leader()).collect()
+}
 
-    /// Begins to fetch the document of a proposal that came without one, from the `sender` if that is of our region.
-    pub(super) fn fetch_proposed(&mut self, cx: &Cx<'_>, sender: &NodeId, propose: &CheckpointPropose) {
-        if !propose.document.is_empty() || !propose.difference.is_empty() {
-            return;
+/// A message of the top as it is sent to `to`. Among many regions a proposal goes without its document (H15).
+pub(super) fn shortened_for_top(
+    topology: Topology<'_>,
+    archive: &mut Archive,
+    to: &NodeId,
+    mut message: Message,
+) -> Message {
+    let agreement = match &mut message {
+        Message::Agreement(message) => Some(message),
+        Message::Relay(RelayMessage::Relay(relay)) => match &mut relay.message {
+            Carried::Agreement(message) => Some(&mut **message),
+            Carried::Content(_) => None,
+        },
+        _ => None,
+    };
+    match agreement {
+        Some(AgreementMessage::CheckpointPropose(propose))
+            if propose.leader == topology.me.node && forwards_documents(topology) =>
+        {
+            propose.document = "".into();
+            message
         }
-        let Some(top) = self.top() else {
-            return;
-        };
-        let source = source(self.topology())
-            .filter(|source| self.replication.is_remote(sender) && self.sessions.link_of(source).is_some());
-        let source = source.unwrap_or(sender).clone();
-        let base = top.newest().clone();
-        self.archive.fetch_forwarded(cx, propose.hash, &base, source, propose.leader.clone());
+        _ => archive.shortened(&topology.me.node, to, message),
     }
+}
+
+/// Begins to fetch the document of a proposal that came without one, from the `sender` if that is of our region.
+pub(super) fn fetch_proposed(
+    cx: &Cx<'_>,
+    topology: Topology<'_>,
+    archive: &mut Archive,
+    sender: &NodeId,
+    propose: &CheckpointPropose,
+) {
+    if !propose.document.is_empty() || !propose.difference.is_empty() {
+        return;
+    }
+    let Some(top) = topology.top() else {
+        return;
+    };
+    let source = source(topology)
+        .filter(|source| topology.replication.is_remote(sender) && topology.sessions.link_of(source).is_some());
+    let source = source.unwrap_or(sender).clone();
+    let base = top.newest().clone();
+    archive.fetch_forwarded(cx, propose.hash, &base, source, propose.leader.clone());
+}
+
+/// The time between this node's heartbeats while it leads an idle top. Zero unless the cluster is quiet.
+fn own_heartbeat_interval(topology: Topology<'_>) -> Duration {
+    if topology.is_quiet() { topology.params.uplink.keepalive_interval * IDLE_KEEPALIVES } else { Duration::ZERO }
 }
 
 fn forwards_documents(topology: Topology<'_>) -> bool {

@@ -12,21 +12,27 @@ use std::sync::Arc;
 
 use crate::alarm::judge::State;
 use crate::alarm::rule::Rule;
+use crate::alerting::Alerting;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::fusion::params::Rules;
+use crate::hierarchy::Hierarchy;
 use crate::id::{NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
 use crate::ledger::rules::RuleSet;
-use crate::ledger::rules_report::{self, RulesReport};
+use crate::ledger::rules_report;
+use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::alarms;
 use crate::node::clients::{refuse, reply};
+use crate::node::region::Region;
 use crate::node::topology::{Topology, topology};
 use crate::params::Params;
+use crate::replica::Replica;
 use crate::state::entry::{Key, Value};
 use crate::system;
+use crate::time::Now;
 
 /// The rules of this node.
 #[derive(Debug)]
@@ -174,13 +180,85 @@ impl RuleState {
         }
         (&self.set, self.alarms.as_slice().into())
     }
+
+    /// The fusion rules in effect.
+    pub(super) fn fusion(&self) -> &Arc<Rules> {
+        &self.fusion
+    }
+
+    /// Makes a set the pending change of the deciding `group`, if it is valid and follows the newest set (N1).
+    fn begin_change(
+        &mut self,
+        topology: Topology<'_>,
+        group: &Group,
+        request: RequestId,
+        set: Arc<RuleSet>,
+    ) -> Result<(), RefusedCommand> {
+        let accepted = group.accepted().header().rules.as_ref().map_or(0, |set| set.number);
+        if self.pending.is_some() || set.number != accepted.max(self.newest.number) + 1 {
+            return Err(RefusedCommand::RulesChanged);
+        }
+        let params = topology.params;
+        set.fusion(&params.fusion, &members_for(topology, &set)).map_err(RefusedCommand::Rules)?;
+        set.alarms(&params.region).map_err(RefusedCommand::Rules)?;
+        self.pending = Some((request, set));
+        Ok(())
+    }
+
+    /// Compiles the set in use again if it depends on the gateways, and those have changed.
+    fn follow_members(&mut self, topology: Topology<'_>) {
+        if self.set.needs_members() && members_for(topology, &self.set) != self.members {
+            self.use_rules(topology, self.set.clone());
+        }
+    }
+
+    /// Asks for a checkpoint in each group whose accepted document lacks the set that it should have.
+    fn request_checkpoints(&self, cx: &mut Cx<'_>, region: &mut Region, hierarchy: Option<&mut Hierarchy>) {
+        let is_behind = |group: &Group, number: u64| {
+            let is_usable = self.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
+            is_usable && group.accepted().header().rules.as_ref().map_or(0, |set| set.number) < number
+        };
+        let wanted = self.pending.as_ref().map_or(self.newest.number, |(_, set)| set.number);
+        let of_region = if hierarchy.is_some() { self.newest.number } else { wanted };
+        if let Some(group) = region.group_mut().filter(|group| is_behind(group, of_region)) {
+            group.checkpoint_now(cx);
+        }
+        if let Some(hierarchy) = hierarchy.filter(|hierarchy| is_behind(hierarchy.group(), wanted)) {
+            hierarchy.group_mut(cx, region.lead()).checkpoint_now(cx);
+        }
+    }
+
+    /// The `@rules` entry to publish: if it has changed, or before it expires (N4).
+    fn due_report(&self, topology: Topology<'_>, alerting: &mut Alerting, now: Now) -> Option<Value> {
+        // Nothing is published before the node may issue stamps.
+        topology.replication.start()?;
+        let report = RulesReport {
+            number: self.set.number,
+            refused: self.refused.as_ref().map(|(_, why)| why.clone()),
+            file: self.file.clone(),
+            receivers: alerting.receiver_states(now.mono),
+            flaws: alerting.flaws().cloned(),
+            ringing: firing_by_rule(topology, alerting),
+            incidents: alerting.incidents_to_resume(),
+            resumed: alarms::resumed_incidents(topology),
+            degraded: alerting.stops_heartbeat(),
+        };
+        let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
+        let is_due = match topology.replica().get(&key) {
+            None => report != RulesReport::default(),
+            Some(stored) => {
+                stored.value != Value::of(&report) || stored.stamp.wall() + topology.params.retain / 3 < now.wall
+            }
+        };
+        is_due.then(|| Value::of(&report))
+    }
 }
 
 impl Node {
     /// The fusion rules in effect: the agreed ones, and those of the file. A change makes a new `Arc`.
     #[doc(hidden)]
     pub fn fusion_rules(&self) -> &Arc<Rules> {
-        &self.rule_state.fusion
+        self.rule_state.fusion()
     }
 
     /// The agreed rules in effect.
@@ -195,98 +273,47 @@ impl Node {
         &self.rule_state.newest
     }
 
-    /// Puts a change into the next document, if it follows the newest set, and answers when that is committed (N1).
+    /// Puts a change into the next document, and answers when that is committed (N1).
     pub(super) fn on_apply_rules(&mut self, cx: &mut Cx<'_>, request: RequestId, set: Arc<RuleSet>) {
-        let Some(group) = self.topology().deciding_group().filter(|group| group.is_leader()) else {
-            let leader =
-                if self.top().is_some() { self.topology().top_leader() } else { self.region.leader().cloned() };
+        let topology = topology!(self);
+        let Some(group) = topology.deciding_group().filter(|group| group.is_leader()) else {
+            let leader = if self.top().is_some() { topology.top_leader() } else { self.region.leader().cloned() };
             return match leader.filter(|leader| *leader != self.me.node) {
                 Some(leader) => reply(cx, request, Reply::Redirect { leader }),
                 None => refuse(cx, request, RefusedCommand::NoLeader),
             };
         };
-        let accepted = group.accepted().header().rules.as_ref().map_or(0, |set| set.number);
-        if self.rule_state.pending.is_some() || set.number != accepted.max(self.rule_state.newest.number) + 1 {
-            return refuse(cx, request, RefusedCommand::RulesChanged);
+        match self.rule_state.begin_change(topology, group, request, set) {
+            Ok(()) => self.tick_rules(cx),
+            Err(why) => refuse(cx, request, why),
         }
-        if let Err(why) =
-            set.fusion(&self.params.fusion, &members_for(self.topology(), &set)).and(set.alarms(&self.params.region))
-        {
-            return refuse(cx, request, RefusedCommand::Rules(why));
-        }
-        self.rule_state.pending = Some((request, set));
-        self.tick_rules(cx);
     }
 
     /// Does what is due about rules: called every second, and when a document is committed or a leader changes.
     pub(super) fn tick_rules(&mut self, cx: &mut Cx<'_>) {
         self.rule_state.answer_pending(topology!(self), cx);
-        if self.rule_state.set.needs_members()
-            && members_for(self.topology(), &self.rule_state.set) != self.rule_state.members
-        {
-            self.rule_state.use_rules(topology!(self), self.rule_state.set.clone());
+        self.rule_state.follow_members(topology!(self));
+        self.rule_state.request_checkpoints(cx, &mut self.region, self.hierarchy.as_mut());
+        if let Some(report) = self.rule_state.due_report(topology!(self), &mut self.alerting, cx.now) {
+            self.replication.publish(cx, system::channel(rules_report::CHANNEL), report);
         }
-        let rule_state = &self.rule_state;
-        let is_behind = |group: &Group, number: u64| {
-            let is_usable = rule_state.refused.as_ref().is_none_or(|(refused, _)| *refused != number);
-            is_usable && group.accepted().header().rules.as_ref().map_or(0, |set| set.number) < number
-        };
-        let wanted = rule_state.pending.as_ref().map_or(rule_state.newest.number, |(_, set)| set.number);
-        let of_region = if self.hierarchy.is_some() { rule_state.newest.number } else { wanted };
-        if let Some(group) = self.region.group_mut().filter(|group| is_behind(group, of_region)) {
-            group.checkpoint_now(cx);
-        }
-        if let Some(hierarchy) = self.hierarchy.as_mut().filter(|hierarchy| is_behind(hierarchy.group(), wanted)) {
-            hierarchy.group_mut(cx, self.region.lead()).checkpoint_now(cx);
-        }
-        self.report_rules(cx);
     }
+}
 
-    /// Publishes `@rules` if it has changed, or before it expires (N4).
-    fn report_rules(&mut self, cx: &mut Cx<'_>) {
-        if self.replication.start().is_none() {
-            return;
-        }
-        let report = RulesReport {
-            number: self.rule_state.set.number,
-            refused: self.rule_state.refused.as_ref().map(|(_, why)| why.clone()),
-            file: self.rule_state.file.clone(),
-            receivers: self.alerting.receiver_states(cx.now.mono),
-            flaws: self.alerting.flaws().cloned(),
-            ringing: self.firing_by_rule(),
-            incidents: self.alerting.incidents_to_resume(),
-            resumed: alarms::resumed_incidents(self.topology()),
-            degraded: self.alerting.stops_heartbeat(),
-        };
-        let key = Key::new(self.me.node.clone(), system::channel(rules_report::CHANNEL));
-        let is_due = match self.replica().get(&key) {
-            None => report != RulesReport::default(),
-            Some(stored) => {
-                stored.value != Value::of(&report) || stored.stamp.wall() + self.params.retain / 3 < cx.now.wall
-            }
-        };
-        if is_due {
-            self.replication.publish(cx, key.channel, Value::of(&report));
-        }
-    }
+/// The rule reports of all gateways, not decoded.
+pub(super) fn reports(replica: &Replica) -> BTreeMap<NodeId, Value> {
+    replica.of_channel(rules_report::CHANNEL).map(|(node, entry)| (node.clone(), entry.value.clone())).collect()
+}
 
-    fn firing_by_rule(&self) -> BTreeMap<String, u64> {
-        let mut ringing = BTreeMap::new();
-        let alarms = if self.is_leader() { self.alarms() } else { None };
-        let alarms = alarms.into_iter().flat_map(|alarms| &alarms.alarms);
-        for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
-            *ringing.entry(alarm.rule.clone()).or_default() += 1;
-        }
-        ringing.into_iter().take(rules_report::FIRING_MAX).collect()
+/// As the leader, the number of firing alarms of each rule.
+fn firing_by_rule(topology: Topology<'_>, alerting: &Alerting) -> BTreeMap<String, u64> {
+    let mut firing = BTreeMap::new();
+    let alarms = if topology.is_leader() { alarms::current(topology, alerting) } else { None };
+    let alarms = alarms.into_iter().flat_map(|alarms| &alarms.alarms);
+    for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
+        *firing.entry(alarm.rule.clone()).or_default() += 1;
     }
-
-    /// The rule reports of all gateways, not decoded.
-    pub(super) fn rules_reports(&self) -> BTreeMap<NodeId, Value> {
-        self.replica()
-            .of_channel(rules_report::CHANNEL)
-            .map(|(node, entry)| (node.clone(), entry.value.clone()))
-            .collect()
-    }
+    firing.into_iter().take(rules_report::FIRING_MAX).collect()
 }
 
 fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)> {

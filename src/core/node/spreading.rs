@@ -4,17 +4,20 @@ use std::collections::BTreeSet;
 
 use crate::cx::Cx;
 use crate::effect::Effect;
+use crate::gossip;
 use crate::hard_state::Record;
 use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
+use crate::liveness;
 use crate::node::Node;
 use crate::node::hub_time;
+use crate::node::quiet;
 use crate::node::upgrade::finish_upgrade;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
+use crate::system;
 use crate::system::{NodeInfo, SystemValue};
-use crate::{gossip, liveness, system};
 
 impl Node {
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {
@@ -56,7 +59,7 @@ impl Node {
                 self.tick_top(cx);
             }
             if !self.replication.is_remote(node) {
-                self.on_region_changed();
+                self.pace.on_region_changed(&mut self.region);
             }
         }
         self.replication.on_watched(cx, fact, self.region.part());
@@ -137,7 +140,7 @@ impl Node {
                 self.on_region_entry(cx, from, &key.origin, &system_value);
             }
             SystemValue::Voters(_) | SystemValue::Top(_) => self.on_region_entry(cx, from, &key.origin, &system_value),
-            SystemValue::Waiting(waiting) => self.on_waiting(waiting),
+            SystemValue::Waiting(waiting) => self.pace.on_waiting(&mut self.region, waiting),
             SystemValue::SharedTree(tree) => self.replication.on_shared_tree(cx, &key.origin, entry.stamp, tree),
             SystemValue::History(chains) => {
                 if !self.replication.is_remote(&key.origin)
@@ -189,7 +192,11 @@ impl Node {
         if votes {
             pinned.extend(voters.iter().map(|voter| voter.node.clone()).filter(|node| *node != self.me.node));
         }
-        pinned.extend(self.leaders_to_pin().into_iter().filter(|node| *node != self.me.node));
+        let rank = quiet::campaign_rank(self.topology());
+        if let Some(hierarchy) = &mut self.hierarchy {
+            hierarchy.set_rank(rank);
+        }
+        pinned.extend(quiet::leaders_to_pin(self.topology()).into_iter().filter(|node| *node != self.me.node));
         pinned.extend(self.history.iter().flat_map(History::keepers).cloned());
         self.replication.pin(pinned, votes);
     }

@@ -15,6 +15,7 @@ use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
 use crate::node::clients::{refuse, reply};
 use crate::node::compat;
+use crate::node::quiet;
 use crate::node::topology::topology;
 use crate::state::entry::Value;
 use crate::system;
@@ -43,13 +44,13 @@ impl Node {
             _ => false,
         };
         if let (AgreementMessage::CheckpointPropose(propose), true) = (&message, is_of_leader) {
-            self.fetch_proposed(cx, sender, propose);
+            quiet::fetch_proposed(cx, topology!(self), &mut self.archive, sender, propose);
         }
         let Some(hierarchy) = &mut self.hierarchy else { return };
         let top = hierarchy.group_mut(cx, self.region.lead());
         deliver_to_group(cx, top, &mut self.archive, message);
         if is_of_leader {
-            self.quiet.is_leader_deposed = false;
+            self.quiet.on_top_leader_message();
             self.tick_top(cx);
         }
     }
@@ -91,7 +92,9 @@ impl Node {
         for fact in facts {
             match fact {
                 hierarchy::Fact::Send { to, message } => match self.sessions.link_of(&to) {
-                    Some(link) => cx.send(link, self.shortened_for_top(&to, message)),
+                    Some(link) => {
+                        cx.send(link, quiet::shortened_for_top(topology!(self), &mut self.archive, &to, message))
+                    }
                     None => self.replication.want_link(cx.now.mono, &to),
                 },
                 hierarchy::Fact::Group(fact) => self.on_top_fact(cx, fact),
@@ -204,11 +207,12 @@ impl Node {
             SystemValue::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),
             SystemValue::Top(claim) => {
                 hierarchy.regions_mut().claim_top(claim.term, origin);
-                let index = |claim: &TopClaim| claim.committed.map(|(index, _)| index);
-                if self.quiet.top.as_ref().is_none_or(|known| index(known) <= index(claim)) {
-                    self.quiet.top = Some(claim.clone());
+                self.quiet.on_top_claim(claim);
+                if let Some(position) = quiet::checkpoint_to_fetch(self.topology(), claim)
+                    && let Some(hierarchy) = &mut self.hierarchy
+                {
+                    hierarchy.group_mut(cx, self.region.lead()).learn(cx, &mut self.archive, position, from);
                 }
-                self.follow_top(cx, claim, from);
                 self.tick_top(cx);
             }
             _ => {}

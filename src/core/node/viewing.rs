@@ -7,9 +7,12 @@ use crate::hard_state::Position;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
 use crate::node::Node;
+use crate::node::metering::Metering;
+use crate::node::quiet::Quiet;
+use crate::node::rules;
 use crate::node::topology::Topology;
 use crate::spelling::check_label;
-use crate::system::{Feature, NodeInfo, Outline};
+use crate::system::{Feature, NodeInfo};
 use crate::time::Now;
 use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
 
@@ -24,15 +27,15 @@ impl Node {
             declined: if self.sessions.cluster().is_none() { self.joining.declined() } else { Vec::new() },
             group: group_view(self.topology()),
             in_region: self.group().is_some(),
-            top: self.top_view(),
-            regions: self.region_views(now, &labels(&members)),
+            top: top_view(self.topology(), &self.quiet),
+            regions: region_views(self.topology(), &self.quiet, &self.metering, now, &labels(&members)),
             members: member_views(self.topology(), now, members),
             entries: self.replica().len(),
             readings: self.replica().iter().filter(|(key, _)| !key.channel.is_system()).count(),
             converged: self.replication.converged(),
             condition: self.condition(now),
             rules: self.newest_rules().number,
-            rules_reports: self.rules_reports(),
+            rules_reports: rules::reports(self.replica()),
             quiet: self.topology().is_quiet() || self.replication.is_metered(),
             follows_top: self.follows_top(),
             metered: self.replication.is_metered(),
@@ -83,105 +86,94 @@ impl Node {
         self.archive.count(&mut footprint);
         footprint
     }
+}
 
-    fn top_view(&self) -> Option<GroupView> {
-        let group = self.top()?;
-        Some(GroupView {
-            id: GroupId::Top,
-            role: group.role(),
-            term: self.topology().top_claim().map_or(group.hard().term, |claim| claim.term),
-            leader: self.topology().top_leader().filter(|node| !self.topology().is_down(node)),
-            voters: group.voters().iter().cloned().collect(),
-            checkpoint: self.newest_outline().map_or_else(
-                || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
-                |(position, outline)| {
-                    Some(CheckpointView { position, taken_at: outline.taken_at, counts: outline.counts })
-                },
-            ),
-        })
+fn top_view(topology: Topology<'_>, quiet: &Quiet) -> Option<GroupView> {
+    let group = topology.top()?;
+    Some(GroupView {
+        id: GroupId::Top,
+        role: group.role(),
+        term: topology.top_claim().map_or(group.hard().term, |claim| claim.term),
+        leader: topology.top_leader().filter(|node| !topology.is_down(node)),
+        voters: group.voters().iter().cloned().collect(),
+        checkpoint: quiet.newest_outline(topology).map_or_else(
+            || group.committed().map(|document| checkpoint_view(document, &GroupId::Top)),
+            |(position, outline)| Some(CheckpointView { position, taken_at: outline.taken_at, counts: outline.counts }),
+        ),
+    })
+}
+
+/// All regions: our own from its group, the others from what their leaders publish and global documents name.
+fn region_views(
+    topology: Topology<'_>,
+    quiet: &Quiet,
+    metering: &Metering,
+    now: Now,
+    labels: &BTreeMap<RegionId, String>,
+) -> Vec<RegionView> {
+    let own = group_view(topology);
+    let own = RegionView {
+        id: topology.params.region.clone(),
+        label: labels.get(&topology.params.region).cloned(),
+        leader: own.leader,
+        term: own.term,
+        checkpoint: own.checkpoint,
+        voters: own.voters,
+        top_voters: Vec::new(),
+        observers: None,
+        stale: false,
+        metered: false,
+        uplink: None,
+    };
+    let Some(hierarchy) = topology.hierarchy else { return vec![own] };
+    let header = hierarchy.group().newest().header();
+    let announced = hierarchy.regions();
+    let outline = quiet.newest_outline(topology).map(|(_, outline)| outline);
+    let global = if outline.is_none() { hierarchy.group().committed() } else { None };
+    let mut uplinks = topology.uplinks();
+    if let Some((_, report)) = uplinks.values_mut().find(|(holder, _)| *holder == topology.me.node) {
+        *report = metering.own_report(topology, now.mono);
     }
-
-    /// The newest global checkpoint in short, if this node has not fetched it and will not (H16).
-    fn newest_outline(&self) -> Option<(Position, &Outline)> {
-        if self.follows_top() {
-            return None;
-        }
-        let claim = self.quiet.top.as_ref()?;
-        let (index, hash) = claim.committed.filter(|(index, _)| {
-            self.top().and_then(|top| top.hard().committed).is_none_or(|current| current.index < *index)
-        })?;
-        Some((Position { index, hash }, claim.outline.as_deref()?))
-    }
-
-    /// All regions: our own from its group, the others from what their leaders publish and global documents name.
-    fn region_views(&self, now: Now, labels: &BTreeMap<RegionId, String>) -> Vec<RegionView> {
-        let own = group_view(self.topology());
-        let own = RegionView {
-            id: self.params.region.clone(),
-            label: labels.get(&self.params.region).cloned(),
-            leader: own.leader,
-            term: own.term,
-            checkpoint: own.checkpoint,
-            voters: own.voters,
-            top_voters: Vec::new(),
-            observers: None,
-            stale: false,
-            metered: false,
-            uplink: None,
+    let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
+        let metered = topology.is_region_metered(region);
+        let uplink = uplinks.remove(region);
+        let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
+        let top_voters = match outline {
+            _ if header.metered.contains_key(region) => Vec::new(),
+            // The document that is held here may be old.
+            Some(_) => voters.clone(),
+            None => listed.iter().cloned().collect(),
         };
-        let Some(hierarchy) = &self.hierarchy else { return vec![own] };
-        let header = hierarchy.group().newest().header();
-        let announced = hierarchy.regions();
-        let outline = self.newest_outline().map(|(_, outline)| outline);
-        let global = if outline.is_none() { hierarchy.group().committed() } else { None };
-        let mut uplinks = self.topology().uplinks();
-        if let Some((_, report)) = uplinks.values_mut().find(|(holder, _)| *holder == self.me.node) {
-            *report = self.metering.own_report(self.topology(), now.mono);
+        if *region == own.id {
+            return RegionView { top_voters, metered, uplink, ..own.clone() };
         }
-        let view = |(region, listed): (&RegionId, &BTreeSet<Voter>)| {
-            let metered = self.topology().is_region_metered(region);
-            let uplink = uplinks.remove(region);
-            let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
-            let top_voters = match outline {
-                _ if header.metered.contains_key(region) => Vec::new(),
-                // The document that is held here may be old.
-                Some(_) => voters.clone(),
-                None => listed.iter().cloned().collect(),
-            };
-            if *region == own.id {
-                return RegionView { top_voters, metered, uplink, ..own.clone() };
-            }
-            let claim = announced.leader(region);
-            let referenced = global.and_then(|document| document.header().regions.get(region));
-            let last_seen = if outline.is_none() { announced.checkpoint(region) } else { None };
-            let last_seen = last_seen.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
-            let known = [referenced.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), last_seen];
-            let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);
-            RegionView {
-                id: region.clone(),
-                label: labels.get(region).cloned(),
-                leader: claim
-                    .map(|claim| claim.node.clone())
-                    .filter(|node| can_lead(self.topology(), node, region, &voters)),
-                term: claim.map_or(Term(0), |claim| claim.term),
-                checkpoint: newest.map(|(index, hash, taken_at, counts, _)| CheckpointView {
-                    position: Position { index, hash },
-                    taken_at: taken_at.wall(),
-                    counts,
-                }),
-                voters,
-                top_voters,
-                observers: newest.and_then(|(.., observers)| observers),
-                stale: outline
-                    .map_or(referenced.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
-                metered,
-                uplink,
-            }
-        };
-        let mut regions: Vec<RegionView> = header.all_regions().map(view).collect();
-        regions.sort_by(|one, other| one.id.cmp(&other.id));
-        regions
-    }
+        let claim = announced.leader(region);
+        let referenced = global.and_then(|document| document.header().regions.get(region));
+        let last_seen = if outline.is_none() { announced.checkpoint(region) } else { None };
+        let last_seen = last_seen.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers));
+        let known = [referenced.map(|it| (it.index, it.hash, it.taken_at, it.counts, it.observers)), last_seen];
+        let newest = known.into_iter().flatten().max_by_key(|(index, ..)| *index);
+        RegionView {
+            id: region.clone(),
+            label: labels.get(region).cloned(),
+            leader: claim.map(|claim| claim.node.clone()).filter(|node| can_lead(topology, node, region, &voters)),
+            term: claim.map_or(Term(0), |claim| claim.term),
+            checkpoint: newest.map(|(index, hash, taken_at, counts, _)| CheckpointView {
+                position: Position { index, hash },
+                taken_at: taken_at.wall(),
+                counts,
+            }),
+            voters,
+            top_voters,
+            observers: newest.and_then(|(.., observers)| observers),
+            stale: outline.map_or(referenced.is_none_or(|it| it.stale_ms.is_some()), |it| it.stale.contains(region)),
+            metered,
+            uplink,
+        }
+    };
+    let mut regions: Vec<RegionView> = header.all_regions().map(view).collect();
+    regions.sort_by(|one, other| one.id.cmp(&other.id));
+    regions
 }
 
 /// The display label of each region. The most recently started node wins.

@@ -381,7 +381,7 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
 #[test]
 fn other_regions_learn_that_a_firing_alarm_cannot_be_delivered() {
     let mut fleet = Fleet::new(SITES, warm());
-    let is_undelivered = |w: &World| w.nodes["yard-1"].has_undelivered_alarm(w.now.wall);
+    let is_undelivered = |w: &World| has_undelivered_alarm(&w.nodes["yard-1"], w.now.wall);
     fleet.world.kill("gw-1");
     fleet.put("shop-1", 9.0);
     fleet.world.run_until(SECONDS(70), is_undelivered);
@@ -400,7 +400,7 @@ fn the_heartbeat_stops_while_an_alarm_of_a_site_without_a_leader_is_undelivered(
     fleet.world.pass(SECONDS(15));
     assert!(beats(&fleet.world));
     fleet.put("shop-2", 9.0);
-    fleet.world.run_until(SECONDS(70), |w| !beats(w) && w.nodes["gw-1"].has_undelivered_alarm(w.now.wall));
+    fleet.world.run_until(SECONDS(70), |w| !beats(w) && has_undelivered_alarm(&w.nodes["gw-1"], w.now.wall));
     fleet.world.failing.clear();
     fleet.world.run_until(SECONDS(70), beats);
 }
@@ -504,7 +504,7 @@ fn an_alarm_escalates_at_once_if_its_receivers_are_outside_their_hours() {
 #[test]
 fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
     let mut fleet = Fleet::with(SINGLE, warm(), |params| params.alarms.sends.clear());
-    let is_undelivered = |w: &World| w.nodes["gw-1"].has_undelivered_alarm(w.now.wall);
+    let is_undelivered = |w: &World| has_undelivered_alarm(&w.nodes["gw-1"], w.now.wall);
     fleet.put("gw-1", 9.0);
     fleet.world.run_until(SECONDS(10), is_undelivered);
     fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
@@ -708,4 +708,8 @@ fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
     fleet.restart("shop-1");
     fleet.put("shop-1", 1.0);
     assert_eq!(fleet.states(30), [State::Over]);
+}
+
+fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
+    crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }
