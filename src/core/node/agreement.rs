@@ -136,25 +136,17 @@ impl Node {
     }
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
-        let top = self.top_level();
+        let top = TopLevel::of(self.topology(), &self.clients);
         let rules = self.rule_state.rules_for_document(topology!(self), false);
         self.pace.on_checkpoint_begun(top);
         self.region.make_checkpoint(cx, &mut self.replication, top, rules);
-    }
-
-    fn top_level(&self) -> TopLevel {
-        match &self.hierarchy {
-            Some(_) => TopLevel::Present,
-            None if self.clients.want_top() => TopLevel::Wanted,
-            None => TopLevel::None,
-        }
     }
 
     #[inline(never)]
     pub(super) fn on_computed(&mut self, cx: &mut Cx<'_>, done: Done) {
         match done {
             Done::Checkpoint(made) => {
-                let top = self.top_level();
+                let top = TopLevel::of(self.topology(), &self.clients);
                 let alarms = alarms::for_next_document(self.topology(), &self.alerting);
                 if self.region.on_checkpoint_made(cx, made, &mut self.replication, &mut self.archive, top, alarms) {
                     self.make_checkpoint(cx);

@@ -16,6 +16,7 @@ use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::clients::reply;
 use crate::node::topology::{Topology, topology};
+use crate::node::uplink;
 use crate::reading::Reading;
 use crate::system;
 use crate::system::{NodeInfo, Outline};
@@ -145,11 +146,11 @@ impl Node {
                         self.replication.write_own(cx);
                     }
                 }
-                (Fact::ShareCheckpoint, _) => self.share_checkpoint(cx),
+                (Fact::ShareCheckpoint, _) => self.region.share_checkpoint(cx, &mut self.replication),
                 (Fact::Challenge(node), _) => self.replication.suspect(cx.now.mono, &node),
                 (Fact::CheckpointNow, Some(group)) => {
                     group.checkpoint_now(cx);
-                    self.flush_uplink_soon();
+                    uplink::flush_soon(self.replication.gossip_mut(), &self.params.region);
                 }
                 (Fact::CheckpointSoon, Some(group)) => {
                     group.checkpoint_within(self.params.consensus.checkpoint_interval_min())

@@ -3,46 +3,60 @@
 use crate::cx::Cx;
 use crate::id::Channel;
 use crate::node::Node;
+use crate::node::replication::Replication;
 use crate::state::entry::{KeyedEntry, Value};
 use crate::system;
 use crate::system::{OutputProgress, SenderState};
+use crate::vec_map::VecMap;
 
-impl Node {
+/// The progress of this node's output targets.
+#[derive(Debug)]
+pub(super) struct Deliveries {
+    /// What this node has last published of each target. Unlike the entries, it does not expire.
+    published: VecMap<Channel, OutputProgress>,
+}
+
+impl Deliveries {
     /// Restores the progress that was stored before this start.
-    pub(super) fn restore_deliveries(&mut self, own: &[KeyedEntry]) {
+    pub(super) fn recover(own: &[KeyedEntry]) -> Self {
+        let mut published = VecMap::new();
         for keyed in own.iter().filter(|keyed| keyed.channel.as_str().starts_with(system::OUTPUT)) {
-            if let Ok(output_progress) = keyed.value.read() {
-                self.deliveries.insert(keyed.channel.clone(), output_progress);
+            if let Ok(progress) = keyed.value.read() {
+                published.insert(keyed.channel.clone(), progress);
             }
         }
+        Self { published }
     }
 
     /// Progress is persisted with the readings, since losing it only causes duplicates. The start of a target or chain
     /// is written immediately, since losing that would lose readings.
-    pub(super) fn on_output_progress(&mut self, cx: &mut Cx<'_>, channel: Channel, output_progress: OutputProgress) {
-        let beginning = |output_progress: &OutputProgress| {
-            (
-                output_progress.since,
-                output_progress.readings.len(),
-                output_progress.acknowledges,
-                output_progress.state == SenderState::Replaced,
-            )
+    pub(super) fn on_progress(
+        &mut self,
+        cx: &mut Cx<'_>,
+        replication: &mut Replication,
+        channel: Channel,
+        progress: OutputProgress,
+    ) {
+        let beginning = |progress: &OutputProgress| {
+            (progress.since, progress.readings.len(), progress.acknowledges, progress.state == SenderState::Replaced)
         };
-        let begins = self.deliveries.get(&channel).is_none_or(|known| beginning(known) != beginning(&output_progress));
-        self.replication.publish(cx, channel.clone(), Value::of(&output_progress));
-        self.deliveries.insert(channel, output_progress);
+        let begins = self.published.get(&channel).is_none_or(|known| beginning(known) != beginning(&progress));
+        replication.publish(cx, channel.clone(), Value::of(&progress));
+        self.published.insert(channel, progress);
         if begins {
-            self.replication.write_own(cx);
+            replication.write_own(cx);
         }
     }
+}
 
+impl Node {
     /// What this node has last published of each target, also of those that are no longer configured.
     pub(crate) fn deliveries(&self) -> impl Iterator<Item = (&Channel, &OutputProgress)> {
-        self.deliveries.iter()
+        self.deliveries.published.iter()
     }
 
     /// What this node has last published of a target, also before its start.
     pub(crate) fn serving(&self, channel: &Channel) -> Option<&OutputProgress> {
-        self.deliveries.get(channel)
+        self.deliveries.published.get(channel)
     }
 }

@@ -1,9 +1,11 @@
 //! Connects the history to the other components: readings to store, replica assignment, and which node has which data.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::cx::Cx;
 use crate::event::{Ack, RefusedCommand, Reply};
+use crate::fusion::params::Rules;
 use crate::history::{Fact, History, REPLACED_AFTER, Safety};
 use crate::id::{Channel, LinkId, NodeId, RequestId};
 use crate::keeping::TailPosition;
@@ -12,6 +14,8 @@ use crate::message::HistoryMessage;
 use crate::message::history::Medium;
 use crate::node::Node;
 use crate::node::clients::refuse;
+use crate::node::topology::Topology;
+use crate::node::uplink;
 use crate::reading::Reading;
 use crate::series::Sample;
 use crate::state::entry::Value;
@@ -137,7 +141,7 @@ impl Node {
             match fact {
                 Fact::Send { to, message } => match self.sessions.link_of(&to) {
                     Some(link) if matches!(message, HistoryMessage::HistoryTail(_)) => {
-                        self.send_or_batch(cx, link, message.into(), false);
+                        uplink::send_or_batch(cx, self.replication.gossip_mut(), link, message.into(), false);
                     }
                     Some(link) => cx.send(link, message),
                     // Data lost with the link is requested again.
@@ -157,49 +161,47 @@ impl Node {
     pub(super) fn publish_chains(&mut self, cx: &mut Cx<'_>) {
         if let Some(history) = &self.history {
             self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
+            uplink::send_chains_to_host(cx, &self.params, self.replication.gossip_mut(), history);
         }
-        self.send_chains_to_host(cx);
-    }
-
-    /// Recomputes the assignment of history replicas.
-    pub(super) fn choose_replicas(&mut self, cx: &mut Cx<'_>) {
-        let rules = self.fusion_rules().clone();
-        let Some(history) = &mut self.history else { return };
-        history.follow(rules, &self.params.region);
-        let replication = &self.replication;
-        let with_history: BTreeSet<&NodeId> =
-            replication.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
-        let mut alive = BTreeSet::new();
-        let mut steady = BTreeSet::new();
-        let mut stores = BTreeSet::new();
-        let mut confirming = replication.confirming();
-        let voters = self.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
-        let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
-        for member in replication.members_of_region(cx.now.mono) {
-            unheard.remove(&member.voter.node);
-            let is_present = member.alive || member.since < REPLACED_AFTER;
-            if is_present {
-                stores.insert(member.voter.clone());
-            } else {
-                confirming.remove(&member.voter.node);
-            }
-            if with_history.contains(&member.voter.node) {
-                if member.alive && replication.liveness_of(&member.voter.node) != Some(Liveness::Dead) {
-                    alive.insert(member.voter.node.clone());
-                }
-                if is_present {
-                    steady.insert(member.voter.node);
-                }
-            }
-        }
-        let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != self.me.node);
-        let absent = if self.region.group().is_some() { absent.count() } else { usize::MAX };
-        history.expect(confirming, absent);
-        history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
     }
 
     /// The node's history, if enabled.
     pub fn history(&self) -> Option<&History> {
         self.history.as_ref()
     }
+}
+
+/// Recomputes the assignment of history replicas.
+pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: &mut History, rules: Arc<Rules>) {
+    history.follow(rules, &topology.params.region);
+    let replication = topology.replication;
+    let with_history: BTreeSet<&NodeId> =
+        replication.replica().of_channel(system::HISTORY).map(|(node, _)| node).collect();
+    let mut alive = BTreeSet::new();
+    let mut steady = BTreeSet::new();
+    let mut stores = BTreeSet::new();
+    let mut confirming = replication.confirming();
+    let voters = topology.region.group().map(|group| group.voters().iter().map(|voter| voter.node.clone()).collect());
+    let mut unheard: BTreeSet<NodeId> = voters.unwrap_or_default();
+    for member in replication.members_of_region(cx.now.mono) {
+        unheard.remove(&member.voter.node);
+        let is_present = member.alive || member.since < REPLACED_AFTER;
+        if is_present {
+            stores.insert(member.voter.clone());
+        } else {
+            confirming.remove(&member.voter.node);
+        }
+        if with_history.contains(&member.voter.node) {
+            if member.alive && replication.liveness_of(&member.voter.node) != Some(Liveness::Dead) {
+                alive.insert(member.voter.node.clone());
+            }
+            if is_present {
+                steady.insert(member.voter.node);
+            }
+        }
+    }
+    let absent = confirming.iter().chain(&unheard).filter(|node| !alive.contains(*node) && **node != topology.me.node);
+    let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
+    history.expect(confirming, absent);
+    history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
 }

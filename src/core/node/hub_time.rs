@@ -7,7 +7,9 @@ use crate::id::{Channel, LinkId, NodeId};
 use crate::message::AccessMessage;
 use crate::message::access::Roster;
 use crate::node::Node;
+use crate::node::replication::Replication;
 use crate::node::topology::Topology;
+use crate::params::Params;
 use crate::reading::Reading;
 use crate::session::Peer;
 use crate::time::{FAST_MAX, Wall};
@@ -20,23 +22,14 @@ impl Node {
         }
         for node in self.sessions.peers() {
             if let Some(peer) = self.sessions.link_of(&node).and_then(|link| self.sessions.peer_on(link)) {
-                self.send_hub_time(cx, &peer);
+                send_if_follower(cx, self.topology(), &peer);
             }
         }
     }
 
-    fn has_hub_time(&mut self) -> bool {
+    /// True if this node is of the hub, or has a link to it.
+    pub(super) fn has_hub_time(&mut self) -> bool {
         !self.topology().is_site(&self.params.region) || self.replication.hub_clock().is_linked()
-    }
-
-    /// A hub sends its time to sites. A gateway there passes it on within its site.
-    pub(super) fn send_hub_time(&mut self, cx: &mut Cx<'_>, peer: &Peer) {
-        let follows = self.topology().is_site(&peer.region)
-            && (peer.region == self.params.region || !self.topology().is_site(&self.params.region));
-        if follows && self.has_hub_time() {
-            let message = Roster { fingerprint: None, lines: Vec::new(), hub_time: Some(cx.now.wall) };
-            cx.send(peer.link, AccessMessage::Roster(message));
-        }
     }
 
     pub(super) fn on_hub_time(&mut self, cx: &mut Cx<'_>, link: LinkId, time: Wall) {
@@ -49,21 +42,37 @@ impl Node {
         self.retract_future_entries(cx);
         self.share_hub_time(cx);
     }
+}
 
-    /// Replaces timestamps just taken from this machine's wrong clock with the hub's time. The readings would otherwise
-    /// be stale at once.
-    #[inline]
-    pub(super) fn correct_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
-        if cx.now.wall == cx.raw_wall || !self.replication.hub_clock().is_known() {
-            return;
-        }
-        let just_now = cx.raw_wall - self.params.clock_skew_max / 2..=cx.raw_wall + FAST_MAX;
-        // Readings of a recording may have such a time by chance.
-        if readings.iter().all(|(_, reading)| just_now.contains(&reading.time)) {
-            let correction = cx.now.wall.millis_after(cx.raw_wall);
-            for (_, reading) in readings {
-                reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));
-            }
+/// Sends the hub's time, which this node must have. A hub sends it to sites, and a gateway there passes it on within
+/// its site.
+pub(super) fn send_if_follower(cx: &mut Cx<'_>, topology: Topology<'_>, peer: &Peer) {
+    let follows = topology.is_site(&peer.region)
+        && (peer.region == topology.params.region || !topology.is_site(&topology.params.region));
+    if follows {
+        let message = Roster { fingerprint: None, lines: Vec::new(), hub_time: Some(cx.now.wall) };
+        cx.send(peer.link, AccessMessage::Roster(message));
+    }
+}
+
+/// Replaces timestamps just taken from this machine's wrong clock with the hub's time. The readings would otherwise
+/// be stale at once.
+#[inline]
+pub(super) fn correct_times(
+    cx: &Cx<'_>,
+    params: &Params,
+    replication: &mut Replication,
+    readings: &mut [(Channel, Reading)],
+) {
+    if cx.now.wall == cx.raw_wall || !replication.hub_clock().is_known() {
+        return;
+    }
+    let just_now = cx.raw_wall - params.clock_skew_max / 2..=cx.raw_wall + FAST_MAX;
+    // Readings of a recording may have such a time by chance.
+    if readings.iter().all(|(_, reading)| just_now.contains(&reading.time)) {
+        let correction = cx.now.wall.millis_after(cx.raw_wall);
+        for (_, reading) in readings {
+            reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));
         }
     }
 }

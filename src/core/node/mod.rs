@@ -71,7 +71,6 @@ use crate::hard_state::{Recovered, StoreIdentity};
 use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
-use crate::id::Channel;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
 use crate::message::{Message, SessionMessage};
 use crate::notice::Notice;
@@ -82,12 +81,11 @@ use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::system::OutputProgress;
 use crate::time::{Mono, Now};
-use crate::vec_map::VecMap;
 use crate::writes::Writes;
 
 use clients::Clients;
+use delivery::Deliveries;
 use joining::Joining;
 use ledgers::Ledgers;
 use metering::Metering;
@@ -132,8 +130,7 @@ pub struct Node {
     shared_tree: SharedTree,
     queries: Queries,
     probes: Probes,
-    /// What this node has last published of each target of outputs. Unlike the entries, it does not expire.
-    deliveries: VecMap<Channel, OutputProgress>,
+    deliveries: Deliveries,
     /// `None` if the driver keeps no history.
     history: Option<History>,
     /// When the node stops, once it leaves.
@@ -185,7 +182,7 @@ impl Node {
             shared_tree: SharedTree::new(&params),
             queries: Queries::default(),
             probes: Probes::new(&params),
-            deliveries: VecMap::new(),
+            deliveries: Deliveries::recover(&recovered.own),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
             me,
@@ -195,7 +192,6 @@ impl Node {
         let mut fx = Vec::new();
         let mut cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         node.replication.keeps_history = node.history.is_some();
-        node.restore_deliveries(&recovered.own);
         recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
         node.replication.restore(&cx, recovered.own, bodies);
         if recovered.cluster.is_some() {
@@ -292,14 +288,16 @@ impl Node {
             Event::Computed { done } => self.on_computed(cx, *done),
             Event::Told { letter, outcome } => self.on_notified(cx, &letter, &outcome),
             Event::Sensed { mut readings } => {
-                self.correct_times(cx, &mut readings);
+                hub_time::correct_times(cx, &self.params, &mut self.replication, &mut readings);
                 self.store_sensed(cx, &readings);
                 self.replication.on_sensed(cx, readings);
             }
             Event::Ailing { reasons } => self.replication.publish_health(cx, reasons),
-            Event::Serving { channel, serving } => self.on_output_progress(cx, channel, serving),
+            Event::Serving { channel, serving } => {
+                self.deliveries.on_progress(cx, &mut self.replication, channel, serving)
+            }
             Event::Asked { request, command } => self.on_request(cx, request, command),
-            Event::Query { message } => self.on_own_query(cx, *message),
+            Event::Query { message } => queries::route(cx, topology!(self), &mut self.queries, *message),
             Event::Leave => self.on_leave(cx),
         }
     }
@@ -362,14 +360,16 @@ impl Node {
         }
         self.replication.on_deadline(cx, self.region.part());
         self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
-        self.answer_probes(cx);
+        probes::send_due_answers(cx, &self.sessions, &mut self.probes);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {
             history.on_deadline(cx);
         }
         let wants_members = self.history.as_ref().is_some_and(|history| history.wants_members(cx.now.mono));
         let is_plan_due = self.region.is_plan_due(cx.now.mono);
-        if wants_members || is_plan_due {
-            self.choose_replicas(cx);
+        if (wants_members || is_plan_due)
+            && let Some(history) = &mut self.history
+        {
+            history::choose_replicas(cx, topology!(self), history, self.rule_state.fusion().clone());
         }
         if is_plan_due {
             if self.region.is_leader() {
@@ -439,7 +439,7 @@ impl Node {
             }
             // A node that joins fetches the genesis over a link that is not in use yet.
             Message::Content(message) => {
-                if let Some(from) = self.greeted_peer(cx, link, kind) {
+                if let Some(from) = greeted_peer(cx, &self.sessions, link, kind) {
                     self.archive.on_message(cx, &from, message, &self.sessions.peers());
                 }
             }
@@ -463,7 +463,7 @@ impl Node {
                 self.on_history_message(cx, link, message);
             }
             Message::Query(message) if self.accept_message(cx, link, is_in_use, kind) => {
-                self.on_query_message(cx, link, message);
+                queries::on_message(cx, topology!(self), &mut self.queries, link, message);
             }
             Message::News(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 self.on_news_message(cx, link, message)
@@ -472,7 +472,7 @@ impl Node {
                 self.on_uplink_message(cx, link, message);
             }
             Message::Probe(message) if self.accept_message(cx, link, is_in_use, kind) => {
-                self.on_probe_message(cx, link, message);
+                probes::on_message(cx, &self.sessions, &mut self.probes, link, message);
             }
             // These came on a link that is no longer in use. Repair brings what they contained.
             Message::Gossip(_)
@@ -487,19 +487,9 @@ impl Node {
         }
     }
 
-    /// The node at the other end of a link. Messages before its HELLO are refused.
-    fn greeted_peer(&self, cx: &mut Cx<'_>, link: LinkId, kind: &str) -> Option<NodeId> {
-        let speaker = self.sessions.name_on(link).cloned();
-        // Messages on a closing link are dropped silently.
-        if speaker.is_none() && self.sessions.awaits_hello(link) {
-            cx.notice(Notice::Rejected { link, why: format!("{kind} before HELLO") });
-        }
-        speaker
-    }
-
     /// True if messages on this link are handled, since it is in use. The message also shows that the peer is alive.
     fn accept_message(&mut self, cx: &mut Cx<'_>, link: LinkId, is_in_use: bool, kind: &str) -> bool {
-        let accept_message = self.greeted_peer(cx, link, kind).is_some() && is_in_use;
+        let accept_message = greeted_peer(cx, &self.sessions, link, kind).is_some() && is_in_use;
         if accept_message {
             self.replication.on_frame(cx, link);
         }
@@ -585,4 +575,14 @@ impl Node {
     pub fn is_leader(&self) -> bool {
         self.region.is_leader()
     }
+}
+
+/// The node at the other end of a link. Messages before its HELLO are refused.
+fn greeted_peer(cx: &mut Cx<'_>, sessions: &Sessions, link: LinkId, kind: &str) -> Option<NodeId> {
+    let peer = sessions.name_on(link).cloned();
+    // Messages on a closing link are dropped silently.
+    if peer.is_none() && sessions.awaits_hello(link) {
+        cx.notice(Notice::Rejected { link, why: format!("{kind} before HELLO") });
+    }
+    peer
 }

@@ -7,78 +7,86 @@ use crate::effect::Effect;
 use crate::id::{LinkId, NodeId};
 use crate::message::QueryMessage;
 use crate::message::query::{Outcome, Query, QueryAnswer};
-use crate::node::Node;
 use crate::node::topology::Topology;
 use crate::notice::Notice;
-use crate::queries::{HOPS_MAX, is_within_limits};
+use crate::queries::{HOPS_MAX, Queries, is_within_limits};
 use crate::roster::Role;
 use crate::system::Feature;
 
-impl Node {
-    /// A query or an answer of this node's driver.
-    #[inline(never)]
-    pub(super) fn on_own_query(&mut self, cx: &mut Cx<'_>, message: QueryMessage) {
-        match message {
-            QueryMessage::Query(query) => self.route_query(cx, query),
-            QueryMessage::QueryAnswer(answer) => self.route_answer(cx, answer),
-        }
+/// Routes a query or an answer: one of this node's driver, or one of a peer that has passed the checks.
+#[inline(never)]
+pub(super) fn route(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, message: QueryMessage) {
+    match message {
+        QueryMessage::Query(query) => route_query(cx, topology, queries, query),
+        QueryMessage::QueryAnswer(answer) => route_answer(cx, topology, queries, answer),
     }
+}
 
-    #[inline(never)]
-    pub(super) fn on_query_message(&mut self, cx: &mut Cx<'_>, link: LinkId, mut message: QueryMessage) {
-        let Some(peer) = self.sessions.name_on(link) else { return };
-        // An outpost may only send on its own behalf, and may only read.
-        let is_allowed = !self.topology().is_outpost(peer)
-            || match &mut message {
-                QueryMessage::Query(query) => {
-                    query.role = Role::Read;
-                    query.route == [peer.clone()]
-                }
-                QueryMessage::QueryAnswer(answer) => answer.by == *peer,
-            };
-        if !is_allowed || !is_within_limits(&message) {
-            let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
-            return cx.notice(Notice::Rejected { link, why });
-        }
-        self.on_own_query(cx, message);
-    }
-
-    /// Passes a query on. From a dead end it goes back one step, to try another way from there.
-    fn route_query(&mut self, cx: &mut Cx<'_>, query: Query) {
-        let me = self.me.node.clone();
-        if query.to == me {
-            return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
-        }
-        let mut onward = query.clone();
-        let link = match next_hop(self.topology(), &query.to, &query.route, &query.avoid) {
-            _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
-            Some(link) => {
-                onward.route.push(me.clone());
-                Some(link)
+#[inline(never)]
+pub(super) fn on_message(
+    cx: &mut Cx<'_>,
+    topology: Topology<'_>,
+    queries: &mut Queries,
+    link: LinkId,
+    mut message: QueryMessage,
+) {
+    let Some(peer) = topology.sessions.name_on(link) else { return };
+    // An outpost may only send on its own behalf, and may only read.
+    let is_allowed = !topology.is_outpost(peer)
+        || match &mut message {
+            QueryMessage::Query(query) => {
+                query.role = Role::Read;
+                query.route == [peer.clone()]
             }
-            None => {
-                onward.avoid.push(me.clone());
-                onward.route.pop().and_then(|previous| self.sessions.link_of(&previous))
-            }
+            QueryMessage::QueryAnswer(answer) => answer.by == *peer,
         };
-        let onward = QueryMessage::Query(onward);
-        let why = match link {
-            Some(link) if self.queries.has_room(link, &onward) => return self.queries.send(cx, link, onward),
-            Some(_) => format!("too many requests wait at {me}"),
-            None => "no link leads there".to_owned(),
-        };
-        self.route_answer(cx, QueryAnswer { id: query.id, by: me, route: query.route, outcome: Outcome::Failed(why) });
+    if !is_allowed || !is_within_limits(&message) {
+        let why = format!("{} is too large, or an outpost sent it in another's name", message.type_name());
+        return cx.notice(Notice::Rejected { link, why });
     }
+    route(cx, topology, queries, message);
+}
 
-    /// Forwards a response. If the return path is gone or congested, the requester times out.
-    fn route_answer(&mut self, cx: &mut Cx<'_>, mut answer: QueryAnswer) {
-        let Some(previous) = answer.route.pop() else {
-            return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) });
-        };
-        let answer = QueryMessage::QueryAnswer(answer);
-        if let Some(link) = self.sessions.link_of(&previous).filter(|link| self.queries.has_room(*link, &answer)) {
-            self.queries.send(cx, link, answer);
+/// Passes a query on. From a dead end it goes back one step, to try another way from there.
+fn route_query(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, query: Query) {
+    let me = topology.me.node.clone();
+    if query.to == me {
+        return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::Query(query)) });
+    }
+    let mut onward = query.clone();
+    let link = match next_hop(topology, &query.to, &query.route, &query.avoid) {
+        _ if query.route.len() + query.avoid.len() >= HOPS_MAX => None,
+        Some(link) => {
+            onward.route.push(me.clone());
+            Some(link)
         }
+        None => {
+            onward.avoid.push(me.clone());
+            onward.route.pop().and_then(|previous| topology.sessions.link_of(&previous))
+        }
+    };
+    let onward = QueryMessage::Query(onward);
+    let why = match link {
+        Some(link) if queries.has_room(link, &onward) => return queries.send(cx, link, onward),
+        Some(_) => format!("too many requests wait at {me}"),
+        None => "no link leads there".to_owned(),
+    };
+    route_answer(
+        cx,
+        topology,
+        queries,
+        QueryAnswer { id: query.id, by: me, route: query.route, outcome: Outcome::Failed(why) },
+    );
+}
+
+/// Forwards a response. If the return path is gone or congested, the requester times out.
+fn route_answer(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, mut answer: QueryAnswer) {
+    let Some(previous) = answer.route.pop() else {
+        return cx.fx.push(Effect::Query { message: Box::new(QueryMessage::QueryAnswer(answer)) });
+    };
+    let answer = QueryMessage::QueryAnswer(answer);
+    if let Some(link) = topology.sessions.link_of(&previous).filter(|link| queries.has_room(*link, &answer)) {
+        queries.send(cx, link, answer);
     }
 }
 

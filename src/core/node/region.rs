@@ -16,12 +16,14 @@ use crate::hierarchy::Lead;
 use crate::hlc::Stamp;
 use crate::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
+use crate::node::clients::Clients;
 use crate::node::replication::{Part, Replication};
 use crate::node::rules::DocumentRules;
+use crate::node::topology::Topology;
 use crate::params::Params;
-use crate::state::entry::Value;
+use crate::state::entry::{Scope, Value};
 use crate::system;
-use crate::system::{LeaderClaim, RegionVoters};
+use crate::system::{CheckpointRef, LeaderClaim, RegionVoters};
 use crate::time::{Mono, Wall};
 use crate::vec_map::VecMap;
 use crate::voters::Voters;
@@ -310,6 +312,23 @@ impl Region {
         false
     }
 
+    /// Announces the newest committed checkpoint to the region, unless an entry already does. The previous leader's may
+    /// have expired (W7).
+    pub(super) fn share_checkpoint(&self, cx: &mut Cx<'_>, replication: &mut Replication) {
+        let Some(document) = self.group().and_then(Group::committed) else { return };
+        let region = self.params.region.clone();
+        let header = document.header();
+        let known = replication.replica().system_values::<CheckpointRef>();
+        if known.filter_map(|(_, it)| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
+            return;
+        }
+        let index = header.index;
+        let taken_at = header.taken_at.time;
+        let counts = header.counts;
+        let checkpoint = CheckpointRef { region, index, hash: document.hash(), taken_at, counts, observers: None };
+        replication.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
+    }
+
     /// Takes the summary of a committed checkpoint, to publish it. There is none if another checkpoint was proposed
     /// last.
     pub(crate) fn take_summary(&mut self, index: Index, taken: Wall) -> Option<(Channel, Value)> {
@@ -344,4 +363,14 @@ pub(super) enum TopLevel {
     Wanted,
     /// It has one.
     Present,
+}
+
+impl TopLevel {
+    pub(super) fn of(topology: Topology<'_>, clients: &Clients) -> Self {
+        match topology.hierarchy {
+            Some(_) => Self::Present,
+            None if clients.want_top() => Self::Wanted,
+            None => Self::None,
+        }
+    }
 }

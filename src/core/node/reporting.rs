@@ -1,6 +1,6 @@
 //! Routes checkpoint reports from region leaders to the top-level leader, and proposes global documents (H4, H13).
 
-use crate::consensus::{Contents, Group, Snapshot};
+use crate::consensus::{Contents, Snapshot};
 use crate::cx::Cx;
 use crate::hierarchy;
 use crate::hlc::Stamp;
@@ -12,6 +12,7 @@ use crate::node::Node;
 use crate::node::queries;
 use crate::node::region_reports::{GATHER, Timing};
 use crate::node::topology::topology;
+use crate::node::uplink;
 use crate::state::entry::{Scope, Value};
 use crate::system;
 use crate::system::CheckpointRef;
@@ -33,23 +34,6 @@ impl Node {
         let substance = (header.body, header.rules.as_ref().map_or(0, |set| set.number), checkpoint.observers);
         self.reports.outbox.on_committed(checkpoint, substance, summary.map(|(_, summary)| summary));
         self.send_news(cx);
-    }
-
-    /// Announces the newest committed checkpoint to the region, unless an entry already does. The previous leader's may
-    /// have expired (W7).
-    pub(super) fn share_checkpoint(&mut self, cx: &mut Cx<'_>) {
-        let Some(document) = self.group().and_then(Group::committed) else { return };
-        let region = self.params.region.clone();
-        let header = document.header();
-        let known = self.replica().system_values::<CheckpointRef>();
-        if known.filter_map(|(_, it)| (it.region == region).then_some(it.index)).max() >= Some(header.index) {
-            return;
-        }
-        let index = header.index;
-        let taken_at = header.taken_at.time;
-        let counts = header.counts;
-        let checkpoint = CheckpointRef { region, index, hash: document.hash(), taken_at, counts, observers: None };
-        self.replication.publish_scoped(cx, system::channel(system::CHECKPOINT), Value::of(&checkpoint), Scope::Region);
     }
 
     /// Sends the region's report to the top-level leader, if due.
@@ -82,7 +66,13 @@ impl Node {
         if let Some(link) = queries::next_hop(self.topology(), &news.to, &news.route, &[]) {
             // Until the leader has a summary, its estimates lack the region.
             let is_urgent = news.summary.is_some();
-            self.send_or_batch(cx, link, NewsMessage::RegionNews(news).into(), is_urgent);
+            uplink::send_or_batch(
+                cx,
+                self.replication.gossip_mut(),
+                link,
+                NewsMessage::RegionNews(news).into(),
+                is_urgent,
+            );
         }
     }
 
@@ -92,7 +82,13 @@ impl Node {
             None if ack.region == self.params.region => self.reports.outbox.on_ack(&ack),
             Some(Some(link)) => {
                 let is_urgent = ack.lacks_base || ack.was_whole;
-                self.send_or_batch(cx, link, NewsMessage::RegionNewsAck(ack).into(), is_urgent);
+                uplink::send_or_batch(
+                    cx,
+                    self.replication.gossip_mut(),
+                    link,
+                    NewsMessage::RegionNewsAck(ack).into(),
+                    is_urgent,
+                );
             }
             None | Some(None) => {}
         }

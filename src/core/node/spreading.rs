@@ -12,7 +12,9 @@ use crate::id::{NodeId, Voter};
 use crate::liveness;
 use crate::node::Node;
 use crate::node::hub_time;
+use crate::node::probes;
 use crate::node::quiet;
+use crate::node::topology::topology;
 use crate::node::upgrade::finish_upgrade;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
@@ -26,7 +28,9 @@ impl Node {
         if let Some(greeting) = self.access.greeting(peer.link) {
             cx.send(peer.link, greeting);
         }
-        self.send_hub_time(cx, &peer);
+        if self.has_hub_time() {
+            hub_time::send_if_follower(cx, self.topology(), &peer);
+        }
         if let Some(history) = &mut self.history {
             history.on_peer_up(&node);
         }
@@ -149,7 +153,9 @@ impl Node {
                     history.on_chains(cx, &key.origin, chains);
                 }
             }
-            SystemValue::Probe(probe) => self.on_probe(cx, from, &key.origin, entry.stamp, probe),
+            SystemValue::Probe(probe) => {
+                probes::on_probe(cx, topology!(self), &mut self.probes, from, &key.origin, entry.stamp, probe)
+            }
             SystemValue::Upgrade(upgrade) => finish_upgrade(cx, upgrade),
             SystemValue::Forget(node, forget) => self.replication.forget(cx, node, forget.up_to, self.region.part()),
             SystemValue::ForgetChannel(forget) => self.replication.on_channel_forgotten(cx, forget),

@@ -16,6 +16,7 @@ use crate::node::agreement::deliver_to_group;
 use crate::node::clients::{refuse, reply};
 use crate::node::compat;
 use crate::node::quiet;
+use crate::node::replication::Replication;
 use crate::node::topology::topology;
 use crate::state::entry::Value;
 use crate::system;
@@ -136,7 +137,9 @@ impl Node {
             hierarchy.regions_mut().settle_by(|region| document.header().has_region(region));
         }
         self.tick_metering(cx);
-        self.publish_top(cx);
+        if let Some(hierarchy) = &mut self.hierarchy {
+            publish_top(cx, &self.me.node, hierarchy, &mut self.replication);
+        }
         self.follow_epochs(cx);
         self.answer_regions(cx);
         self.joining.join_region(cx, topology!(self), &mut self.archive);
@@ -150,7 +153,7 @@ impl Node {
             hierarchy.regions_mut().give_up();
         }
         self.reports.on_top_leadership_changed();
-        self.publish_top(cx);
+        publish_top(cx, &self.me.node, hierarchy, &mut self.replication);
         self.tick_top(cx);
         self.pin_voters();
         self.answer_regions(cx);
@@ -162,20 +165,6 @@ impl Node {
         if let Some(hierarchy) = &self.hierarchy {
             self.clients.answer_regions(cx, hierarchy.group());
         }
-    }
-
-    /// Publishes that this node leads the top, and the newest committed global checkpoint.
-    fn publish_top(&mut self, cx: &mut Cx<'_>) {
-        let Some(group) = self.hierarchy.as_ref().map(Hierarchy::group).filter(|group| group.is_leader()) else {
-            return;
-        };
-        let committed = group.hard().committed.map(|position| (position.index, position.hash));
-        let outline = group.committed().map(|document| Box::new(Outline::of(document)));
-        let claim = TopClaim { term: group.hard().term, committed, outline };
-        if let Some(hierarchy) = &mut self.hierarchy {
-            hierarchy.regions_mut().claim_top(claim.term, &self.me.node);
-        }
-        self.replication.publish(cx, system::channel(system::TOP), Value::of(&claim));
     }
 
     /// The leader of a region, or of the top, has published something. Documents are fetched from the neighbour that
@@ -265,4 +254,17 @@ impl Node {
         // The top learns of the region's checkpoints from the next one on (H13).
         self.region.group_mut().into_iter().for_each(|group| group.checkpoint_now(cx));
     }
+}
+
+/// If this node leads the top, publishes that, and the newest committed global checkpoint.
+fn publish_top(cx: &mut Cx<'_>, me: &NodeId, hierarchy: &mut Hierarchy, replication: &mut Replication) {
+    let group = hierarchy.group();
+    if !group.is_leader() {
+        return;
+    }
+    let committed = group.hard().committed.map(|position| (position.index, position.hash));
+    let outline = group.committed().map(|document| Box::new(Outline::of(document)));
+    let claim = TopClaim { term: group.hard().term, committed, outline };
+    hierarchy.regions_mut().claim_top(claim.term, me);
+    replication.publish(cx, system::channel(system::TOP), Value::of(&claim));
 }

@@ -1,13 +1,16 @@
 //! Routes the messages of uplinks, and acts on the decisions of `metering` (rules M1 to M7 of the protocol page).
 
 use crate::cx::Cx;
-use crate::id::{LinkId, NodeId};
+use crate::gossip::Gossip;
+use crate::history::History;
+use crate::id::{LinkId, NodeId, RegionId, Voter};
 use crate::message::session::ErrorCode;
 use crate::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::message::{GossipMessage, Message, UplinkMessage};
 use crate::node::Node;
 use crate::node::topology::{Topology, topology};
 use crate::notice::Notice;
+use crate::params::Params;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::{Chains, UplinkReport};
@@ -69,41 +72,11 @@ impl Node {
         } else {
             None
         };
-        if self.history.as_mut().is_some_and(|history| history.set_host(cx, host)) {
-            self.send_chains_to_host(cx);
-            self.flush_uplink_soon();
-        }
-    }
-
-    /// Tells the host which blocks there are to fetch.
-    pub(super) fn send_chains_to_host(&mut self, cx: &mut Cx<'_>) {
-        let hosted = self.history.as_ref().filter(|history| history.host().is_some());
-        if let Some((history, link)) = hosted.zip(self.topology().own_uplink()) {
-            self.send_chains(cx, link, history.chains_of(&self.me.node));
-        }
-    }
-
-    fn send_chains(&mut self, cx: &mut Cx<'_>, link: LinkId, chains: Chains) {
-        let digest = UplinkDigest { entries: None, history: Some(chains) };
-        self.send_or_batch(cx, link, UplinkMessage::UplinkDigest(digest).into(), false);
-    }
-
-    /// Sends a message. On an uplink it goes with the next batch, which is due at once if it `is_urgent`.
-    pub(super) fn send_or_batch(&mut self, cx: &mut Cx<'_>, link: LinkId, message: Message, is_urgent: bool) {
-        let gossip = self.replication.gossip_mut();
-        if !gossip.is_uplink(link) {
-            return cx.send(link, message);
-        }
-        gossip.send_later(link, message);
-        if is_urgent {
-            gossip.flush_uplink_soon(link);
-        }
-    }
-
-    /// Sends what our region has collected for its hub now, if the uplink ends here.
-    pub(super) fn flush_uplink_soon(&mut self) {
-        if let Some(link) = self.topology().own_uplink() {
-            self.replication.gossip_mut().flush_uplink_soon(link);
+        if let Some(history) = &mut self.history
+            && history.set_host(cx, host)
+        {
+            send_chains_to_host(cx, &self.params, self.replication.gossip_mut(), history);
+            flush_soon(self.replication.gossip_mut(), &self.params.region);
         }
     }
 
@@ -125,7 +98,12 @@ impl Node {
             UplinkMessage::UplinkBatch(batch) => self.on_batch(cx, link, &batch),
             UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {
                 entries.into_iter().for_each(|theirs| self.replication.on_uplink_digest(cx, link, theirs));
-                history.into_iter().for_each(|chains| self.on_chains_of_site(cx, link, chains));
+                if let Some(chains) = history
+                    && let Some(peer) = self.topology().sender_on(link)
+                    && let Some(history) = &mut self.history
+                {
+                    on_chains_of_site(cx, self.replication.gossip_mut(), history, link, &peer, chains);
+                }
             }
         }
     }
@@ -149,17 +127,54 @@ impl Node {
         }
         self.replication.gossip_mut().on_batch_end(link, batch.poll);
     }
+}
 
-    /// A site's only gateway, or its host, reports how much of that gateway's history it stores.
-    fn on_chains_of_site(&mut self, cx: &mut Cx<'_>, link: LinkId, chains: Chains) {
-        let Some((peer, history)) = self.topology().sender_on(link).zip(self.history.as_mut()) else { return };
-        if history.host() == Some(&peer.node) {
-            history.on_chains(cx, &peer.node, &chains);
-        } else if !self.replication.is_metered() && history.on_guest(cx, peer.clone(), chains) {
-            let stored = history.chains_of(&peer.node);
-            self.send_chains(cx, link, stored);
-        }
+/// Sends a message. On an uplink it goes with the next batch, which is due at once if it `is_urgent`.
+pub(super) fn send_or_batch(cx: &mut Cx<'_>, gossip: &mut Gossip, link: LinkId, message: Message, is_urgent: bool) {
+    if !gossip.is_uplink(link) {
+        return cx.send(link, message);
     }
+    gossip.send_later(link, message);
+    if is_urgent {
+        gossip.flush_uplink_soon(link);
+    }
+}
+
+/// Sends what our `region` has collected for its hub now, if the uplink ends here.
+pub(super) fn flush_soon(gossip: &mut Gossip, region: &RegionId) {
+    if let Some(link) = gossip.uplink_of(region) {
+        gossip.flush_uplink_soon(link);
+    }
+}
+
+/// Tells the host, if there is one, which blocks of our history there are to fetch.
+pub(super) fn send_chains_to_host(cx: &mut Cx<'_>, params: &Params, gossip: &mut Gossip, history: &History) {
+    if history.host().is_some()
+        && let Some(link) = gossip.uplink_of(&params.region)
+    {
+        send_chains(cx, gossip, link, history.chains_of(&params.node));
+    }
+}
+
+/// A site's only gateway, or its host, reports how much of that gateway's history it stores.
+fn on_chains_of_site(
+    cx: &mut Cx<'_>,
+    gossip: &mut Gossip,
+    history: &mut History,
+    link: LinkId,
+    peer: &Voter,
+    chains: Chains,
+) {
+    if history.host() == Some(&peer.node) {
+        history.on_chains(cx, &peer.node, &chains);
+    } else if !gossip.is_metered() && history.on_guest(cx, peer.clone(), chains) {
+        send_chains(cx, gossip, link, history.chains_of(&peer.node));
+    }
+}
+
+fn send_chains(cx: &mut Cx<'_>, gossip: &mut Gossip, link: LinkId, chains: Chains) {
+    let digest = UplinkDigest { entries: None, history: Some(chains) };
+    send_or_batch(cx, gossip, link, UplinkMessage::UplinkDigest(digest).into(), false);
 }
 
 /// True if our uplink leads to another site, whose address was only remembered. Nobody watches over such a link: if that
