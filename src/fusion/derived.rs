@@ -6,7 +6,7 @@
 //!
 //! Source: JCGM 100:2008 (GUM), 5.1.2 for independent inputs, 5.2.2 for errors that they share.
 
-use glob::Pattern as Glob;
+use glob::{Pattern as Glob, PatternError};
 use serde::{Deserialize, Serialize};
 
 use crate::edition::Edition;
@@ -63,22 +63,41 @@ struct Term {
     interval: Option<Interval>,
 }
 
+/// Why the rule of a derived value is refused. The message follows the rule's name.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DerivedError {
+    #[error("`of` is empty; write for instance [\"loads/*/power\"]")]
+    NoInputs,
+    #[error("`of` needs two inputs: the first less the second")]
+    DifferenceInputs,
+    #[error("`of` needs two inputs: temperature, then humidity")]
+    DewPointInputs,
+    #[error("an input has an empty part; write CHANNEL or GROUP:QUANTITY")]
+    EmptyPart,
+    #[error("{text:?} is not a valid glob: {}", error.msg)]
+    Glob { text: String, error: PatternError },
+    #[error("{group:?} is a derived value, which cannot be an input; name its inputs instead")]
+    DerivedInput { group: String },
+    #[error("quantity is empty; write for instance \"power\"")]
+    EmptyQuantity,
+}
+
 impl Derived {
     /// Checks one of `all` rules.
-    pub(crate) fn of(rule: &DerivedRule, all: &[DerivedRule], edition: Edition) -> Result<Self, String> {
+    pub(crate) fn of(rule: &DerivedRule, all: &[DerivedRule], edition: Edition) -> Result<Self, DerivedError> {
         match (rule.operation, rule.of.len()) {
-            (_, 0) => return Err("`of` is empty; write for instance [\"loads/*/power\"]".into()),
-            (Operation::Difference, 1 | 3..) => return Err("`of` needs two inputs: the first less the second".into()),
-            (Operation::DewPoint, 1 | 3..) => return Err("`of` needs two inputs: temperature, then humidity".into()),
+            (_, 0) => return Err(DerivedError::NoInputs),
+            (Operation::Difference, 1 | 3..) => return Err(DerivedError::DifferenceInputs),
+            (Operation::DewPoint, 1 | 3..) => return Err(DerivedError::DewPointInputs),
             _ => {}
         }
         let glob = |text: &str| match text {
-            "" => Err("an input has an empty part; write CHANNEL or GROUP:QUANTITY".to_owned()),
-            _ => Glob::new(text).map_err(|e| format!("{text:?} is not a valid glob: {}", e.msg)),
+            "" => Err(DerivedError::EmptyPart),
+            _ => Glob::new(text).map_err(|error| DerivedError::Glob { text: text.to_owned(), error }),
         };
         let input = |text: &String| match text.rsplit_once(':') {
             Some((group, _)) if all.iter().any(|other| other.name == group) => {
-                Err(format!("{group:?} is a derived value, which cannot be an input; name its inputs instead"))
+                Err(DerivedError::DerivedInput { group: group.to_owned() })
             }
             Some((group, quantity)) => Ok(Input {
                 group: Some(glob(group)?),
@@ -87,13 +106,13 @@ impl Derived {
             }),
             None => Ok(Input { group: None, quantity: glob(&written(text))?, takes_synonyms: false }),
         };
-        let inputs = rule.of.iter().map(input).collect::<Result<_, String>>()?;
+        let inputs = rule.of.iter().map(input).collect::<Result<_, DerivedError>>()?;
         let last = rule.of[0].rsplit([':', '/']).next().filter(|last| !last.contains(['*', '?', '[']));
         let quantity_name = if rule.operation != Operation::DewPoint { last } else { None };
         let default_name = quantity_name.unwrap_or(rule.operation.as_str());
         let quantity = rule.quantity.as_deref().unwrap_or(default_name).to_owned();
         if quantity.is_empty() {
-            return Err("quantity is empty; write for instance \"power\"".into());
+            return Err(DerivedError::EmptyQuantity);
         }
         let key = GroupKey { quantity, measures: None, rule: Some(rule.name.clone()), kind: Some(Kind::Amount) };
         Ok(Self { key, operation: rule.operation, inputs })

@@ -11,7 +11,7 @@ mod ttl;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use glob::Pattern as Glob;
+use glob::{Pattern as Glob, PatternError};
 use serde::{Deserialize, Serialize};
 
 use crate::calibration::{Record, date};
@@ -21,7 +21,7 @@ use crate::interval::Method;
 use crate::kind::{Kind, Measure};
 use crate::params::stored::StoredParams;
 use crate::partial::{NUMBER_MAX, Terms};
-use crate::template::Template;
+use crate::template::{Template, TemplateError};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::pattern::{OPTIONS, Pattern};
@@ -30,7 +30,8 @@ use sensorctl_values::spelling::{check_label, written};
 use sensorctl_values::time::Wall;
 
 #[doc(hidden)]
-pub use crate::params::{retention::Retention, ttl::Ttl};
+pub use crate::params::retention::{Retention, RetentionError};
+pub use crate::params::ttl::{Ttl, TtlError};
 
 /// How estimates are computed. Default values are not serialized.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -262,7 +263,7 @@ impl Rules {
             if rule.shared_sigma.is_some_and(|sigma| !(0.0..=NUMBER_MAX).contains(&sigma)) {
                 return Err(error("shared_sigma must be a number that is not negative".into()));
             }
-            groups.push(Compiled::of(rule, params.edition).map_err(error)?);
+            groups.push(Compiled::of(rule, params.edition).map_err(|why| error(why.to_string()))?);
         }
         let exclude = params.exclude.iter().map(|text| {
             let rule = "exclude".to_owned();
@@ -284,7 +285,7 @@ impl Rules {
             {
                 return Err(error("min must be below max".into()));
             }
-            Record::check(rule).map_err(error)?;
+            Record::check(rule).map_err(|why| error(why.to_string()))?;
             if !rule.has_only_additions() {
                 describing.push(at);
             }
@@ -302,7 +303,7 @@ impl Rules {
             if rule.name.is_empty() || is_made || is_taken {
                 return Err(error("it needs a name that no group and no other derived value has".into()));
             }
-            derived.push(Derived::of(rule, &params.derived, params.edition).map_err(error)?);
+            derived.push(Derived::of(rule, &params.derived, params.edition).map_err(|why| error(why.to_string()))?);
         }
         let finite = (0.0..=1e3).contains(&params.walk) && params.coverage > 0.0 && params.coverage <= 1e3;
         if !finite {
@@ -556,12 +557,29 @@ fn fits(globs: &[Glob], text: &str) -> bool {
     globs.iter().any(|glob| glob.matches_with(text, OPTIONS))
 }
 
+/// Why the patterns of a group rule are refused. The message follows the rule's name.
+#[derive(Debug, thiserror::Error)]
+enum GroupError {
+    #[error("channels is empty; write for instance [\"**/temp\"]")]
+    NoChannels,
+    #[error("{text:?} is not a valid glob: {}", error.msg)]
+    Glob { text: String, error: PatternError },
+    #[error("{text:?}: {error}")]
+    ChannelTemplate { text: String, error: TemplateError },
+    #[error("either all channels have the same {{names}}, or none has any")]
+    MixedPlaceholders,
+    #[error(transparent)]
+    NameTemplate(#[from] TemplateError),
+    #[error("its name has {{{name}}}, and its channels have not")]
+    UnknownPlaceholder { name: String },
+}
+
 impl Compiled {
-    fn of(rule: &GroupRule, edition: Edition) -> Result<Self, String> {
+    fn of(rule: &GroupRule, edition: Edition) -> Result<Self, GroupError> {
         if rule.channels.is_empty() {
-            return Err("channels is empty; write for instance [\"**/temp\"]".into());
+            return Err(GroupError::NoChannels);
         }
-        let glob = |text: &String| Glob::new(text).map_err(|e| format!("{text:?} is not a valid glob: {}", e.msg));
+        let glob = |text: &String| Glob::new(text).map_err(|error| GroupError::Glob { text: text.clone(), error });
         let mut channels = Vec::new();
         let mut templates = Vec::new();
         for text in &rule.channels {
@@ -569,7 +587,7 @@ impl Compiled {
             if edition > Edition::FIRST
                 && let Some(template) = Template::parse(text)
             {
-                templates.push(template.map_err(|why| format!("{text:?}: {why}"))?)
+                templates.push(template.map_err(|error| GroupError::ChannelTemplate { text: text.clone(), error })?)
             } else {
                 channels.push(glob(text)?)
             }
@@ -582,7 +600,7 @@ impl Compiled {
             names
         };
         if !channels.is_empty() || templates.iter().any(|template| sorted(template) != sorted(first)) {
-            return Err("either all channels have the same {names}, or none has any".into());
+            return Err(GroupError::MixedPlaceholders);
         }
         let in_braces = |name: &String| format!("{{{name}}}");
         let named = match Template::parse(&rule.name) {
@@ -594,7 +612,7 @@ impl Compiled {
             }
         };
         match named.names().iter().find(|name| !first.names().contains(name)) {
-            Some(name) => Err(format!("its name has {{{name}}}, and its channels have not")),
+            Some(name) => Err(GroupError::UnknownPlaceholder { name: name.clone() }),
             None => Ok(Self { channels, templates, name: Some(named), nodes }),
         }
     }

@@ -23,16 +23,31 @@ enum Token {
     Name(usize),
 }
 
+/// Why a text with braces is not a template.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum TemplateError {
+    #[error("** must stand alone between slashes")]
+    MisplacedDoubleStar,
+    #[error("a pattern with {{names}} cannot have [brackets]")]
+    Brackets,
+    #[error("}} without {{")]
+    UnopenedBrace,
+    #[error("{{ without }}")]
+    UnclosedBrace,
+    #[error("{{{name}}} is not a valid name; write for instance {{room}}")]
+    InvalidName { name: String },
+}
+
 impl Template {
     /// Reads a template; `None` if the text has no braces, and is a plain glob or name.
     ///
     /// # Errors
-    /// What is wrong with it, for people.
-    pub(crate) fn parse(text: &str) -> Option<Result<Self, String>> {
+    /// The first syntax error.
+    pub(crate) fn parse(text: &str) -> Option<Result<Self, TemplateError>> {
         text.contains(['{', '}']).then(|| Self::read(text))
     }
 
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, TemplateError> {
         let mut tokens = Vec::new();
         let mut names = Vec::new();
         let mut rest = text;
@@ -40,7 +55,7 @@ impl Template {
             let begins_part = rest.len() == text.len() || text[..text.len() - rest.len()].ends_with('/');
             if let Some(after) = rest.strip_prefix("**") {
                 if !begins_part || !(after.is_empty() || after.starts_with('/')) {
-                    return Err("** must stand alone between slashes".into());
+                    return Err(TemplateError::MisplacedDoubleStar);
                 }
                 tokens.push(Token::Parts);
                 rest = after.strip_prefix('/').unwrap_or(after);
@@ -50,13 +65,13 @@ impl Template {
             tokens.push(match letter {
                 '*' => Token::Piece,
                 '?' => Token::One,
-                '[' | ']' => return Err("a pattern with {names} cannot have [brackets]".into()),
-                '}' => return Err("} without {".into()),
+                '[' | ']' => return Err(TemplateError::Brackets),
+                '}' => return Err(TemplateError::UnopenedBrace),
                 '{' => {
-                    let (name, after) = rest.split_once('}').ok_or("{ without }")?;
+                    let (name, after) = rest.split_once('}').ok_or(TemplateError::UnclosedBrace)?;
                     let plain = |letter: char| letter.is_alphanumeric() || letter == '_' || letter == '-';
                     if name.is_empty() || !name.chars().all(plain) {
-                        return Err(format!("{{{name}}} is not a valid name; write for instance {{room}}"));
+                        return Err(TemplateError::InvalidName { name: name.to_owned() });
                     }
                     rest = after;
                     let at = names.iter().position(|known| known == name).unwrap_or(names.len());
@@ -155,7 +170,7 @@ mod tests {
     #[test]
     fn an_invalid_template_gives_the_reason() {
         assert_eq!(Template::parse("lobby/*"), None);
-        let why = |text: &str| Template::parse(text).unwrap().unwrap_err();
+        let why = |text: &str| Template::parse(text).unwrap().unwrap_err().to_string();
         assert!(why("{room/temp").contains("without }") && why("room}/temp").contains("without {"));
         assert!(why("{}/temp").contains("is not a valid name") && why("{a b}").contains("is not a valid name"));
         assert!(why("{room}/[ab]").contains("[brackets]") && why("{room}/a**").contains("stand alone"));

@@ -5,6 +5,23 @@ use crate::member::NUMBER_MAX;
 use crate::params::SensorRule;
 use sensorctl_values::spelling::check_label;
 
+/// Why the calibration record of a sensor rule is refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RecordError {
+    #[error("scatter, shared_sigma, range, date and origin belong to a calibration record; add offset or gain")]
+    DetailsWithoutRecord,
+    #[error("offset must be a finite number")]
+    Offset,
+    #[error("gain must be a finite number other than 0; with 1 values stay as they are")]
+    Gain,
+    #[error("{key} must be a number that is not negative")]
+    Sigma { key: &'static str },
+    #[error("range must be [least, greatest]")]
+    Range,
+    #[error("{key} must be one line of 1 to 100 characters")]
+    Label { key: &'static str },
+}
+
 impl Record {
     /// The record of a rule.
     pub fn of(rule: &SensorRule) -> Self {
@@ -27,30 +44,29 @@ impl Record {
     }
 
     /// Checks the keys of a rule that belong to a record.
-    pub(super) fn check(rule: &SensorRule) -> Result<(), String> {
+    pub(super) fn check(rule: &SensorRule) -> Result<(), RecordError> {
         let Self { offset, gain, scatter, shared_sigma, range } = Self::of(rule);
         let has_details = scatter.or(shared_sigma).is_some() || range.is_some();
         if !rule.has_record() && (has_details || rule.date.is_some() || rule.origin.is_some()) {
-            let keys = "scatter, shared_sigma, range, date and origin";
-            return Err(format!("{keys} belong to a calibration record; add offset or gain"));
+            return Err(RecordError::DetailsWithoutRecord);
         }
         if !(0.0..=NUMBER_MAX).contains(&offset.abs()) {
-            return Err("offset must be a finite number".into());
+            return Err(RecordError::Offset);
         }
         if gain == 0.0 || !(0.0..=NUMBER_MAX).contains(&gain.abs()) {
-            return Err("gain must be a finite number other than 0; with 1 values stay as they are".into());
+            return Err(RecordError::Gain);
         }
-        for (name, sigma) in [("scatter", scatter), ("shared_sigma", shared_sigma)] {
+        for (key, sigma) in [("scatter", scatter), ("shared_sigma", shared_sigma)] {
             if sigma.is_some_and(|sigma| !(0.0..=NUMBER_MAX).contains(&sigma)) {
-                return Err(format!("{name} must be a number that is not negative"));
+                return Err(RecordError::Sigma { key });
             }
         }
         if range.is_some_and(|[low, high]| !(-NUMBER_MAX <= low && low <= high && high <= NUMBER_MAX)) {
-            return Err("range must be [least, greatest]".into());
+            return Err(RecordError::Range);
         }
-        for (name, text) in [("date", &rule.date), ("origin", &rule.origin)] {
+        for (key, text) in [("date", &rule.date), ("origin", &rule.origin)] {
             if text.as_deref().is_some_and(|text| check_label(text).is_err()) {
-                return Err(format!("{name} must be one line of 1 to 100 characters"));
+                return Err(RecordError::Label { key });
             }
         }
         Ok(())

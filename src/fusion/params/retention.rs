@@ -25,15 +25,22 @@ impl Retention {
     }
 }
 
-impl TryFrom<String> for Retention {
-    type Error = String;
+/// A text that is not a retention period.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text:?} is not a period of 1d to 100y; write for instance \"90d\", \"18mo\" or \"5y\"")]
+pub struct RetentionError {
+    text: String,
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Retention {
+    type Error = RetentionError;
+
+    fn try_from(text: String) -> Result<Self, RetentionError> {
         let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
         let size = UNITS.iter().find(|(_, names)| names.contains(&unit.trim()));
         match size.and_then(|(size, _)| size.checked_mul(number.trim().parse().ok()?)) {
             Some(days @ 1..=DAYS_MAX) => Ok(Self(days)),
-            _ => Err(format!("{text:?} is not a period of 1d to 100y; write for instance \"90d\", \"18mo\" or \"5y\"")),
+            _ => Err(RetentionError { text }),
         }
     }
 }

@@ -23,14 +23,23 @@ impl Ttl {
     }
 }
 
-impl TryFrom<String> for Ttl {
-    type Error = String;
+/// Why a text is not a [`Ttl`].
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TtlError {
+    #[error("ttl is {text}; it must be between 10ms and 365d")]
+    OutOfRange { text: String },
+    #[error("{text:?} is not a duration; write for instance \"90s\", \"2h\" or \"7d\"")]
+    Malformed { text: String },
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Ttl {
+    type Error = TtlError;
+
+    fn try_from(text: String) -> Result<Self, TtlError> {
         match millis(&text) {
             Some(ms) if (10.0..=365.0 * 86_400_000.0).contains(&ms) => Ok(Self(ms.round() as u64)),
-            Some(_) => Err(format!("ttl is {text}; it must be between 10ms and 365d")),
-            None => Err(format!("{text:?} is not a duration; write for instance \"90s\", \"2h\" or \"7d\"")),
+            Some(_) => Err(TtlError::OutOfRange { text }),
+            None => Err(TtlError::Malformed { text }),
         }
     }
 }
@@ -62,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_ttl_is_read_and_written_in_its_largest_unit() {
-        let again = |text: &str| Ttl::try_from(text.to_owned()).map(String::from);
+        let again = |text: &str| Ttl::try_from(text.to_owned()).map(String::from).map_err(|error| error.to_string());
         for (text, written) in [("2h", "2h"), ("1h 30m", "90m"), ("1.5 days", "36h"), ("1250ms", "1250ms")] {
             assert_eq!(again(text).as_deref(), Ok(written));
         }
