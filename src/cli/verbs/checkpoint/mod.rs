@@ -8,7 +8,8 @@ mod recompute;
 mod show;
 mod verify;
 
-pub use verify::{CheckpointId, Ledger, ledger};
+pub use recompute::{EstimateError, RegionCheckpointError};
+pub use verify::{CheckpointId, Ledger, LedgerError, ledger};
 
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::error::{CliError, Kind};
 use crate::verbs::checkpoint::{TIMEOUT, client_for_region};
 use sensorctl_core::fusion::document::{Fused, Summary, summarize_again, verify};
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
-use sensorctl_core::ledger::document::{Document, Header};
+use sensorctl_core::ledger::document::{Document, DocumentError, Header};
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_shell::api::model::Status;
 
@@ -30,7 +30,38 @@ enum RecomputeError {
     /// The readings are unavailable.
     Missing(String),
     /// The fetched data differs from the global document's inputs.
-    Broken(String),
+    Broken(RegionCheckpointError),
+}
+
+/// Why the estimates of a checkpoint do not follow from its readings.
+#[derive(Debug, thiserror::Error)]
+pub enum EstimateError {
+    #[error("invalid reading: {0}")]
+    InvalidReading(serde_json::Error),
+    /// The core's reason for refusing the recomputed result.
+    #[error("{0}")]
+    Mismatch(String),
+    #[error("its summary of {region} is invalid: its checkpoint {}: {error}", index.get())]
+    Summary { region: RegionId, index: Index, error: Box<RegionCheckpointError> },
+}
+
+/// Why a region's checkpoint is not the one that a global document summarizes.
+#[derive(Debug, thiserror::Error)]
+pub enum RegionCheckpointError {
+    #[error(transparent)]
+    Document(DocumentError),
+    #[error("the region has {}, but {} is referenced", found.short(), referenced.short())]
+    OtherDocument { found: Hash, referenced: Hash },
+    #[error("its readings do not match its body hash")]
+    BodyMismatch,
+    #[error(transparent)]
+    Estimates(EstimateError),
+}
+
+impl From<RegionCheckpointError> for RecomputeError {
+    fn from(error: RegionCheckpointError) -> Self {
+        Self::Broken(error)
+    }
 }
 
 impl Regions {
@@ -53,7 +84,7 @@ impl Regions {
         regions: &BTreeSet<RegionId>,
         header: &Header,
         fused: &Fused,
-    ) -> Result<Result<Option<Vec<Summary>>, String>, CliError> {
+    ) -> Result<Result<Option<Vec<Summary>>, EstimateError>, CliError> {
         let status = match self.status.take() {
             Some(status) => status,
             None => self.client.get("/v1/status", TIMEOUT).await?,
@@ -70,7 +101,7 @@ impl Regions {
             match self.summary(&status, region, index, hash).await {
                 Ok(summary) => summaries.extend(summary),
                 Err(problem) => {
-                    outcome = Err((region, problem));
+                    outcome = Err((region, index, problem));
                     break;
                 }
             }
@@ -78,11 +109,13 @@ impl Regions {
         self.status = Some(status);
         Ok(match outcome {
             Ok(()) => Ok(Some(summaries)),
-            Err((region, RecomputeError::Missing(why))) => {
+            Err((region, _, RecomputeError::Missing(why))) => {
                 self.without.insert(region.clone(), why);
                 Ok(None)
             }
-            Err((region, RecomputeError::Broken(why))) => Err(format!("its summary of {region} is invalid: {why}")),
+            Err((region, index, RecomputeError::Broken(error))) => {
+                Err(EstimateError::Summary { region: region.clone(), index, error: Box::new(error) })
+            }
         })
     }
 
@@ -95,25 +128,20 @@ impl Regions {
         hash: Option<Hash>,
     ) -> Result<Option<Summary>, RecomputeError> {
         let (document, body) = self.fetch(status, region, index).await?;
-        let wrong = |why: String| RecomputeError::Broken(format!("its checkpoint {}: {why}", index.get()));
-        let document =
-            Document::parse(&String::from_utf8_lossy(&document)).map_err(|error| wrong(error.to_string()))?;
-        if let Some(hash) = hash.filter(|hash| document.hash() != *hash) {
-            return Err(wrong(format!(
-                "the region has {}, but {} is referenced",
-                document.hash().short(),
-                hash.short()
-            )));
+        let document = Document::parse(&String::from_utf8_lossy(&document)).map_err(RegionCheckpointError::Document)?;
+        if let Some(referenced) = hash.filter(|hash| document.hash() != *hash) {
+            return Err(RegionCheckpointError::OtherDocument { found: document.hash(), referenced }.into());
         }
         let header = document.header();
         let (Some(fused), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
         if Hash::of(&body) != referenced {
-            return Err(wrong("its readings do not match its body hash".into()));
+            return Err(RegionCheckpointError::BodyMismatch.into());
         }
-        let entries = entries(&body).map_err(wrong)?;
+        let entries = entries(&body).map_err(RegionCheckpointError::Estimates)?;
         let stored = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let at = header.taken_at.time.wall();
-        summarize_again(fused, stored, region, index, at).map(Some).map_err(wrong)
+        let summary = summarize_again(fused, stored, region, index, at).map_err(EstimateError::Mismatch);
+        Ok(Some(summary.map_err(RegionCheckpointError::Estimates)?))
     }
 
     /// Fetches a region's document and its readings, trying a few nodes until one has both.
@@ -155,18 +183,19 @@ impl Regions {
     }
 }
 
-fn entries(body: &[u8]) -> Result<Vec<(Key, Entry)>, String> {
+fn entries(body: &[u8]) -> Result<Vec<(Key, Entry)>, EstimateError> {
     let lines = body.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let entries = lines.map(|line| serde_json::from_slice::<KeyedEntry>(line).map(KeyedEntry::into_parts));
-    entries.collect::<Result<_, _>>().map_err(|error| format!("invalid reading: {error}"))
+    entries.collect::<Result<_, _>>().map_err(EstimateError::InvalidReading)
 }
 
 /// Recomputes a document's estimates from its readings and parameters. Returns their number.
-pub(super) fn estimates(document: &Document, body: &[u8]) -> Result<u64, String> {
+pub(super) fn estimates(document: &Document, body: &[u8]) -> Result<u64, EstimateError> {
     let header = document.header();
     let (Some(fused), GroupId::Region(region)) = (&header.fused, &header.group) else { return Ok(0) };
     let entries = entries(body)?;
     let at = header.taken_at.time.wall();
-    verify(fused, entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, at)?;
+    verify(fused, entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, at)
+        .map_err(EstimateError::Mismatch)?;
     Ok(fused.estimates.len() as u64)
 }

@@ -12,12 +12,12 @@ use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text};
 use crate::print::progress::{Progress, bar};
-use crate::verbs::checkpoint::recompute::{Regions, estimates};
+use crate::verbs::checkpoint::recompute::{EstimateError, Regions, estimates};
 use crate::verbs::checkpoint::{Group, TIMEOUT};
 use sensorctl_core::fusion::document::verify_global;
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document;
-use sensorctl_core::ledger::document::Document;
+use sensorctl_core::ledger::document::{Document, DocumentError};
 use sensorctl_shell::api::model::{CheckpointRow, Checkpoints};
 use sensorctl_shell::api::rfc3339;
 
@@ -85,11 +85,42 @@ pub struct Ledger {
     pub named: Vec<(document::Chain, CheckpointId)>,
 }
 
+/// Where a ledger is broken.
+#[derive(Debug, thiserror::Error)]
+pub enum LedgerError {
+    #[error("checkpoint {} follows {}", index.get(), last.get())]
+    Gap { index: Index, last: Index },
+    #[error(
+        "checkpoint {} names parent {}, but {} is {}",
+        index.get(),
+        or_dash(parent.map(|parent| parent.short())),
+        last.get(),
+        hash.short()
+    )]
+    WrongParent { index: Index, parent: Option<Hash>, last: Index, hash: Hash },
+    /// `listed` is the hash as the gateway has sent it.
+    #[error("checkpoint {index} hashes to {}, not to {}", found.short(), &listed[..12])]
+    WrongHash { index: u64, found: Hash, listed: String },
+    #[error("checkpoint {index}: {error}")]
+    Document { index: u64, error: DocumentError },
+    #[error("checkpoint {index} says it is {}", stated.get())]
+    WrongIndex { index: u64, stated: Index },
+    #[error("readings of checkpoint {index} hash to {}, not to {}", found.short(), expected.short())]
+    WrongBody { index: u64, found: Hash, expected: Hash },
+    #[error("checkpoint {index}: {error}")]
+    Estimates { index: u64, error: EstimateError },
+    #[error("{}: {error}", path.display())]
+    FileDocument { path: PathBuf, error: DocumentError },
+    /// The document in a file does not follow the one before it.
+    #[error("{}: {error}", path.display())]
+    FileOrder { path: PathBuf, error: Box<LedgerError> },
+}
+
 /// Verifies the ledger of the queried gateway's region, or reports where it breaks.
 ///
 /// # Errors
 /// If the gateway does not answer.
-pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, String>, CliError> {
+pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger, LedgerError>, CliError> {
     let mut chain = Chain::default();
     let outcome =
         walk(cx, &mut chain, false, &Group { group: region.map(|region| format!("region:{region}")) }).await?;
@@ -98,22 +129,16 @@ pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger,
 
 impl Chain {
     /// Adds the next document, or says why it does not belong there.
-    fn add(&mut self, document: &Document, index: Index) -> Result<(), String> {
+    fn add(&mut self, document: &Document, index: Index) -> Result<(), LedgerError> {
         let header = document.header();
         // Old checkpoints are pruned: the one after a gap references the last retained one.
         let follows_pruned = header.anchor.is_some_and(|anchor| self.anchor == Some((anchor.index, anchor.hash)));
         if let Some((last, hash)) = self.last.filter(|(last, _)| index == last.next() || !follows_pruned) {
             if index != last.next() {
-                return Err(format!("checkpoint {} follows {}", index.get(), last.get()));
+                return Err(LedgerError::Gap { index, last });
             }
             if header.parent != Some(hash) {
-                let referenced = or_dash(header.parent.map(|parent| parent.short()));
-                return Err(format!(
-                    "checkpoint {} names parent {referenced}, but {} is {}",
-                    index.get(),
-                    last.get(),
-                    hash.short()
-                ));
+                return Err(LedgerError::WrongParent { index, parent: header.parent, last, hash });
             }
         }
         self.first.get_or_insert(index);
@@ -161,20 +186,21 @@ pub(super) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     } else {
         read_files(&mut chain, &args.files)?
     };
-    let verdict = chain.verdict(outcome.err());
+    let verdict = chain.verdict(outcome.err().map(|error| error.to_string()));
     output::print(cx.format, &verdict, std::slice::from_ref(&verdict), COLUMNS)?;
     if verdict.ok { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
 }
 
-fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), String>, CliError> {
+fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), LedgerError>, CliError> {
     for path in files {
         let bytes = std::fs::read_to_string(path)
             .map_err(|error| CliError::because(format!("cannot read {}", path.display()), &error))?;
-        let added = Document::parse(&bytes)
-            .map_err(|error| error.to_string())
-            .and_then(|document| chain.add(&document, document.header().index));
-        if let Err(why) = added {
-            return Ok(Err(format!("{}: {why}", path.display())));
+        let document = match Document::parse(&bytes) {
+            Ok(document) => document,
+            Err(error) => return Ok(Err(LedgerError::FileDocument { path: path.clone(), error })),
+        };
+        if let Err(error) = chain.add(&document, document.header().index) {
+            return Ok(Err(LedgerError::FileOrder { path: path.clone(), error: Box::new(error) }));
         }
     }
     Ok(Ok(()))
@@ -183,7 +209,12 @@ fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), String>
 /// Rows per request.
 const PAGE: u64 = 500;
 
-async fn walk(cx: &Context, chain: &mut Chain, bodies: bool, group: &Group) -> Result<Result<(), String>, CliError> {
+async fn walk(
+    cx: &Context,
+    chain: &mut Chain,
+    bodies: bool,
+    group: &Group,
+) -> Result<Result<(), LedgerError>, CliError> {
     let client = group.client(cx).await?;
     let query = group.query('&');
     let newest: Checkpoints = client.get(&format!("/v1/checkpoints?limit=1{query}"), TIMEOUT).await?;
@@ -222,23 +253,23 @@ async fn check(
     chain: &mut Chain,
     row: &CheckpointRow,
     bodies: bool,
-) -> Result<Result<(), String>, CliError> {
+) -> Result<Result<(), LedgerError>, CliError> {
     let row_index = row.index;
     let bytes = client.get_bytes(&format!("/v1/documents/{}", row.hash), TIMEOUT).await?;
     let found = Hash::of(&bytes);
     if found.to_string() != row.hash {
-        return Ok(Err(format!("checkpoint {row_index} hashes to {}, not to {}", found.short(), &row.hash[..12])));
+        return Ok(Err(LedgerError::WrongHash { index: row_index, found, listed: row.hash.clone() }));
     }
     let text = String::from_utf8_lossy(&bytes);
     let document = match Document::parse(&text) {
         Ok(document) => document,
-        Err(error) => return Ok(Err(format!("checkpoint {row_index}: {error}"))),
+        Err(error) => return Ok(Err(LedgerError::Document { index: row_index, error })),
     };
     // The ledger of a region added later begins with the global document that added it, whose global index differs.
     let group: Option<GroupId> = row.group.parse().ok();
     let index = group.as_ref().and_then(|group| document.index_in(group));
     if index != Some(Index(row_index)) {
-        return Ok(Err(format!("checkpoint {row_index} says it is {}", document.header().index.get())));
+        return Ok(Err(LedgerError::WrongIndex { index: row_index, stated: document.header().index }));
     }
     let present = document.header().all_regions().map(|(region, _)| region.clone()).collect();
     let before = std::mem::replace(&mut chain.regions, present);
@@ -256,15 +287,11 @@ async fn check(
     if let Some((body, bytes)) = stored {
         let found = Hash::of(&bytes);
         if found != body {
-            return Ok(Err(format!(
-                "readings of checkpoint {row_index} hash to {}, not to {}",
-                found.short(),
-                body.short()
-            )));
+            return Ok(Err(LedgerError::WrongBody { index: row_index, found, expected: body }));
         }
         match estimates(&document, &bytes) {
             Ok(checked) => chain.estimates_checked += checked,
-            Err(why) => return Ok(Err(format!("checkpoint {row_index}: {why}"))),
+            Err(error) => return Ok(Err(LedgerError::Estimates { index: row_index, error })),
         }
         chain.bodies_checked += 1;
     }
@@ -274,12 +301,14 @@ async fn check(
         let at = document.header().taken_at.time.wall();
         let checked = match regions.summaries(&before, document.header(), fused).await? {
             Ok(None) => Ok(0),
-            Ok(Some(summaries)) => verify_global(fused, &summaries, at).map(|()| fused.estimates.len() as u64),
+            Ok(Some(summaries)) => verify_global(fused, &summaries, at)
+                .map(|()| fused.estimates.len() as u64)
+                .map_err(EstimateError::Mismatch),
             Err(why) => Err(why),
         };
         match checked {
             Ok(checked) => chain.estimates_checked += checked,
-            Err(why) => return Ok(Err(format!("checkpoint {row_index}: {why}"))),
+            Err(error) => return Ok(Err(LedgerError::Estimates { index: row_index, error })),
         }
     }
     Ok(Ok(()))
