@@ -17,6 +17,7 @@ use csv::{ByteRecord, ReaderBuilder};
 use crate::formats::gunzip::Gunzip;
 use crate::formats::lines::{LINE_BYTES_MAX, LimitLines};
 use crate::formats::names::composed;
+use error::SplitDecimals;
 pub use error::TableError;
 
 use utf16::Utf16;
@@ -93,7 +94,7 @@ impl Cells<'_> {
     /// # Errors
     /// If the decimals may have been split into the next cell.
     pub fn number(&self, column: usize) -> Result<String, String> {
-        self.check_decimals(column)?;
+        self.check_decimals(column).map_err(|error| error.to_string())?;
         let content = self.text(column);
         // Semicolon delimiters imply decimal commas.
         Ok(if self.layout.delimiter == b';' && !content.contains('.') {
@@ -104,17 +105,13 @@ impl Cells<'_> {
     }
 
     /// Fails if the row has a field too many, which may be a remark, or the decimals of this cell.
-    pub(crate) fn check_decimals(&self, column: usize) -> Result<(), String> {
+    pub(crate) fn check_decimals(&self, column: usize) -> Result<(), SplitDecimals> {
         if self.record.len() <= self.layout.width {
             return Ok(());
         }
         let next = self.record.get(column + 1).unwrap_or_default().trim_ascii();
         if !next.is_empty() && next.iter().all(u8::is_ascii_digit) {
-            let content = self.text(column);
-            let next = text(next);
-            return Err(format!(
-                "value {content} may be {content}.{next}: write decimals with a point, or quote the value"
-            ));
+            return Err(SplitDecimals { whole: self.text(column).into_owned(), decimals: text(next).into_owned() });
         }
         Ok(())
     }

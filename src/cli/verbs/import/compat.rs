@@ -15,6 +15,7 @@ use sensorctl_core::reading::Quality;
 use sensorctl_shell::api::model::StreamReply;
 use sensorctl_shell::api::rfc3339;
 use sensorctl_shell::formats::json::CLOCKS_SET;
+use sensorctl_shell::formats::logger::LoggerError;
 
 /// Rows per batch.
 const BATCH: usize = 1000;
@@ -22,7 +23,7 @@ const BATCH: usize = 1000;
 /// Reads the file into batches of lines. Returns how many rows cannot be read.
 ///
 /// Needed for every 0.1.0.
-pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
+pub(super) fn read_lines(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, LoggerError> {
     let mut batch = Vec::new();
     let mut rows = 0;
     let mut skipped = 0;

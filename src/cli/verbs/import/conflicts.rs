@@ -4,6 +4,7 @@
 //! timestamps per pass, so that memory stays bounded whatever the size of the table.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use crate::verbs::import::source::{Row, Source};
@@ -11,6 +12,7 @@ use crate::verbs::import::wall;
 use sensorctl_core::id::Channel;
 use sensorctl_core::lookup::Lookup;
 use sensorctl_shell::api::rfc3339;
+use sensorctl_shell::formats::logger::LoggerError;
 
 /// Maximum readings sorted per pass, 16 bytes each.
 const SORTED_MAX: u64 = 2_000_000;
@@ -34,6 +36,25 @@ struct Sequence {
     last: Option<Row>,
     rises: bool,
     falls: bool,
+}
+
+/// Why a table fails the check that precedes an import. Nothing has been written.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CheckError {
+    #[error(transparent)]
+    Unreadable(#[from] LoggerError),
+    #[error("it has changed while it was read")]
+    Changed,
+    #[error("{0}")]
+    Conflict(Box<Conflict>),
+}
+
+/// Two different readings for one channel and time.
+#[derive(Debug)]
+pub(super) struct Conflict {
+    rows: [Row; 2],
+    /// The columns that may tell their sensors apart, the likeliest first.
+    columns: Vec<String>,
 }
 
 impl Conflicts {
@@ -64,19 +85,23 @@ impl Conflicts {
     ///
     /// # Errors
     /// Which lines are in conflict, and how to resolve it; or why the file cannot be read.
-    pub(super) fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, String> {
+    pub(super) fn check(mut self, source: &mut Source) -> Result<BTreeSet<(i64, Channel)>, CheckError> {
         if self.found.is_empty() || source.skips_conflicts {
             self.found.extend(self.among_unsorted(source, SORTED_MAX)?);
         }
         match self.found.first() {
             Some((time_ms, channel)) if !source.skips_conflicts || self.found.len() >= SKIPPED_MAX => {
-                Err(describe(source, channel, *time_ms)?)
+                Err(CheckError::Conflict(Box::new(find_rows(source, channel, *time_ms)?)))
             }
             _ => Ok(self.found),
         }
     }
 
-    pub(super) fn among_unsorted(&self, source: &mut Source, at_once: u64) -> Result<BTreeSet<(i64, Channel)>, String> {
+    pub(super) fn among_unsorted(
+        &self,
+        source: &mut Source,
+        at_once: u64,
+    ) -> Result<BTreeSet<(i64, Channel)>, LoggerError> {
         let mut found = BTreeSet::new();
         let unsorted = || self.channels.items().iter().filter(|(_, sequence)| sequence.rises && sequence.falls);
         let mut channels: Vec<&Channel> = unsorted().map(|(channel, _)| channel).collect();
@@ -105,8 +130,8 @@ impl Conflicts {
     }
 }
 
-/// Names the two lines, and the column that may tell them apart.
-fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<String, String> {
+/// Reads the table again for the two rows of a conflict.
+fn find_rows(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Conflict, CheckError> {
     let mut rows: Vec<Row> = Vec::new();
     source.read(|row| {
         let is_other = |row: &Row| rows.first().is_none_or(|first| fingerprint(first) != fingerprint(row));
@@ -114,25 +139,37 @@ fn describe(source: &mut Source, channel: &Channel, time_ms: i64) -> Result<Stri
         rows.extend(row);
         rows.len() < 2
     })?;
-    let [a, b] = &rows[..] else { return Err("it has changed while it was read".to_owned()) };
-    let value = |row: &Row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string());
-    let way_out = match &source.distinguishing_columns([a.line, b.line])?[..] {
-        [] => "No column tells them apart: remove one, leave both out with --skip-unreadable, or see --time and \
+    let rows: [Row; 2] = rows.try_into().map_err(|_| CheckError::Changed)?;
+    let columns = source.distinguishing_columns([rows[0].line, rows[1].line])?;
+    Ok(Conflict { rows, columns })
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b] = &self.rows;
+        let value = |row: &Row| row.reading.value.map_or("no value".to_owned(), |value| value.to_string());
+        let remedy = match &self.columns[..] {
+            [] => "No column tells them apart: remove one, leave both out with --skip-unreadable, or see --time and \
              --timezone if their times should differ"
-            .into(),
-        [first, others @ ..] => {
-            let others = &others[..others.len().min(LISTED_MAX)];
-            let also =
-                if others.is_empty() { String::new() } else { format!(" (they also differ in {})", others.join(", ")) };
-            format!("If the column {first} tells their sensors apart, pass --sensor-column {first:?}{also}")
-        }
-    };
-    let time = rfc3339(wall(time_ms));
-    let values = format!("{} and {}", value(a), value(b));
-    Ok(format!(
-        "lines {} and {} have two readings for {channel} at {time}, {values}; nothing was written. {way_out}",
-        a.line, b.line
-    ))
+                .into(),
+            [first, others @ ..] => {
+                let others = &others[..others.len().min(LISTED_MAX)];
+                let also = if others.is_empty() {
+                    String::new()
+                } else {
+                    format!(" (they also differ in {})", others.join(", "))
+                };
+                format!("If the column {first} tells their sensors apart, pass --sensor-column {first:?}{also}")
+            }
+        };
+        let time = rfc3339(wall(a.time_ms));
+        let values = format!("{} and {}", value(a), value(b));
+        write!(
+            f,
+            "lines {} and {} have two readings for {} at {time}, {values}; nothing was written. {remedy}",
+            a.line, b.line, a.channel
+        )
+    }
 }
 
 /// A hash of the reading, for equality checks.

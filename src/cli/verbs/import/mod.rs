@@ -10,6 +10,7 @@ mod compat;
 mod undo;
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -28,9 +29,10 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 use sensorctl_shell::api::import::ImportBatch;
 use sensorctl_shell::api::model::StreamReply;
-use sensorctl_shell::formats::logger::{Options, Settings};
+use sensorctl_shell::formats::logger::{LoggerError, Options, Settings};
 use sensorctl_shell::formats::times::{Order, zone_named};
 
+use conflicts::CheckError;
 use overlap::Overlap;
 use plan::Plan;
 use source::Source;
@@ -102,7 +104,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
     }
     let path = args.file.clone();
     let options = args.options();
-    let describe = |why: String| CliError::usage(format!("{}: {why}", args.file.display()));
+    let describe = |why: &dyn Display| CliError::usage(format!("{}: {why}", args.file.display()));
     let checked = task::spawn_blocking(move || {
         let mut source = Source::open(&path, options)?;
         let mut refused = Refused::default();
@@ -111,13 +113,16 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
             Plan::of(&mut source, drop)?;
         }
         let plan = Plan::of(&mut source, |why| refused.add(&why))?;
-        Ok((source, plan, refused))
+        Ok::<_, CheckError>((source, plan, refused))
     });
     let checked = checked.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let (mut source, plan, refused) = checked.map_err(describe)?;
+    let (mut source, plan, refused) = checked.map_err(|error| describe(&error))?;
     if args.undo {
         let read = task::spawn_blocking(move || undo::Imported::of(&mut source, |_| true));
-        let imported = read.await.map_err(|error| CliError::because("reading the file", &error))?.map_err(describe)?;
+        let imported = read
+            .await
+            .map_err(|error| CliError::because("reading the file", &error))?
+            .map_err(|error| describe(&error))?;
         return undo::run(cx, &imported, &plan, &args.file, args.dry_run).await;
     }
     refused.print_summary();
@@ -132,7 +137,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         return Err(error.hint("correct the lines above, or import the rest with --skip-unreadable"));
     }
     if plan.is_empty() && refused.0 == 0 {
-        return Err(describe("no column has readings; nothing was written".to_owned()));
+        return Err(describe(&"no column has readings; nothing was written"));
     }
     let client = cx.client()?.pinned().await?.0;
     let mut source = check_stored(cx, &client, source, &plan, args.replace).await?;
@@ -146,7 +151,7 @@ pub async fn run(cx: &Context, args: ImportArgs) -> Result<(), CliError> {
         compat::send_lines(cx, waiting).await
     };
     let skipped = reader.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let skipped = skipped.map_err(describe)?;
+    let skipped = skipped.map_err(|error| describe(&error))?;
     sent?;
     if skipped > refused.0 {
         return Err(CliError::failed(format!("{} has changed since it was checked", args.file.display()))
@@ -177,7 +182,7 @@ async fn check_stored(
     }
     let read = task::spawn_blocking(move || (undo::Imported::of(&mut source, |name| stored.contains(name)), source));
     let (imported, source) = read.await.map_err(|error| CliError::because("reading the file", &error))?;
-    let imported = imported.map_err(CliError::usage)?;
+    let imported = imported.map_err(|error| CliError::usage(error.to_string()))?;
     stored::confirm(client, &writer.node, &imported, Overlap::load(&record), replace).await?.save(&record);
     Ok(source)
 }
@@ -206,7 +211,7 @@ impl Refused {
 }
 
 /// Reads the file into the bodies of requests. Returns how many rows cannot be read.
-fn read_batches(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, String> {
+fn read_batches(source: &mut Source, batches: &mpsc::Sender<Vec<u8>>) -> Result<u64, LoggerError> {
     let mut batch = ImportBatch::default();
     let mut skipped = 0;
     let outcome = source.read(|row| {

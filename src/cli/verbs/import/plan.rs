@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::CliError;
 use crate::print::output::{Column, number, or_dash, print_note, text};
 use crate::print::{output, time};
-use crate::verbs::import::conflicts::Conflicts;
+use crate::verbs::import::conflicts::{CheckError, Conflicts};
 use crate::verbs::import::source::Source;
 use crate::verbs::import::wall;
 use sensorctl_core::id::{Channel, Hash};
@@ -73,7 +73,7 @@ impl Plan {
     ///
     /// # Errors
     /// If the file cannot be read, or has two values for one channel and time.
-    pub(super) fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, String> {
+    pub(super) fn of(source: &mut Source, mut refuse: impl FnMut(String)) -> Result<Self, CheckError> {
         let mut channels: Vec<(Channel, Planned)> = Vec::new();
         let mut checksum = 0u64;
         let mut span: Option<(i64, i64)> = None;
@@ -99,7 +99,7 @@ impl Plan {
                         planned.max = Some(planned.max.map_or(value, |max| max.max(value)));
                     }
                 }
-                Err(why) => refuse(why.clone()),
+                Err(why) => refuse(why.to_string()),
             }
             true
         })?;

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use crate::verbs::import::latest_ms;
 use sensorctl_core::id::Channel;
-use sensorctl_shell::formats::logger::{LeftOut, Logger, Options};
+use sensorctl_core::reading::ReadingError;
+use sensorctl_shell::formats::logger::{LeftOut, Logger, LoggerError, Options, UnreadableRow};
 
 pub(super) use sensorctl_shell::formats::logger::Row;
 
@@ -21,12 +22,25 @@ pub(super) struct Source {
     pub conflicts: BTreeSet<(i64, Channel)>,
 }
 
+/// Why a row is not imported. The other rows can be.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RefusedRow {
+    #[error(transparent)]
+    Unreadable(UnreadableRow),
+    #[error("line {line}: its time has not come yet: see --timezone and --date-order")]
+    Future { line: u64 },
+    #[error("line {line}: {channel} has another value for this time too")]
+    Conflict { line: u64, channel: Channel },
+    #[error("line {line}: {error}")]
+    Invalid { line: u64, error: ReadingError },
+}
+
 impl Source {
     /// Opens and scans a table.
     ///
     /// # Errors
     /// Why it cannot be read, with a hint.
-    pub(super) fn open(path: &Path, options: Options) -> Result<Self, String> {
+    pub(super) fn open(path: &Path, options: Options) -> Result<Self, LoggerError> {
         Logger::open_with(path, options).map(|logger| Self {
             logger,
             skips_conflicts: false,
@@ -38,24 +52,25 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(super) fn read(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
+    pub(super) fn read(&mut self, mut take: impl FnMut(Result<Row, RefusedRow>) -> bool) -> Result<(), LoggerError> {
         let latest_ms = latest_ms();
         let check = |row: &Row| {
+            let line = row.line;
             if row.time_ms > latest_ms {
-                return Err("its time has not come yet: see --timezone and --date-order".to_owned());
+                return Err(RefusedRow::Future { line });
             }
             if !self.conflicts.is_empty() && self.conflicts.contains(&(row.time_ms, row.channel.clone())) {
-                return Err(format!("{} has another value for this time too", row.channel));
+                return Err(RefusedRow::Conflict { line, channel: row.channel.clone() });
             }
-            row.reading.check().map_err(|error| error.to_string())
+            row.reading.check().map_err(|error| RefusedRow::Invalid { line, error })
         };
         self.logger.read_rows(|row| {
             if let Ok(row) = &row
                 && let Err(why) = check(row)
             {
-                return take(Err(format!("line {}: {why}", row.line)));
+                return take(Err(why));
             }
-            take(row)
+            take(row.map_err(RefusedRow::Unreadable))
         })
     }
 
@@ -83,7 +98,7 @@ impl Source {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(super) fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
+    pub(super) fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
         self.logger.distinguishing_columns(lines)
     }
 

@@ -135,7 +135,7 @@ fn line(row: &Row) -> Vec<u8> {
     line
 }
 
-fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, String>) {
+fn opened(table: &str, sensor_columns: &[&str]) -> (NamedTempFile, Result<Source, LoggerError>) {
     let file = NamedTempFile::new().unwrap();
     std::fs::write(file.path(), table).unwrap();
     let sensor_columns = sensor_columns.iter().map(|name| (*name).to_owned()).collect();
@@ -155,8 +155,8 @@ fn all(source: &mut Source) -> Vec<Row> {
 /// Channel and value of each reading, or the first reason for which nothing is written.
 fn checked(table: &str, sensor_columns: &[&str]) -> Result<Vec<String>, String> {
     let (_file, source) = opened(table, sensor_columns);
-    let (mut source, mut refused) = (source?, None);
-    Plan::of(&mut source, |why| refused = refused.take().or(Some(why)))?;
+    let (mut source, mut refused) = (source.map_err(|error| error.to_string())?, None);
+    Plan::of(&mut source, |why| refused = refused.take().or(Some(why))).map_err(|error| error.to_string())?;
     let format_row = |row: &Row| format!("{} {}", row.channel, row.reading.value.unwrap());
     refused.map_or_else(|| Ok(all(&mut source).iter().map(format_row).collect()), Err)
 }

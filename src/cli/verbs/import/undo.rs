@@ -15,6 +15,7 @@ use crate::verbs::import::overlap::Overlap;
 use crate::verbs::import::plan::Plan;
 use crate::verbs::import::source::Source;
 use sensorctl_shell::api::model::{HistoryRow, StreamReply};
+use sensorctl_shell::formats::logger::LoggerError;
 
 /// The times and values of a table, sorted, for each channel.
 pub(super) struct Imported(BTreeMap<String, Vec<(i64, Option<u64>)>>);
@@ -24,7 +25,7 @@ impl Imported {
     ///
     /// # Errors
     /// If the file cannot be read.
-    pub(super) fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, String> {
+    pub(super) fn of(source: &mut Source, wanted: impl Fn(&str) -> bool) -> Result<Self, LoggerError> {
         let mut channels = BTreeMap::<String, Vec<_>>::new();
         source.read(|row| {
             if let Ok(row) = row

@@ -22,6 +22,22 @@ pub(super) struct Export {
     count: Option<usize>,
 }
 
+/// Why a row of an export is not a reading.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ExportError {
+    #[error("the row is a summary, not a reading: export the readings, without --every")]
+    Summary,
+    #[error("{text:?} is not a number")]
+    Switch { text: String },
+    /// The reason of a [`Content`] that is no number.
+    #[error("{0}")]
+    NotANumber(String),
+    #[error("quality {word:?} is not one of good, uncertain, bad")]
+    UnknownQuality { word: String },
+    #[error("a reading without a value must be of quality bad")]
+    NoValue,
+}
+
 impl Export {
     /// The columns, if this is the header of an export.
     pub(super) fn of(header: &[String]) -> Option<Self> {
@@ -40,24 +56,24 @@ impl Export {
     }
 
     /// The reading of a row. `number` reads a cell.
-    pub(super) fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, String> {
+    pub(super) fn reading(&self, cells: &Cells<'_>, number: impl Fn(usize) -> Content) -> Result<Reading, ExportError> {
         if self.count.is_some_and(|count| !cells.text(count).is_empty()) {
-            return Err("the row is a summary, not a reading: export the readings, without --every".to_owned());
+            return Err(ExportError::Summary);
         }
         let number = |column| match number(column) {
             Content::Number { value, .. } => Ok(Some(value)),
             Content::Nothing(_) => Ok(None),
-            Content::Switch(_) => Err(format!("{:?} is not a number", cells.text(column))),
-            Content::Ambiguous(why) | Content::Text { why, .. } => Err(why),
+            Content::Switch(_) => Err(ExportError::Switch { text: cells.text(column).into_owned() }),
+            Content::Ambiguous(why) | Content::Text { why, .. } => Err(ExportError::NotANumber(why)),
         };
         let text = |cell: &str| Some(unescaped(cell).to_owned()).filter(|text| !text.trim().is_empty());
         let word = cells.text(self.quality);
         let quality = parse_quality(&word.to_ascii_lowercase());
-        let quality = quality.ok_or_else(|| format!("quality {word:?} is not one of good, uncertain, bad"))?;
+        let quality = quality.ok_or_else(|| ExportError::UnknownQuality { word: word.to_string() })?;
         let value = number(self.value)?;
         let sigma = number(self.sigma)?;
         if value.is_none() && quality != Quality::Bad {
-            return Err("a reading without a value must be of quality bad".to_owned());
+            return Err(ExportError::NoValue);
         }
         let unit = text(cells.verbatim(self.unit).trim());
         let note = text(&cells.verbatim(self.note));

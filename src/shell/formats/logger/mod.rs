@@ -24,15 +24,19 @@ use sensorctl_core::time::Wall;
 
 use cell::{Content, DecimalMarks};
 use header::{Header, Kind};
-use rows::{Device, Field, has_digit, time_text};
+use rows::{Device, Field, UnreadableCause, has_digit, time_text};
 use series::Series;
+
+#[doc(hidden)]
+pub use rows::{RowError, UnreadableRow};
 
 /// Rows sampled to detect whether dates are ambiguous, and whether a column holds names or values.
 const LEARNED_ROWS: u64 = 1000;
 
 /// Why a logger's table cannot be imported.
+#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
-enum LoggerError {
+pub enum LoggerError {
     #[error(transparent)]
     Table(#[from] TableError),
     #[error("it has no column {name:?}; there are {known}")]
@@ -44,7 +48,7 @@ enum LoggerError {
     #[error("it has a header and no rows")]
     NoRows,
     #[error("line {line}: {why}")]
-    Row { line: u64, why: rows::RowError },
+    Row { line: u64, why: RowError },
 }
 
 /// The user's settings for a table.
@@ -147,8 +151,8 @@ impl Logger {
     /// # Errors
     /// As [`Logger::open`].
     #[doc(hidden)]
-    pub fn open_with(path: &Path, options: Options) -> Result<Self, String> {
-        Self::new(path, options, true).map_err(|error| error.to_string())
+    pub fn open_with(path: &Path, options: Options) -> Result<Self, LoggerError> {
+        Self::new(path, options, true)
     }
 
     /// The assumed time zone, if a time had none and the user specified none.
@@ -183,12 +187,13 @@ impl Logger {
     /// # Errors
     /// If the file cannot be read.
     pub fn read(&mut self, mut take: impl FnMut(Result<Reading, String>) -> bool) -> Result<(), String> {
-        self.read_rows(|row| match row {
+        let read = self.read_rows(|row| match row {
             Ok(Row { line, time_ms, channel, reading }) => reading
                 .value
                 .is_none_or(|value| take(Ok(Reading { line, time_ms, channel, value, unit: reading.unit }))),
-            Err(why) => take(Err(why)),
-        })
+            Err(error) => take(Err(error.to_string())),
+        });
+        read.map_err(|error| error.to_string())
     }
 
     /// As [`Logger::read`], with all that the table says of a reading.
@@ -196,12 +201,12 @@ impl Logger {
     /// # Errors
     /// If the file cannot be read.
     #[doc(hidden)]
-    pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, String>) -> bool) -> Result<(), String> {
-        self.each_row(&mut take).map_err(|error| error.to_string())
+    pub fn read_rows(&mut self, mut take: impl FnMut(Result<Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
+        self.each_row(&mut take)
     }
 
     /// The same, compiled once and with the optimizations of this crate.
-    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, String>) -> bool) -> Result<(), LoggerError> {
+    fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
             Field::Cell { series, .. } if !is_recording && !series.is_read() => true,
@@ -209,7 +214,7 @@ impl Logger {
             Field::Cell { line, time_ms, series, unit, content, quality } => {
                 take(match reading_of(content, unit.map(str::to_owned), series).map(|it| with_quality(it, quality)) {
                     Ok(reading) => Ok(Row { line, time_ms, channel: series.channel.clone(), reading }),
-                    Err(why) => Err(format!("line {line}: {}: {why}", series.header)),
+                    Err(cause) => Err(UnreadableRow { line, cause }),
                 })
             }
             Field::ExportRow(row) => take(Ok(row)),
@@ -222,16 +227,14 @@ impl Logger {
     /// # Errors
     /// If the file cannot be read.
     #[doc(hidden)]
-    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, String> {
+    pub fn distinguishing_columns(&self, lines: [u64; 2]) -> Result<Vec<String>, LoggerError> {
         let mut rows: Vec<Vec<String>> = Vec::new();
-        self.table
-            .rows(|line, cells| {
-                if lines.contains(&line) {
-                    rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
-                }
-                rows.len() < 2
-            })
-            .map_err(|error| error.to_string())?;
+        self.table.rows(|line, cells| {
+            if lines.contains(&line) {
+                rows.push((0..self.header.names.len()).map(|column| cells.text(column).into_owned()).collect());
+            }
+            rows.len() < 2
+        })?;
         let [a, b] = &rows.try_into().unwrap_or([vec![], vec![]]);
         let Header { names, columns, .. } = &self.header;
         let is_only_value = |i: usize| matches!(&columns.values[..], [only] if only.column == i);
@@ -371,7 +374,7 @@ fn with_quality(mut reading: reading::Reading, word: &str) -> reading::Reading {
 }
 
 /// The reading of a cell whose column has this unit.
-fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result<reading::Reading, String> {
+fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result<reading::Reading, UnreadableCause> {
     let of = |value, unit| reading::Reading { unit, ..reading::Reading::new(value, Wall::from_millis(0)) };
     match content {
         Content::Number { value, unit: printed, .. } => {
@@ -381,12 +384,14 @@ fn reading_of(content: Content, unit: Option<String>, series: &Series) -> Result
             Ok(of(value, if is_own { printed } else { unit.or(printed) }))
         }
         Content::Switch(is_on) if series.is_switch() => Ok(of(f64::from(is_on), unit)),
-        Content::Switch(_) => Err("on or off is mixed with other values: write a number".to_owned()),
+        Content::Switch(_) => Err(UnreadableCause::MixedSwitch { column: series.header.clone() }),
         Content::Nothing(word) => {
             let note = Some(format!("the recording says {word:?} in place of a value"));
             Ok(reading::Reading { value: None, quality: Quality::Bad, note, ..of(0.0, unit) })
         }
-        Content::Ambiguous(why) | Content::Text { why, .. } => Err(why),
+        Content::Ambiguous(why) | Content::Text { why, .. } => {
+            Err(UnreadableCause::NotANumber { column: series.header.clone(), why })
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use super::header::{self, Header, Kind};
 use super::series::Series;
 use super::{Logger, LoggerError, Row, export};
 use crate::formats::columns::{self, Columns, Value};
+use crate::formats::logger::export::ExportError;
 use crate::formats::names::part;
 use crate::formats::table::Cells;
 use crate::formats::times::{self, Moment, Passes};
@@ -31,12 +32,38 @@ pub(super) enum Field<'a> {
     /// A row of an export.
     ExportRow(Row),
     /// A parse error.
-    Broken(String),
+    Broken(UnreadableRow),
+}
+
+/// A row, or one cell of it, that yields no reading. The rest of the table can be read.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {cause}")]
+pub struct UnreadableRow {
+    pub(super) line: u64,
+    pub(super) cause: UnreadableCause,
+}
+
+/// Why a row or a cell yields no reading.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UnreadableCause {
+    #[error("{}", no_time(text))]
+    NoTime { text: String },
+    #[error("{text} is before 1970, when a history begins")]
+    BeforeEpoch { text: String },
+    #[error(transparent)]
+    SensorName(SensorNameError),
+    #[error(transparent)]
+    Export(ExportError),
+    #[error("{column}: on or off is mixed with other values: write a number")]
+    MixedSwitch { column: String },
+    /// `why` is the reason of a [`Content`] that is no number.
+    #[error("{column}: {why}")]
+    NotANumber { column: String, why: String },
 }
 
 /// Why a row names no valid sensor. Only that row is skipped.
 #[derive(Debug, thiserror::Error)]
-enum SensorNameError {
+pub(super) enum SensorNameError {
     #[error("its {column} is empty")]
     EmptyColumn { column: String },
     #[error("only a gateway itself writes {channel}")]
@@ -49,7 +76,7 @@ enum SensorNameError {
 
 /// Why a row makes the whole table unreadable.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RowError {
+pub enum RowError {
     #[error("a quote is not closed, so the rows below it are part of one cell: close or remove it")]
     UnclosedQuote,
     #[error("a header with other columns begins here: import each table from a file of its own")]
@@ -94,21 +121,22 @@ impl Logger {
         has_data: &mut bool,
         each: &mut impl FnMut(Field<'_>) -> bool,
     ) -> Result<bool, RowError> {
-        let broken = |why: String| Field::Broken(format!("line {line}: {why}"));
+        let broken = |cause| Field::Broken(UnreadableRow { line, cause });
         if cells.has_open_quote() {
             return Err(RowError::UnclosedQuote);
         }
         let text = time_text(&self.header.columns, cells);
         let moment = if self.has_day_numbers { times::day_number(&text) } else { times::read(&text, self.order) };
         let Some(moment) = moment else {
-            return Ok(self.is_heading(cells, &text, *has_data)? || each(broken(no_time(&text))));
+            return Ok(self.is_heading(cells, &text, *has_data)?
+                || each(broken(UnreadableCause::NoTime { text: text.to_string() })));
         };
         *has_data = true;
         let names: Vec<Cow<'_, str>> = self.header.columns.keys.iter().map(|key| cells.text(key.column)).collect();
         let key = names.join("\n");
         if !self.devices.contains_key(&key) {
             if let Err(why) = self.check_names(&names) {
-                return Ok(each(broken(why.to_string())));
+                return Ok(each(broken(UnreadableCause::SensorName(why))));
             }
             let device = self.device(&key, &names, cells)?;
             self.devices.insert(key.clone(), device);
@@ -136,10 +164,10 @@ impl Logger {
             }
         };
         if time_ms < 0 {
-            return Ok(each(broken(format!("{text} is before 1970, when a history begins"))));
+            return Ok(each(broken(UnreadableCause::BeforeEpoch { text: text.to_string() })));
         }
         let content = |column: usize| match cells.check_decimals(column) {
-            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why),
+            Err(why) if cell::is_value(&cells.text(column)) => Content::Ambiguous(why.to_string()),
             _ => {
                 if !self.marks[column].comma
                     && let Some(value) = cell::short_decimal(cells.bytes(column))
@@ -154,7 +182,8 @@ impl Logger {
         };
         if let Kind::Export(export) = self.header.kind {
             let row = |reading| Row { line, time_ms, channel: device.series[0].channel.clone(), reading };
-            return Ok(each(export.reading(cells, content).map(row).map_or_else(broken, Field::ExportRow)));
+            let reading = export.reading(cells, content).map_err(UnreadableCause::Export);
+            return Ok(each(reading.map(row).map_or_else(broken, Field::ExportRow)));
         }
         let columns = &self.header.columns;
         let unit = columns.unit.map(|column| cells.text(column).into_owned()).filter(|unit| !unit.is_empty());

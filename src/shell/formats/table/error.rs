@@ -34,3 +34,11 @@ pub enum TableError {
     #[error("row {row} has more than {LINE_BYTES_MAX} bytes")]
     RowTooLong { row: u64 },
 }
+
+/// A number whose decimal comma may have been taken for a field separator.
+#[derive(Debug, thiserror::Error)]
+#[error("value {whole} may be {whole}.{decimals}: write decimals with a point, or quote the value")]
+pub(crate) struct SplitDecimals {
+    pub whole: String,
+    pub decimals: String,
+}

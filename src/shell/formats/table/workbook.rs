@@ -184,14 +184,13 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), bytes).unwrap();
         let mut read = Vec::new();
-        Logger::open_with(file.path(), Options { sheet: sheet.map(Into::into), ..Options::default() })?.read(
-            |row| {
-                let row = row.unwrap();
-                let time = jiff::Timestamp::from_millisecond(row.time_ms).unwrap();
-                read.push(format!("{} {time} {} {}", row.line, row.channel, row.value));
-                true
-            },
-        )?;
+        let options = Options { sheet: sheet.map(Into::into), ..Options::default() };
+        Logger::open_with(file.path(), options).map_err(|error| error.to_string())?.read(|row| {
+            let row = row.unwrap();
+            let time = jiff::Timestamp::from_millisecond(row.time_ms).unwrap();
+            read.push(format!("{} {time} {} {}", row.line, row.channel, row.value));
+            true
+        })?;
         Ok(read)
     }
 
