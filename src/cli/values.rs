@@ -7,7 +7,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use sensorctl_shell::config::{Span, paths};
 use sensorctl_shell::formats::value;
-use sensorctl_shell::formats::value::ParsedValue;
+use sensorctl_shell::formats::value::{NumberError, ParsedValue};
 
 /// Replaces the hyphen in `-5,5` and `-5°C` with a minus sign. No option begins with a digit, but the option parser
 /// recognizes only plain negative numbers.
@@ -29,21 +29,30 @@ pub struct Measured {
     pub unit: Option<String>,
 }
 
+/// Why an argument is not a sensor value.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ValueError {
+    /// The text has a comma, and the parser's own reason explains how to write it.
+    #[error(transparent)]
+    WithComma(NumberError),
+    #[error("it must be a finite number; if the sensor gave none, leave the value out and pass --quality bad")]
+    NotFinite,
+    #[error("write {value} alone, without {unit}")]
+    UnexpectedUnit { value: f64, unit: String },
+}
+
 /// Parses a sensor value.
 ///
 /// # Errors
 /// If the text is not a finite number. The message shows the expected format.
-pub fn measured(text: &str) -> Result<Measured, String> {
+pub fn measured(text: &str) -> Result<Measured, ValueError> {
     if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
         return Ok(Measured { value, unit: None });
     }
-    match value::read(text) {
+    match value::parse(text) {
         Ok(ParsedValue::Value(value, unit)) => Ok(Measured { value, unit }),
-        Err(why) if text.contains(',') => Err(why),
-        Ok(ParsedValue::Nothing(_)) | Err(_) => {
-            Err("it must be a finite number; if the sensor gave none, leave the value out and pass --quality bad"
-                .into())
-        }
+        Err(why) if text.contains(',') => Err(ValueError::WithComma(why)),
+        Ok(ParsedValue::Nothing(_)) | Err(_) => Err(ValueError::NotFinite),
     }
 }
 
@@ -64,10 +73,10 @@ pub(crate) fn cluster_name(text: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// See [`measured`].
-pub fn number(text: &str) -> Result<f64, String> {
+pub fn number(text: &str) -> Result<f64, ValueError> {
     match measured(text)? {
         Measured { value, unit: None } => Ok(value),
-        Measured { value, unit: Some(unit) } => Err(format!("write {value} alone, without {unit}")),
+        Measured { value, unit: Some(unit) } => Err(ValueError::UnexpectedUnit { value, unit }),
     }
 }
 
@@ -102,9 +111,9 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok((value, unit.map(Into::into))), "{text}");
         }
-        assert!(read("1,234").unwrap_err().contains("without a comma"));
+        assert!(read("1,234").unwrap_err().to_string().contains("without a comma"));
         for text in ["NaN", "inf", "-inf", "1e999", "warm"] {
-            let message = read(text).unwrap_err();
+            let message = read(text).unwrap_err().to_string();
             assert!(
                 message.contains("must be a finite number") && message.contains("--quality bad"),
                 "{text}: {message}"

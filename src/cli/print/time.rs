@@ -61,16 +61,19 @@ pub fn minute_at(ms: u64) -> String {
     time.to_zoned(zone().clone()).strftime(format).to_string()
 }
 
+/// An argument that is not a time. The message lists the accepted formats.
+#[derive(Debug, thiserror::Error)]
+#[error("{text:?} is not a time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30")]
+pub struct ParseTimeError {
+    text: String,
+}
+
 /// Reads a time as people say it: `1h` or `1mo` ago, `yesterday`, `noon`, `14:30`, a month or a date, in local time.
 ///
 /// # Errors
-/// A message that lists the accepted formats.
-pub fn moment(text: &str) -> Result<Timestamp, String> {
-    moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| {
-        format!(
-            "{text:?} is not a time; write 1h, 1mo, yesterday, noon, 14:30, 2026-01, 2026-01-31 or 2026-01-31T14:30"
-        )
-    })
+/// If the text has none of these formats.
+pub fn moment(text: &str) -> Result<Timestamp, ParseTimeError> {
+    moment_at(text, &Timestamp::now().to_zoned(zone().clone())).ok_or_else(|| ParseTimeError { text: text.to_owned() })
 }
 
 /// A requested time, and the time zone in which it was given.
@@ -84,8 +87,8 @@ impl Since {
     /// Parses a time as [`moment`] does.
     ///
     /// # Errors
-    /// A message that lists the accepted formats.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    /// If the text has none of these formats.
+    pub fn parse(text: &str) -> Result<Self, ParseTimeError> {
         Ok(Self { time: moment(text)?, is_utc: text.ends_with(['Z', 'z']) || text.ends_with("+00:00") })
     }
 

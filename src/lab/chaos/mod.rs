@@ -63,9 +63,9 @@ pub struct ChaosArgs {
     judge: Option<PathBuf>,
 }
 
-fn parse_span(text: &str) -> Result<Duration, String> {
+fn parse_span(text: &str) -> Result<Duration, serde_json::Error> {
     let json = serde_json::Value::String(text.to_owned());
-    serde_json::from_value::<Span>(json).map(|span| span.0).map_err(|error| error.to_string())
+    serde_json::from_value::<Span>(json).map(|span| span.0)
 }
 
 /// Shortest and longest time between two faults.

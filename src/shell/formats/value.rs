@@ -46,8 +46,8 @@ pub fn read(text: &str) -> Result<ParsedValue, String> {
 }
 
 /// Why a text is not a number with an optional unit.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NumberError {
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NumberError {
     #[error("it is not a number")]
     NotANumber,
     #[error("it is more than a number and its unit")]
@@ -59,7 +59,10 @@ pub(crate) enum NumberError {
 }
 
 /// [`read`] with a typed error.
-pub(crate) fn parse(text: &str) -> Result<ParsedValue, NumberError> {
+///
+/// # Errors
+/// Why the text is not a number with an optional unit.
+pub fn parse(text: &str) -> Result<ParsedValue, NumberError> {
     let text = text.trim();
     if NOTHING.contains(&text.to_lowercase().as_str()) {
         return Ok(ParsedValue::Nothing(text.to_owned()));

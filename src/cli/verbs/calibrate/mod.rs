@@ -196,11 +196,20 @@ fn set_dates(report: &mut Report, current: &Estimates, before: &[CalibrationRow]
     }
 }
 
+/// Why `--from` is refused.
+#[derive(Debug, thiserror::Error)]
+enum PastTimeError {
+    #[error(transparent)]
+    Malformed(#[from] time::ParseTimeError),
+    #[error("it must be between 1970 and now")]
+    OutOfRange,
+}
+
 /// Reads `--from`.
-fn past_moment(text: &str) -> Result<Timestamp, String> {
+fn past_moment(text: &str) -> Result<Timestamp, PastTimeError> {
     let time = time::moment(text)?;
     let is_past = (Timestamp::UNIX_EPOCH..=Timestamp::now()).contains(&time);
-    if is_past { Ok(time) } else { Err("it must be between 1970 and now".to_owned()) }
+    if is_past { Ok(time) } else { Err(PastTimeError::OutOfRange) }
 }
 
 /// A note on what the fit excluded.

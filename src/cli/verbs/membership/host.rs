@@ -29,10 +29,15 @@ impl Host {
     }
 }
 
-impl FromStr for Host {
-    type Err = String;
+/// A text that is neither an IP address nor a DNS name.
+#[derive(Debug, thiserror::Error)]
+#[error("write an IP address or a DNS name, without a port; --port sets that")]
+pub(super) struct ParseHostError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Host {
+    type Err = ParseHostError;
+
+    fn from_str(text: &str) -> Result<Self, ParseHostError> {
         if let Ok(ip) = text.trim_matches(['[', ']']).parse() {
             return Ok(Self::Ip(ip));
         }
@@ -45,7 +50,7 @@ impl FromStr for Host {
         if name.len() <= 253 && name.split('.').all(is_label) && !ends_in_digits {
             Ok(Self::Name(text.to_ascii_lowercase()))
         } else {
-            Err("write an IP address or a DNS name, without a port; --port sets that".to_owned())
+            Err(ParseHostError)
         }
     }
 }

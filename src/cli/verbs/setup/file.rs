@@ -142,19 +142,28 @@ pub(super) fn is_loopback(listen: &str) -> bool {
     listen.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback()) || listen.starts_with("localhost:")
 }
 
+/// Why an argument is not the address of a machine.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum HostError {
+    #[error("others cannot reach it there: give the address that they use")]
+    Unspecified,
+    #[error("write an IP address or a name, without a port")]
+    Malformed,
+}
+
 /// Reads the address of a machine, without a port.
 ///
 /// # Errors
 /// A message that shows the expected format.
-pub(super) fn host(text: &str) -> Result<String, String> {
+pub(super) fn host(text: &str) -> Result<String, HostError> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     match text.parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => Err("others cannot reach it there: give the address that they use".into()),
+        Ok(ip) if ip.is_unspecified() => Err(HostError::Unspecified),
         Ok(ip) => Ok(ip.to_string()),
         Err(_) if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) => {
             Ok(text.to_owned())
         }
-        Err(_) => Err("write an IP address or a name, without a port".into()),
+        Err(_) => Err(HostError::Malformed),
     }
 }
 

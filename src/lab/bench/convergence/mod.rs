@@ -219,7 +219,7 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
         let in_regions: Vec<Setting> = settings.iter().filter_map(Setting::in_regions).collect();
         settings.extend(in_regions);
     }
-    settings.iter().try_for_each(|setting| setting.check()).map_err(CliError::usage)?;
+    settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
     Ok(settings)
 }
 

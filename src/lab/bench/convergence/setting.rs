@@ -91,6 +91,15 @@ impl fmt::Display for Setting {
 /// Maximum regions of a sweep.
 const SWEEP_REGIONS_MAX: usize = 10;
 
+/// Why a run with some settings is not possible.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(super) enum SettingError {
+    #[error("--transport model supports only one region")]
+    ModelWithRegions,
+    #[error("--{name} {value} is not between {lo} and {hi}")]
+    OutOfRange { name: &'static str, value: f64, lo: f64, hi: f64 },
+}
+
 impl Setting {
     /// This setting with its n gateways split into about sqrt(n) regions; `None` if they cannot have regions.
     pub(crate) fn in_regions(&self) -> Option<Self> {
@@ -109,7 +118,7 @@ impl Setting {
     ///
     /// # Errors
     /// Names the value that is out of its range.
-    pub(super) fn check(&self) -> Result<(), String> {
+    pub(super) fn check(&self) -> Result<(), SettingError> {
         let nodes_max = match self.transport {
             Transport::Tcp | Transport::Memory | Transport::Sim => 10_000.0,
             Transport::Model | Transport::Live => 5_000_000.0,
@@ -127,11 +136,11 @@ impl Setting {
             ("processes", self.processes as f64, 0.0, 64.0),
         ];
         if self.transport == Transport::Model && self.regions > 1 {
-            return Err("--transport model supports only one region".to_owned());
+            return Err(SettingError::ModelWithRegions);
         }
         for (name, value, lo, hi) in ranges {
             if !(lo..=hi).contains(&value) {
-                return Err(format!("--{name} {value} is not between {lo} and {hi}"));
+                return Err(SettingError::OutOfRange { name, value, lo, hi });
             }
         }
         Ok(())
@@ -214,11 +223,21 @@ impl Lists {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct List<T>(pub Vec<T>);
 
-impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
-    type Err = String;
+/// A part of a [`List`] that cannot be parsed.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{part:?}: {error}")]
+pub(crate) struct ListError<E> {
+    part: String,
+    error: E,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        let value = |part: &str| part.trim().replace('_', "").parse().map_err(|error| format!("{part:?}: {error}"));
+impl<T: FromStr<Err: fmt::Display>> FromStr for List<T> {
+    type Err = ListError<T::Err>;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let value = |part: &str| {
+            part.trim().replace('_', "").parse().map_err(|error| ListError { part: part.to_owned(), error })
+        };
         text.split(',').map(value).collect::<Result<Vec<T>, _>>().map(Self)
     }
 }
@@ -260,7 +279,10 @@ mod tests {
         assert_eq!((simulated.len(), simulated[0].link_ms, grid[0].link_ms), (16, 1.0, 0.0), "only virtual links lose");
         let modelled = super::grid(&[Transport::Model], &lists);
         assert!(modelled.len() == 8 && modelled.iter().all(|setting| setting.payload == 0), "a model has no bytes");
-        assert_eq!(Setting { rate: 0.0, ..grid[0] }.check().unwrap_err(), "--rate 0 is not between 0.1 and 1000000");
-        assert!("3,x".parse::<List<usize>>().unwrap_err().contains("\"x\""));
+        assert_eq!(
+            Setting { rate: 0.0, ..grid[0] }.check().unwrap_err().to_string(),
+            "--rate 0 is not between 0.1 and 1000000"
+        );
+        assert!("3,x".parse::<List<usize>>().unwrap_err().to_string().contains("\"x\""));
     }
 }
