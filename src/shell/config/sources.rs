@@ -209,11 +209,11 @@ impl SourceConfig {
     ) {
         self.source_mut().meet(default_broker, folder, add);
         if let Err(why) = self.load_profiles(folder) {
-            add("profiles", why);
+            add("profiles", why.to_string());
         }
     }
 
-    fn load_profiles(&mut self, folder: &FsPath) -> Result<(), String> {
+    fn load_profiles(&mut self, folder: &FsPath) -> Result<(), profiles::LoadError> {
         match self {
             Self::Mqtt(MqttSource { profiles, .. })
             | Self::MqttListener(MqttListenerSource { profiles, .. })

@@ -77,12 +77,15 @@ impl fmt::Display for Refusal {
 }
 
 /// Like [`Failure`], but distinguishes an unanswered request from an unreachable server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ReadError {
     /// There is no connection.
+    #[error("{0}")]
     Unreachable(String),
     /// This request got no usable response. Other requests may succeed.
+    #[error("{0}")]
     Unanswered(String),
+    #[error("{0}")]
     Refused(Refusal),
 }
 

@@ -1,5 +1,6 @@
 //! What is known of a sensor, whatever the transport, and how that turns its numbers into readings.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,10 +47,18 @@ impl Description<'_> {
     }
 
     /// The reading for a number of the device, or for the reason why there is none.
-    pub(crate) fn reading(&self, number: Result<f64, String>, time: Wall) -> Reading {
-        match number.and_then(|number| self.value(number).map_err(|error| error.to_string())) {
+    pub(crate) fn reading(&self, number: Result<f64, impl Display>, time: Wall) -> Reading {
+        match number {
+            Ok(number) => self.reading_of(number, time),
+            Err(error) => self.label(bad(&error.to_string(), time)),
+        }
+    }
+
+    /// The reading for a number of the device. It is bad if the number is an error code or out of range.
+    pub(crate) fn reading_of(&self, number: f64, time: Wall) -> Reading {
+        match self.value(number) {
             Ok(value) => self.label(Reading::new(value, time)),
-            Err(why) => self.label(bad(&why, time)),
+            Err(error) => self.label(bad(&error.to_string(), time)),
         }
     }
 

@@ -28,7 +28,7 @@ pub mod names;
 mod path;
 pub(crate) mod payload;
 pub(crate) mod profile;
-mod profile_examples;
+pub(crate) mod profile_examples;
 pub mod registers;
 pub(crate) mod sunspec;
 pub mod table;

@@ -90,18 +90,23 @@ impl Decoded {
     }
 }
 
+/// A message that is not JSON, even with the usual mistakes of devices corrected.
+#[derive(Debug, thiserror::Error)]
+#[error("broken JSON: {0}")]
+pub(crate) struct BrokenJson(serde_json::Error);
+
 /// Reads JSON in which devices may have written `nan` and the like. A message that is no object and no list is one text.
 ///
 /// # Errors
 /// Why the text is not valid JSON.
-pub(crate) fn parse(text: &str) -> Result<Value, String> {
+pub(crate) fn parse(text: &str) -> Result<Value, BrokenJson> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || c == '\0' || c == '\u{FEFF}');
     // A line of a log may begin with `[INFO]`.
     let is_text = !(text.starts_with('{') || text.starts_with('[') && (text.ends_with(']') || text.starts_with("[{")));
     match serde_json::from_str(text) {
         Ok(parsed) => Ok(parsed),
         Err(_) if is_text => Ok(Value::String(text.to_owned())),
-        Err(error) => serde_json::from_str(&quote_bare_words(text)).map_err(|_| format!("broken JSON: {error}")),
+        Err(error) => serde_json::from_str(&quote_bare_words(text)).map_err(|_| BrokenJson(error)),
     }
 }
 

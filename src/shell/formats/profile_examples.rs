@@ -1,36 +1,58 @@
 //! Runs the examples of a profile through the code that reads real messages.
 
-use crate::formats::payload::Measured;
-use crate::formats::profile::{Availability, Content, Envelope, Example, Profile, Profiles, Transport};
+use crate::formats::payload::{BrokenJson, Measured};
+use crate::formats::profile::{Availability, Content, Envelope, Example, Profile, ProfileError, Profiles, Transport};
+use crate::formats::weather::UnnamedStation;
 use crate::formats::{payload, weather};
 use sensorctl_core::time::Wall;
+
+/// Why a user's profile is refused. Examples are numbered from 1.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AddProfileError {
+    #[error(transparent)]
+    Invalid(#[from] ProfileError),
+    #[error("[[example]] {number}: {error}")]
+    UnreadableExample { number: usize, error: ExampleError },
+    #[error("[[example]] {number} gives {found:?}, and expects {expected:?}")]
+    FailedExample { number: usize, found: Vec<String>, expected: Vec<String> },
+}
+
+/// Why the payload of an example cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ExampleError {
+    #[error(transparent)]
+    Json(#[from] BrokenJson),
+    #[error(transparent)]
+    Weather(#[from] UnnamedStation),
+}
 
 impl Profiles {
     /// Adds a profile of the user, and runs its examples.
     ///
     /// # Errors
     /// What is wrong with it.
-    pub(crate) fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
-        let own = self.add_unchecked(name, text).map_err(|error| error.to_string())?;
+    pub(crate) fn add(&mut self, name: &str, text: &str) -> Result<(), AddProfileError> {
+        let own = self.add_unchecked(name, text)?;
         check(&own.1, self)
     }
 }
 
 /// Reports an example whose result is not the expected one, with all `profiles` in effect.
-fn check(profile: &Profile, profiles: &Profiles) -> Result<(), String> {
+fn check(profile: &Profile, profiles: &Profiles) -> Result<(), AddProfileError> {
     for (number, example) in (1..).zip(&profile.example) {
-        let mut found = outcome(example, profiles).map_err(|why| format!("[[example]] {number}: {why}"))?;
+        let mut found =
+            outcome(example, profiles).map_err(|error| AddProfileError::UnreadableExample { number, error })?;
         let mut expected = example.expect.clone();
         found.sort();
         expected.sort();
         if found != expected {
-            return Err(format!("[[example]] {number} gives {found:?}, and expects {expected:?}"));
+            return Err(AddProfileError::FailedExample { number, found, expected });
         }
     }
     Ok(())
 }
 
-fn outcome(example: &Example, profiles: &Profiles) -> Result<Vec<String>, String> {
+fn outcome(example: &Example, profiles: &Profiles) -> Result<Vec<String>, ExampleError> {
     if example.source == Transport::Weather {
         let decoded = weather::read(profiles, "weather", &weather::fields(&example.payload), Wall::default())?;
         return Ok(decoded.values.iter().map(line).collect());
@@ -78,7 +100,7 @@ mod tests {
     fn the_profiles_of_the_manual_read_their_examples() {
         for block in include_str!("../../docs/profiles.md").split("```toml\n# ").skip(1) {
             let (name, text) = block.split("```").next().unwrap().split_once('\n').unwrap();
-            assert_eq!(Profiles::default().add(name, text), Ok(()), "{name}");
+            assert_eq!(Profiles::default().add(name, text).map_err(|error| error.to_string()), Ok(()), "{name}");
         }
     }
 
@@ -92,7 +114,7 @@ mod tests {
             ("[[message]]\n[[field]]\npath = ['t']\nscale = 0", "[[field]] 1: `scale`"),
             ("[[message]]\n[[example]]\ntopic = 'a'\npayload = '1'\nexpect = ['a 2']", "gives [\"a 1\"]"),
         ] {
-            let why = Profiles::default().add("own", text).unwrap_err();
+            let why = Profiles::default().add("own", text).unwrap_err().to_string();
             assert!(why.contains(part), "{why}");
         }
     }

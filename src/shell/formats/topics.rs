@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::formats::payload::Decoded;
+use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles, Transport};
 use crate::formats::{Readings, payload, value};
 use sensorctl_core::time::Wall;
@@ -46,7 +46,7 @@ pub fn matched<'a>(filter: &str, topic: &'a str) -> Option<Vec<&'a str>> {
 /// # Errors
 /// What is wrong with the message, if nothing of it can be read.
 pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
-    let parsed = parse(topic, payload);
+    let parsed = parse(topic, payload).map_err(|error| error.to_string());
     match Profiles::default().classify(&Envelope::new(Transport::Mqtt, topic), parsed.as_ref().unwrap_or(&Value::Null))
     {
         (Some(Availability { name, is_bridge: false, is_online: false }), _) => Ok(Message::Gone(name)),
@@ -60,7 +60,8 @@ pub fn read(topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
 /// # Errors
 /// The missing or non-numeric picks, if no pick yields a value.
 pub fn pick(picks: &[Pick], open: &[&str], topic: &str, payload: &[u8], now: Wall) -> Result<Message, String> {
-    message(payload::pick(picks, open, &Origin::named(topic), topic, &parse(topic, payload)?, now))
+    let parsed = parse(topic, payload).map_err(|error| error.to_string())?;
+    message(payload::pick(picks, open, &Origin::named(topic), topic, &parsed, now))
 }
 
 fn message(decoded: Decoded) -> Result<Message, String> {
@@ -71,9 +72,18 @@ fn message(decoded: Decoded) -> Result<Message, String> {
     Ok(Message::Readings(device, values.into_iter().map(|value| (value.channel, value.reading)).collect()))
 }
 
-/// The payload as JSON, or a complaint that names its topic.
-pub(crate) fn parse(topic: &str, payload: &[u8]) -> Result<Value, String> {
-    payload::parse(&value::text_of(payload)).map_err(|why| format!("{topic} holds {why}"))
+/// Why the payload of an MQTT message is not read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PayloadError {
+    #[error("{topic} has a message above {} KiB", bytes_max >> 10)]
+    TooLarge { topic: String, bytes_max: usize },
+    #[error("{topic} holds {error}")]
+    Json { topic: String, error: BrokenJson },
+}
+
+/// Parses the payload as JSON.
+pub(crate) fn parse(topic: &str, payload: &[u8]) -> Result<Value, PayloadError> {
+    payload::parse(&value::text_of(payload)).map_err(|error| PayloadError::Json { topic: topic.to_owned(), error })
 }
 
 #[cfg(test)]

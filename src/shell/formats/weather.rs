@@ -16,6 +16,11 @@ pub(crate) fn fields(form: &str) -> Vec<(String, String)> {
     url.query_pairs().into_owned().collect()
 }
 
+/// An upload that does not say which station has sent it.
+#[derive(Debug, thiserror::Error)]
+#[error("an upload names its station by none of PASSKEY, ID, id and wsid")]
+pub(crate) struct UnnamedStation;
+
 /// Reads the fields of an upload into channels below `prefix`.
 ///
 /// # Errors
@@ -25,11 +30,11 @@ pub(crate) fn read(
     prefix: &str,
     fields: &[(String, String)],
     now: Wall,
-) -> Result<Decoded, String> {
+) -> Result<Decoded, UnnamedStation> {
     let message: Value = fields.iter().filter(|(_, text)| !text.is_empty()).cloned().collect();
     let mut origin = match profiles.classify(&Envelope::new(Transport::Weather, ""), &message) {
         (_, Content::Data(origin)) if !origin.device.is_empty() => origin,
-        _ => return Err("an upload names its station by none of PASSKEY, ID, id and wsid".to_owned()),
+        _ => return Err(UnnamedStation),
     };
     origin.prefix = format!("{prefix}/{}", origin.device);
     origin.topic.clone_from(&origin.device);
@@ -54,7 +59,7 @@ mod tests {
 
     const NOW: Wall = Wall::from_millis(1_800_000_000_000);
 
-    fn upload(form: &str) -> Result<Decoded, String> {
+    fn upload(form: &str) -> Result<Decoded, UnnamedStation> {
         read(&Profiles::default(), "w", &fields(form), NOW)
     }
 
@@ -69,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_station_must_name_itself_and_its_key_is_not_shown() {
-        assert!(upload("tempf=50").unwrap_err().contains("PASSKEY"));
+        assert!(upload("tempf=50").unwrap_err().to_string().contains("PASSKEY"));
         assert!(!format!("{:?}", upload("PASSKEY=SECRET&tempf=50").unwrap()).contains("SECRET"));
     }
 }

@@ -11,10 +11,10 @@ use jiff::tz::TimeZone;
 
 use crate::config::sources::ReplaySource;
 use crate::formats::names::{Names, composed, part};
-use crate::formats::value::ParsedValue;
+use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{table, value};
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::{Quality, Reading};
+use sensorctl_core::id::{Channel, NameError};
+use sensorctl_core::reading::{Quality, Reading, ReadingError};
 use sensorctl_core::time::Wall;
 
 /// The columns that a recording needs.
@@ -92,15 +92,33 @@ fn lookup<'a>(setting: &'a BTreeMap<String, String>, name: &str) -> Option<&'a S
     setting.get(name).or_else(|| if name.is_ascii() { None } else { in_other_spelling() })
 }
 
+/// Why a row of a recording is skipped.
+#[derive(Debug, thiserror::Error)]
+enum RowError {
+    #[error("its {column} is empty")]
+    EmptyColumn { column: &'static str },
+    #[error("timestamp {text:?} is not a date and time: write 2026-01-09 06:05:00")]
+    Timestamp { text: String },
+    /// The error of [`table::Row::number`].
+    #[error("{0}")]
+    SplitDecimals(String),
+    #[error("value {text:?}: {error}")]
+    Value { text: String, error: NumberError },
+    #[error(transparent)]
+    Reading(#[from] ReadingError),
+    #[error(transparent)]
+    Channel(#[from] NameError),
+}
+
 /// The row, or `None` if another node plays it.
-fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> Result<Option<Row>, String> {
+fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> Result<Option<Row>, RowError> {
     let [time, node, sensor, _] = row.cells();
     if row.is_empty() {
         return Ok(None);
     }
-    for (name, field) in [("node", &node), ("sensor", &sensor)] {
+    for (column, field) in [("node", &node), ("sensor", &sensor)] {
         if field.is_empty() {
-            return Err(format!("its {name} is empty"));
+            return Err(RowError::EmptyColumn { column });
         }
     }
     let prefix = if config.nodes.is_empty() {
@@ -111,12 +129,11 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
             None => return Ok(None),
         }
     };
-    let recorded_ms =
-        millis(&time).ok_or_else(|| format!("timestamp {time:?} is not a date and time: write 2026-01-09 06:05:00"))?;
-    let text = row.number(3)?;
+    let recorded_ms = millis(&time).ok_or_else(|| RowError::Timestamp { text: time.to_string() })?;
+    let text = row.number(3).map_err(RowError::SplitDecimals)?;
     let unit = lookup(&config.units, &sensor).cloned();
     let at = Wall::from_millis(0);
-    let reading = match value::read(&text).map_err(|why| format!("value {text:?}: {why}"))? {
+    let reading = match value::parse(&text).map_err(|error| RowError::Value { text, error })? {
         ParsedValue::Value(value, printed) => Reading { unit: unit.or(printed), ..Reading::new(value, at) },
         ParsedValue::Nothing(word) => Reading {
             value: None,
@@ -126,12 +143,12 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
             ..Reading::new(0.0, at)
         },
     };
-    reading.check().map_err(|error| error.to_string())?;
+    reading.check()?;
     let name = if prefix.is_empty() { part(&sensor) } else { format!("{prefix}/{}", part(&sensor)) };
     // Nodes configured with the same prefix count as one node.
     let of = if config.nodes.is_empty() { &*node } else { &prefix };
     let name = names.apart(&format!("{of}\n{sensor}"), name);
-    let channel = Channel::new(&name).map_err(|error| error.to_string())?;
+    let channel = Channel::new(&name)?;
     Ok(Some(Row { recorded_ms, channel, reading, node: node.into_owned(), sensor: sensor.into_owned() }))
 }
 

@@ -1,5 +1,6 @@
 //! A command's output: one number, or JSON.
 
+use std::num::NonZeroUsize;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -10,12 +11,12 @@ use tokio::time::{MissedTickBehavior, timeout};
 
 use crate::config::sources::ExecSource;
 use crate::formats::json::{read_line, split};
-use crate::formats::value::ParsedValue;
+use crate::formats::value::{NumberError, ParsedValue};
 use crate::formats::{Readings, value};
 use crate::sensors::feed::Feed;
-use sensorctl_core::fusion::units::Conversion;
-use sensorctl_core::id::Channel;
-use sensorctl_core::reading::Reading;
+use sensorctl_core::fusion::units::{Conversion, UnitError};
+use sensorctl_core::id::{Channel, NameError};
+use sensorctl_core::reading::{Reading, ReadingError};
 use sensorctl_core::time::Wall;
 
 /// Longest output, in bytes.
@@ -30,10 +31,16 @@ pub(super) async fn run(config: ExecSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let output = output(&config.command, config.timeout.0).await.map_err(|error| error.to_string());
-        match output.and_then(|output| read(&output, &config, feed.now())) {
+        let output = match output(&config.command, config.timeout.0).await {
+            Ok(output) => output,
+            Err(error) => {
+                feed.fail(&config.channel, error.to_string()).await;
+                continue;
+            }
+        };
+        match read(&output, &config, feed.now()) {
             Ok((readings, refused)) => feed.send_partial(readings, refused).await,
-            Err(why) => feed.fail(&config.channel, why).await,
+            Err(error) => feed.fail(&config.channel, error.to_string()).await,
         }
     }
 }
@@ -127,64 +134,93 @@ impl Drop for Group {
     }
 }
 
+/// Why a command's output yields no reading. `printed` is an excerpt of it.
+#[derive(Debug, thiserror::Error)]
+enum OutputError {
+    #[error("it printed something that is not text")]
+    NotText,
+    /// The first error of the JSON parser.
+    #[error("{0}")]
+    Json(String),
+    #[error("it printed {printed:?}, which has no word {field}")]
+    NoField { printed: String, field: NonZeroUsize },
+    #[error("it printed {printed:?}: {error}")]
+    FieldNotANumber { printed: String, error: NumberError },
+    #[error("it printed {printed:?}: {error}; `field` chooses one of several words")]
+    NotANumber { printed: String, error: NumberError },
+    #[error(
+        "it printed {printed:?}, which may be two numbers or one: print decimals with a point, as most programs do \
+         with LC_ALL=C in their environment"
+    )]
+    AmbiguousComma { printed: String },
+    #[error("it printed nothing")]
+    Empty,
+    #[error("it printed {word:?}, which means no number (NaN)")]
+    Nan { word: String },
+    #[error("it printed {word:?}, and no value")]
+    NoValue { word: String },
+    #[error("it printed {printed:?}: {error}")]
+    Unit { printed: String, error: UnitError },
+    #[error(transparent)]
+    Reading(#[from] ReadingError),
+    #[error(transparent)]
+    Channel(#[from] NameError),
+}
+
 /// Parses a command's output into readings and errors.
-fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<String>), String> {
-    let text = std::str::from_utf8(output).map_err(|_| "it printed something that is not text")?;
+fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<String>), OutputError> {
+    let text = std::str::from_utf8(output).map_err(|_| OutputError::NotText)?;
     if !text.trim_start().starts_with(['{', '[']) {
         return Ok((vec![plain(text, config, now)?], Vec::new()));
     }
     let mut readings = Readings::new();
     let mut refused = Vec::new();
-    for one in split(text)? {
+    for one in split(text).map_err(OutputError::Json)? {
         match read_line(one.as_bytes(), now) {
             Ok(reading) => readings.push(reading),
             Err(why) => refused.push(why),
         }
     }
     match refused.first() {
-        Some(why) if readings.is_empty() => Err(why.clone()),
+        Some(why) if readings.is_empty() => Err(OutputError::Json(why.clone())),
         _ => Ok((readings, refused)),
     }
 }
 
 /// Parses non-JSON output as a number.
-fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), String> {
+fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), OutputError> {
     let content = match config.field {
         Some(field) => text
             .split_whitespace()
             .nth(field.get() - 1)
-            .ok_or_else(|| format!("it printed {:?}, which has no word {field}", excerpt(text)))?,
+            .ok_or_else(|| OutputError::NoField { printed: excerpt(text), field })?,
         None => text,
     };
-    let refuse = |why: String| match config.field {
-        Some(_) => format!("it printed {:?}: {why}", excerpt(content)),
-        None => format!("it printed {:?}: {why}; `field` chooses one of several words", excerpt(content)),
+    let refuse = |error| match config.field {
+        Some(_) => OutputError::FieldNotANumber { printed: excerpt(content), error },
+        None => OutputError::NotANumber { printed: excerpt(content), error },
     };
-    if content.contains(',') && value::read(content).is_ok() {
-        return Err(format!(
-            "it printed {:?}, which may be two numbers or one: print decimals with a point, as most programs do with \
-             LC_ALL=C in their environment",
-            excerpt(content)
-        ));
+    if content.contains(',') && value::parse(content).is_ok() {
+        return Err(OutputError::AmbiguousComma { printed: excerpt(content) });
     }
-    let (value, unit) = match value::read(content).map_err(refuse)? {
+    let (value, unit) = match value::parse(content).map_err(refuse)? {
         ParsedValue::Value(value, unit) => (value, unit),
-        ParsedValue::Nothing(word) if word.is_empty() => return Err("it printed nothing".to_owned()),
+        ParsedValue::Nothing(word) if word.is_empty() => return Err(OutputError::Empty),
         ParsedValue::Nothing(word) if word.trim_start_matches('-').eq_ignore_ascii_case("nan") => {
-            return Err(format!("it printed {word:?}, which means no number (NaN)"));
+            return Err(OutputError::Nan { word });
         }
-        ParsedValue::Nothing(word) => return Err(format!("it printed {word:?}, and no value")),
+        ParsedValue::Nothing(word) => return Err(OutputError::NoValue { word }),
     };
     let reading = match (unit, &config.unit) {
         (Some(printed), Some(wanted)) => {
             let conversion = Conversion::between(Some(&printed), wanted)
-                .map_err(|error| format!("it printed {:?}: {error}", excerpt(content)))?;
+                .map_err(|error| OutputError::Unit { printed: excerpt(content), error })?;
             Reading { unit: Some(wanted.clone()), ..Reading::new(conversion.value(value), now) }
         }
         (printed, wanted) => Reading { unit: printed.or_else(|| wanted.clone()), ..Reading::new(value, now) },
     };
-    reading.check().map_err(|error| error.to_string())?;
-    let channel = Channel::new(&config.channel).map_err(|error| error.to_string())?;
+    reading.check()?;
+    let channel = Channel::new(&config.channel)?;
     Ok((channel, reading))
 }
 

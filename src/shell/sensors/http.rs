@@ -1,11 +1,14 @@
 //! Devices that answer with JSON over HTTP.
 
+use std::str::FromStr;
+
+use reqwest::Url;
 use tokio::time::MissedTickBehavior;
 
 use crate::config::sources::HttpSource;
-use crate::connect::device_page::Page;
+use crate::connect::device_page::{FetchError, Page};
 use crate::formats::description::{Description, Identity};
-use crate::formats::payload::Decoded;
+use crate::formats::payload::{BrokenJson, Decoded};
 use crate::formats::profile::{Content, Envelope, Origin, Transport};
 use crate::formats::topics::Pick;
 use crate::formats::{payload, value};
@@ -15,6 +18,28 @@ use sensorctl_core::time::Wall;
 /// Longest page that is read as JSON, in bytes.
 const JSON_BYTES_MAX: usize = 1 << 20;
 
+/// Why a page yields no numbers.
+#[derive(Debug, thiserror::Error)]
+enum PageError {
+    #[error(transparent)]
+    Fetch(FetchError),
+    #[error("the device sends more than {} MiB; name a shorter page", JSON_BYTES_MAX >> 20)]
+    TooLarge,
+    #[error("the device sends HTML or XML; name the address of its JSON")]
+    Markup,
+    #[error("the page holds {0}")]
+    Json(BrokenJson),
+    #[error(transparent)]
+    Url(<Url as FromStr>::Err),
+    #[error("a profile says that the page has no measurements")]
+    Ignored,
+    /// The last entry of [`Decoded::refused`].
+    #[error("{0}")]
+    Refused(String),
+    #[error("the page holds no number")]
+    NoNumber,
+}
+
 pub(super) async fn run(config: HttpSource, feed: &Feed) {
     let identity = Identity::of_url(&config.url).or_configured(&config.device);
     let mut page = Page::new(config.web(), "the device", "application/json", config.timeout.0);
@@ -22,19 +47,20 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let page = page.fetch().await.map_err(|error| error.to_string());
+        let page = page.fetch().await.map_err(PageError::Fetch);
         let now = feed.now();
         match page.and_then(|page| read(&config, &identity, &page, now)) {
             Ok(decoded) => {
                 feed.find();
                 feed.send_message(decoded, now).await;
             }
-            Err(why) => {
+            Err(error) => {
+                let why = error.to_string();
                 feed.lose(&why);
                 // Picked channels are known before the device has ever answered.
                 let failed = |pick: &Pick| {
                     let sensor = Description::new(identity.below(&pick.path.replace('.', "/")), &pick.unit);
-                    Some((pick.channel.parse().ok()?, sensor.reading(Err(why.clone()), now)))
+                    Some((pick.channel.parse().ok()?, sensor.reading(Err(&why), now)))
                 };
                 feed.all_offline(config.pick.iter().filter_map(failed).collect(), &why).await;
             }
@@ -46,21 +72,21 @@ pub(super) async fn run(config: HttpSource, feed: &Feed) {
 ///
 /// # Errors
 /// Why the page yields no numbers.
-fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall) -> Result<Decoded, String> {
+fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall) -> Result<Decoded, PageError> {
     if page.len() > JSON_BYTES_MAX {
-        return Err(format!("the device sends more than {} MiB; name a shorter page", JSON_BYTES_MAX >> 20));
+        return Err(PageError::TooLarge);
     }
     let text = value::text_of(page);
     if text.trim_start().starts_with('<') {
-        return Err("the device sends HTML or XML; name the address of its JSON".to_owned());
+        return Err(PageError::Markup);
     }
-    let message = payload::parse(&text).map_err(|why| format!("the page holds {why}"))?;
-    let url = config.url.parse::<reqwest::Url>().map_err(|error| error.to_string())?;
+    let message = payload::parse(&text).map_err(PageError::Json)?;
+    let url = config.url.parse::<Url>().map_err(PageError::Url)?;
     let envelope = Envelope::new(Transport::Http, url.path().trim_matches('/'));
     let (_, Content::Data(Origin { profile, path, is_lowercase, .. })) =
         config.profiles.loaded.classify(&envelope, &message)
     else {
-        return Err("a profile says that the page has no measurements".to_owned());
+        return Err(PageError::Ignored);
     };
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     // A page is the whole state of its device: what is missing there has gone, and a pick that is missing is a mistake.
@@ -72,7 +98,7 @@ fn read(config: &HttpSource, identity: &Identity, page: &[u8], now: Wall) -> Res
         payload::pick(&config.pick, &[], &origin, "the page", &message, now)
     };
     if decoded.values.is_empty() {
-        return Err(decoded.refused.pop().unwrap_or_else(|| "the page holds no number".to_owned()));
+        return Err(decoded.refused.pop().map_or(PageError::NoNumber, PageError::Refused));
     }
     if !config.pick.is_empty() {
         decoded.refused.extend(decoded.skipped.drain(..).map(|(what, _)| format!("{what} is missing")));

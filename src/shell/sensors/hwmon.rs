@@ -12,7 +12,7 @@ use crate::formats::Readings;
 use crate::formats::names::{Names, part};
 use crate::formats::profile::{Profiles, Transport};
 use crate::sensors::feed::Feed;
-use crate::sensors::sysfs::{self, Reader, file_name, first_line};
+use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line};
 use crate::sensors::w1;
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
@@ -36,7 +36,7 @@ pub(super) async fn run(config: HwmonSource, feed: &Feed) {
 }
 
 /// A sensor read from a sysfs file.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 struct Sensor {
     /// Its file, by a path that stays the same when devices are numbered anew.
     id: String,
@@ -45,7 +45,7 @@ struct Sensor {
     kind: &'static str,
     /// Its serial number, if it is a 1-Wire thermometer.
     serial: Option<String>,
-    value: Result<f64, String>,
+    value: Result<f64, SensorError>,
 }
 
 /// Everything below `root` that can be read; a sensor that cannot is a reading of quality bad.
@@ -114,7 +114,7 @@ fn read_device(device: &Path) -> Vec<Sensor> {
         }
         let label = serial.clone().or_else(|| beside("label")).unwrap_or_else(|| stem.clone());
         let value = match beside("fault").as_deref() {
-            Some("1") => Err(format!("{stem}_fault says that this sensor is broken or not connected")),
+            Some("1") => Err(SensorError::Fault { stem: stem.clone() }),
             _ => sysfs::number(&file),
         };
         let channel = format!("hwmon/{}/{}", part(&chip), part(&label));

@@ -14,7 +14,7 @@ use crate::formats::description::{Description, Identity};
 use crate::formats::names::channel_of;
 use crate::formats::profile::Transport;
 use crate::sensors::feed::Feed;
-use crate::sensors::sysfs::{self, Reader, file_name, first_line, number};
+use crate::sensors::sysfs::{self, Reader, SensorError, file_name, first_line, number};
 use sensorctl_core::id::Channel;
 
 /// How long the drivers may take, all together.
@@ -31,7 +31,7 @@ struct Input {
     name: String,
     /// Without a scale, a raw value is a unitless ADC count.
     has_unit: bool,
-    value: Result<f64, String>,
+    value: Result<f64, SensorError>,
 }
 
 pub(super) async fn run(config: IioSource, feed: &Feed) {
@@ -49,7 +49,7 @@ pub(super) async fn run(config: IioSource, feed: &Feed) {
                 sensor = config.profiles.loaded.describe(
                     Transport::Iio,
                     [&input.chip, &input.name],
-                    input.value.clone().ok(),
+                    input.value.as_ref().ok().copied(),
                 );
             }
             sensor.identity = input.identity;
@@ -93,7 +93,7 @@ fn read_device(device: &Path) -> Vec<Input> {
 }
 
 /// The offset or the scale of an input: its own, that of its number or its modifier, or that of its type.
-fn setting(device: &Path, name: &str, kind: &str, what: &str) -> Option<Result<f64, String>> {
+fn setting(device: &Path, name: &str, kind: &str, what: &str) -> Option<Result<f64, SensorError>> {
     let without_number: String = name.chars().filter(|c| !c.is_ascii_digit()).collect();
     let owners = [name, name.split('_').next().unwrap_or(name), &without_number, kind];
     let file = owners.iter().map(|owner| device.join(format!("in_{owner}_{what}"))).find(|file| file.exists())?;

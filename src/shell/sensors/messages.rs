@@ -101,7 +101,7 @@ impl Messages {
             return feed.skip("sensorctl/#", "no device publishes there");
         }
         let parsed = if message.payload.len() > MESSAGE_BYTES_MAX {
-            Err(format!("{topic} has a message above {} KiB", MESSAGE_BYTES_MAX >> 10))
+            Err(topics::PayloadError::TooLarge { topic: topic.to_owned(), bytes_max: MESSAGE_BYTES_MAX })
         } else {
             topics::parse(topic, &message.payload)
         };
@@ -144,7 +144,7 @@ impl Messages {
         let mut decoded = match parsed {
             Ok(json) if self.picks.is_empty() => payload::all(&origin, &json, now),
             Ok(json) => payload::pick(&self.picks, &open, &origin, topic, &json, now),
-            Err(why) => return feed.complain(why),
+            Err(error) => return feed.complain(error.to_string()),
         };
         if self.reads_units() {
             self.add_announced(&origin, &mut decoded, feed);

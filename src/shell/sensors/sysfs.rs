@@ -1,9 +1,9 @@
 //! Reads devices in sysfs, each by itself, so that a driver that does not answer holds up no other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
@@ -66,11 +66,23 @@ pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
     entries
 }
 
+/// Why a sensor in sysfs has no value.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SensorError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("{excerpt:?} is not a number")]
+    NotANumber { excerpt: String },
+    /// The driver's fault flag is set. `stem` is the start of the sensor's file names, as `temp1`.
+    #[error("{stem}_fault says that this sensor is broken or not connected")]
+    Fault { stem: String },
+}
+
 /// The number in a file.
-pub(super) fn number(path: &Path) -> Result<f64, String> {
-    let text = fs::read_to_string(path).map_err(|error| error.to_string())?;
+pub(super) fn number(path: &Path) -> Result<f64, SensorError> {
+    let text = fs::read_to_string(path)?;
     let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
-    number.ok_or_else(|| format!("{:?} is not a number", text.trim().chars().take(40).collect::<String>()))
+    number.ok_or_else(|| SensorError::NotANumber { excerpt: text.trim().chars().take(40).collect() })
 }
 
 pub(crate) fn first_line(path: &Path) -> Option<String> {

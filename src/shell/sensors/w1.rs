@@ -34,8 +34,7 @@ pub(super) async fn run(config: W1Source, feed: &Feed) {
         let within = TIMEOUT_EACH * thermometers.len() as u32;
         let (values, silent) = reader.read(thermometers, within).await;
         let reading = |(serial, value): (String, Result<f64, ProbeError>)| {
-            let reading = describe(&config.profiles.loaded, &serial)
-                .reading(value.map_err(|error| error.to_string()), feed.now());
+            let reading = describe(&config.profiles.loaded, &serial).reading(value, feed.now());
             (channel_of(["w1", &serial, "temperature"]), reading)
         };
         let readings: Readings = values.into_iter().map(reading).collect();

@@ -97,8 +97,8 @@ impl Stations {
         }
         admission.check(peer, &head.headers).await.map_err(|why| (StatusCode::UNAUTHORIZED, why))?;
         let now = self.feed.now();
-        let decoded =
-            weather::read(&self.profiles, &self.prefix, &fields, now).map_err(|why| (StatusCode::BAD_REQUEST, why))?;
+        let decoded = weather::read(&self.profiles, &self.prefix, &fields, now)
+            .map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
         self.feed.send_message(decoded, now).await;
         let stops = || (StatusCode::SERVICE_UNAVAILABLE, "the gateway stops".to_owned());
         self.feed.confirm().await.then_some(()).ok_or_else(stops)

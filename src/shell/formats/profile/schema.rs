@@ -65,13 +65,20 @@ pub(super) enum Scope {
 #[serde(try_from = "String")]
 pub(super) struct Interval(pub Duration);
 
-impl TryFrom<String> for Interval {
-    type Error = String;
+/// A text that is not an [`Interval`].
+#[derive(Debug, thiserror::Error)]
+#[error("interval is {text:?}; write a time from \"1s\" to \"24h\"")]
+pub(super) struct IntervalError {
+    text: String,
+}
 
-    fn try_from(text: String) -> Result<Self, String> {
+impl TryFrom<String> for Interval {
+    type Error = IntervalError;
+
+    fn try_from(text: String) -> Result<Self, IntervalError> {
         match text.parse::<jiff::SignedDuration>() {
             Ok(span) if (1..=86_400).contains(&span.as_secs()) => Ok(Self(span.unsigned_abs())),
-            _ => Err(format!("interval is {text:?}; write a time from \"1s\" to \"24h\"")),
+            _ => Err(IntervalError { text }),
         }
     }
 }

@@ -19,10 +19,19 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::backoff::Backoff;
 
 use plan::{Answer, Plan, ReadRange};
-use sunspec::Models;
+use sunspec::{Models, SunspecError};
 
 /// Maximum retry delay for a silent device, unless its polling interval is longer.
 const RETRY_MAX: Duration = Duration::from_secs(60);
+
+/// Why a round of polling has ended early.
+#[derive(Debug, thiserror::Error)]
+enum PollError {
+    #[error(transparent)]
+    Registers(ReadError),
+    #[error(transparent)]
+    Sunspec(SunspecError),
+}
 
 pub async fn run(config: ModbusSource, feed: &Feed) {
     // Validation guarantees a device address, and an address and a channel for each register.
@@ -39,11 +48,11 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         let now = feed.now();
-        let mut outcome = named.read(&device, now, &mut readings, &mut refused).await;
+        let mut outcome = named.read(&device, now, &mut readings, &mut refused).await.map_err(PollError::Registers);
         if outcome.is_ok()
             && let Some(models) = models.as_mut()
         {
-            outcome = models.read(&device, feed, &mut readings, &mut refused).await;
+            outcome = models.read(&device, feed, &mut readings, &mut refused).await.map_err(PollError::Sunspec);
         }
         match outcome {
             Err(why) if readings.is_empty() => {
@@ -56,7 +65,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
             outcome => {
                 feed.find();
                 backoff.reset();
-                refused.extend(outcome.err());
+                refused.extend(outcome.err().map(|error| error.to_string()));
                 feed.send_all(readings, refused).await;
             }
         }
@@ -102,7 +111,7 @@ impl<'a> Named<'a> {
         now: Wall,
         readings: &mut Readings,
         refused: &mut Vec<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReadError> {
         let answers = self.plan.read(device).await?;
         let mut factors = answers.iter().skip(self.entries.len());
         for ((want, register, channel), answer) in self.entries.iter().zip(&answers) {
@@ -110,7 +119,7 @@ impl<'a> Named<'a> {
             let read = words(*want, answer).and_then(|words| Ok(reading(register, words, factor.transpose()?, now)));
             let reading = read.unwrap_or_else(|why| {
                 refused.push(format!("{channel}: {why}"));
-                bad(&why, now)
+                bad(&why.to_string(), now)
             });
             readings.push((channel.clone(), self.labelled(*want, register, reading)));
         }
@@ -197,18 +206,28 @@ fn reading(register: &Register, words: &[u16], factor: Option<&[u16]>, now: Wall
 }
 
 /// The words of a response, or the error with a suggested correction.
-fn words(want: ReadRange, answer: &Answer) -> Result<&[u16], String> {
-    let ReadRange { table, first, .. } = want;
-    let (why, suggestion) = match answer {
-        Ok(words) => return Ok(words),
-        Err(ReadError::Refused(why)) => {
-            let intended = if why.is_about_address() { modbus::meant(table, first.into()) } else { None };
-            (why.to_string(), intended)
+fn words(range: ReadRange, answer: &Answer) -> Result<&[u16], RegisterError> {
+    answer.as_deref().map_err(|error| RegisterError { range, error: error.clone() })
+}
+
+/// A register that cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}: {} {}{}", range.table.as_str(), range.first, self.hint().unwrap_or_default())]
+struct RegisterError {
+    range: ReadRange,
+    error: ReadError,
+}
+
+impl RegisterError {
+    /// The corrected setting, if the refused address looks like a register number from a manual.
+    fn hint(&self) -> Option<String> {
+        let ReadRange { table, first, .. } = self.range;
+        if !matches!(self.error, ReadError::Refused(refusal) if refusal.is_about_address()) {
+            return None;
         }
-        Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => (why.clone(), None),
-    };
-    let suggestion = suggestion.map(|suggestion| format!("; if its manual says {first}, write {suggestion}"));
-    Err(format!("{why}: {} {first}{}", table.as_str(), suggestion.unwrap_or_default()))
+        let setting = modbus::meant(table, first.into())?;
+        Some(format!("; if its manual says {first}, write {setting}"))
+    }
 }
 
 #[cfg(test)]

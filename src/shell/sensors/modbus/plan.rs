@@ -69,11 +69,13 @@ impl Plan {
     /// Reads all ranges from a device, and returns their results in order.
     ///
     /// # Errors
-    /// Why the device answers nothing.
-    pub(super) async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, String> {
+    /// [`ReadError::Unreachable`] if the device answers nothing.
+    pub(super) async fn read(&mut self, device: &Device) -> Result<Vec<Answer>, ReadError> {
         // An offline device delays the others on its line by one timeout per round.
-        if self.is_silent {
-            self.probe(device, None).await?;
+        if self.is_silent
+            && let Some(range) = self.range_to_probe(None)
+        {
+            self.probe(device, range).await?;
         }
         let mut answers = BTreeMap::new();
         let mut requested = Vec::new();
@@ -106,7 +108,7 @@ impl Plan {
         }
         self.is_silent = gone.is_some();
         match gone {
-            Some(ReadError::Unreachable(why)) if !is_any_good => return Err(why),
+            Some(error @ ReadError::Unreachable(_)) if !is_any_good => return Err(error),
             // A device that refuses everything may only be starting.
             None if is_any_good => self.requests = requested,
             _ => {}
@@ -120,8 +122,9 @@ impl Plan {
         let (index, want) = request.0[0];
         let mut answer = device.read(table, first, count).await;
         if let Err(ReadError::Unanswered(why)) = &answer {
-            let probed = self.probe(device, Some(ReadRange { table, first, count })).await;
-            probed.map_err(|_| ReadError::Unreachable(why.clone()))?;
+            let unreachable = || ReadError::Unreachable(why.clone());
+            let other = self.range_to_probe(Some(ReadRange { table, first, count })).ok_or_else(unreachable)?;
+            self.probe(device, other).await.map_err(|_| unreachable())?;
             // A single lost frame does not justify permanently smaller requests.
             if !self.unanswered.contains_key(&index) {
                 answer = device.read(table, first, count).await;
@@ -149,11 +152,14 @@ impl Plan {
         Some(why.clone())
     }
 
-    /// Requests one range other than `failed`, to see whether the device is reachable.
-    async fn probe(&mut self, device: &Device, failed: Option<ReadRange>) -> Result<(), String> {
+    /// A range other than `failed`: the one that was answered last, or else the next in turn.
+    fn range_to_probe(&mut self, failed: Option<ReadRange>) -> Option<ReadRange> {
         let in_turn = self.wants.iter().copied().cycle().skip(self.next_probe).take(self.wants.len());
-        let want = self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed);
-        let want = want.ok_or_else(String::new)?;
+        self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed)
+    }
+
+    /// Requests one range, to see whether the device is reachable.
+    async fn probe(&mut self, device: &Device, want: ReadRange) -> Result<(), ReadError> {
         match device.read(want.table, want.first, want.count).await {
             Ok(_) | Err(ReadError::Refused(_)) => {
                 self.answered = Some(want);
@@ -161,7 +167,7 @@ impl Plan {
             }
             Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => {
                 self.next_probe = (self.next_probe + 1) % self.wants.len();
-                Err(why)
+                Err(ReadError::Unreachable(why))
             }
         }
     }

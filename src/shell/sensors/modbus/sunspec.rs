@@ -39,6 +39,23 @@ struct Model {
     maker: String,
 }
 
+/// Why the SunSpec models of a device, or one of them, cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SunspecError {
+    #[error(transparent)]
+    Device(#[from] ReadError),
+    #[error("there is no SunSpec marker at holding 40000, 0 or 50000; turn SunSpec on in the device, and check `unit`")]
+    NoMarker,
+    #[error("the SunSpec model at holding {at}: {error}")]
+    ModelHeader { at: u16, error: ReadError },
+    #[error("it has no SunSpec model of an inverter, a meter or storage; name its registers in `read`")]
+    NoKnownModel,
+    #[error("SunSpec model {id}: {error}")]
+    Model { id: u16, error: ReadError },
+    #[error("its SunSpec models hold no value")]
+    NoValues,
+}
+
 impl<'a> Models<'a> {
     pub(super) fn new(prefix: &'a str, address: &'a Identity, profiles: &'a Profiles) -> Self {
         Self { prefix, address, profiles, found: Vec::new() }
@@ -54,7 +71,7 @@ impl<'a> Models<'a> {
         feed: &Feed,
         readings: &mut Readings,
         refused: &mut Vec<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), SunspecError> {
         if self.found.is_empty() {
             self.found = self.discover(device, feed).await?;
         }
@@ -68,20 +85,20 @@ impl<'a> Models<'a> {
                     sensor.unit = sensor.unit.or_else(|| (!point.unit.is_empty()).then(|| point.unit.to_owned()));
                     sensor.identity = Some(model.identity.below(&point.name));
                     let channel = channel_of(model.name.split('/').chain(point.name.split('/')));
-                    (channel, sensor.reading(Ok(point.value), feed.now()))
+                    (channel, sensor.reading_of(point.value, feed.now()))
                 })),
-                Err(error) => failures.push(format!("SunSpec model {}: {}", model.id, reason(error))),
+                Err(error) => failures.push(SunspecError::Model { id: model.id, error }),
             }
         }
         if readings.len() == before {
             self.found.clear();
-            return Err(failures.into_iter().next().unwrap_or_else(|| "its SunSpec models hold no value".to_owned()));
+            return Err(failures.into_iter().next().unwrap_or(SunspecError::NoValues));
         }
-        refused.extend(failures);
+        refused.extend(failures.iter().map(ToString::to_string));
         Ok(())
     }
 
-    async fn discover(&self, device: &Device, feed: &Feed) -> Result<Vec<Model>, String> {
+    async fn discover(&self, device: &Device, feed: &Feed) -> Result<Vec<Model>, SunspecError> {
         let mut next = base(device).await?.checked_add(2);
         let mut found = Vec::<Model>::new();
         let mut owner = (String::new(), String::new());
@@ -91,12 +108,12 @@ impl<'a> Models<'a> {
                 Ok(head) if head[0] != END && head[0] != 0 => (head[0], head[1]),
                 // Some devices have no end marker, or no length behind it.
                 Ok(_) | Err(ReadError::Refused(Refusal(2 | 3))) => break,
-                Err(error) => return Err(format!("the SunSpec model at holding {at}: {}", reason(error))),
+                Err(error) => return Err(SunspecError::ModelHeader { at, error }),
             };
             let Some(first) = at.checked_add(2).filter(|first| first.checked_add(length).is_some()) else { break };
             next = Some(first + length);
             if id == sunspec::COMMON {
-                owner = sunspec::maker_and_serial(&registers(device, first, length).await.map_err(reason)?);
+                owner = sunspec::maker_and_serial(&registers(device, first, length).await?);
                 continue;
             }
             let Some(kind) = sunspec::kind(id) else {
@@ -123,28 +140,22 @@ impl<'a> Models<'a> {
                 maker: owner.0.clone(),
             });
         }
-        if found.is_empty() {
-            Err("it has no SunSpec model of an inverter, a meter or storage; name its registers in `read`".to_owned())
-        } else {
-            Ok(found)
-        }
+        if found.is_empty() { Err(SunspecError::NoKnownModel) } else { Ok(found) }
     }
 }
 
 /// Finds the address of the `SunS` marker.
-async fn base(device: &Device) -> Result<u16, String> {
-    let mut silences = Vec::new();
+async fn base(device: &Device) -> Result<u16, SunspecError> {
+    let mut unanswered = Vec::new();
     for base in BASES {
         match registers(device, base, 2).await {
             Ok(words) if words == MARKER => return Ok(base),
             Ok(_) | Err(ReadError::Refused(_)) => {}
-            Err(ReadError::Unanswered(why)) => silences.push(why),
-            Err(ReadError::Unreachable(why)) => return Err(why),
+            Err(error @ ReadError::Unanswered(_)) => unanswered.push(error),
+            Err(error @ ReadError::Unreachable(_)) => return Err(error.into()),
         }
     }
-    let none =
-        || "there is no SunSpec marker at holding 40000, 0 or 50000; turn SunSpec on in the device, and check `unit`";
-    Err(if silences.len() == BASES.len() { silences.remove(0) } else { none().to_owned() })
+    Err(if unanswered.len() == BASES.len() { unanswered.remove(0).into() } else { SunspecError::NoMarker })
 }
 
 /// Holding registers, in as few requests as it takes. They end at or before the last address.
@@ -155,11 +166,4 @@ async fn registers(device: &Device, first: u16, count: u16) -> Result<Vec<u16>, 
         words.extend(device.read(Table::Holding, first + words.len() as u16, part).await?);
     }
     Ok(words)
-}
-
-fn reason(error: ReadError) -> String {
-    match error {
-        ReadError::Unanswered(why) | ReadError::Unreachable(why) => why,
-        ReadError::Refused(why) => why.to_string(),
-    }
 }

@@ -115,7 +115,7 @@ async fn a_request_ends_after_the_configured_timeout() {
     let server = converter(|| ModbusAnswer::Silence).await;
     let config = settings(server.port, 1, "{ input = 500, channel = 'a' }");
     let (device, mut plan) = planned(&ModbusSource { timeout: crate::config::Span::millis(20), ..config });
-    assert_eq!(plan.read(&device).await, Err("device 1 does not answer in 0.02 s".to_owned()));
+    assert_eq!(plan.read(&device).await, Err(ReadError::Unreachable("device 1 does not answer in 0.02 s".to_owned())));
 }
 
 #[tokio::test]
