@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::connect::login::Login;
-use crate::tls::ca_file::{client_config, explain};
+use crate::connect::login::{CredentialsError, Login};
+use crate::tls::ca_file::{TrustError, client_config, explain};
 
 /// Timeouts for connecting, and for publishing one batch.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,6 +78,21 @@ pub(crate) enum Streams {
     Expected,
     /// No acknowledgements are awaited.
     Ignored,
+}
+
+/// Why there is no connection.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error(transparent)]
+    UnreadableCredentials(#[from] CredentialsError),
+    #[error("credentials_file is invalid: {0}")]
+    InvalidCredentials(std::io::Error),
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error("{}", explain(.0))]
+    Server(async_nats::ConnectError),
+    #[error(transparent)]
+    Subscribe(#[from] async_nats::SubscribeError),
 }
 
 /// Why a round of messages has to be published again.
@@ -158,7 +173,7 @@ impl Link {
     /// # Errors
     /// Why there is no connection.
     pub async fn open(server: &Server, login: &Login, name: &str) -> Result<Self, String> {
-        Self::open_any(std::slice::from_ref(server), login, None, name).await
+        Self::open_any(std::slice::from_ref(server), login, None, name).await.map_err(|error| error.to_string())
     }
 
     /// Connects to one of several servers. `credentials` is the text of a credentials file.
@@ -167,7 +182,7 @@ impl Link {
         login: &Login,
         credentials: Option<&str>,
         name: &str,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConnectError> {
         let (error_sender, errors) = mpsc::unbounded_channel();
         let on_event = move |event| {
             if let Event::ServerError(ServerError::Other(why)) = event {
@@ -179,14 +194,10 @@ impl Link {
         let options = ConnectOptions::new().name(name).ignore_discovered_servers().max_reconnects(servers.len());
         let mut options = options.connection_timeout(CONNECT_TIMEOUT).event_callback(on_event);
         if let Some(secure) = servers.iter().find(|server| server.is_secure) {
-            options = options
-                .require_tls(true)
-                .tls_client_config(client_config(secure.ca_file.as_deref()).map_err(|error| error.to_string())?);
+            options = options.require_tls(true).tls_client_config(client_config(secure.ca_file.as_deref())?);
         }
         options = match (credentials, login.clone()) {
-            (Some(text), _) => {
-                options.credentials(text).map_err(|error| format!("credentials_file is invalid: {error}"))?
-            }
+            (Some(text), _) => options.credentials(text).map_err(ConnectError::InvalidCredentials)?,
             (None, Login::Nobody) => options,
             (None, Login::User(user, password)) => options.user_and_password(user, password),
             (None, Login::Token(token)) => options.token(token),
@@ -194,9 +205,10 @@ impl Link {
         let addr = |Server { host, port, .. }: &Server| {
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
         };
-        let client = options.connect(servers.iter().map(addr).collect::<Vec<_>>()).await.map_err(|it| explain(&it))?;
+        let client =
+            options.connect(servers.iter().map(addr).collect::<Vec<_>>()).await.map_err(ConnectError::Server)?;
         let inbox = client.new_inbox();
-        let answers = client.subscribe(format!("{inbox}.*")).await.map_err(|error| error.to_string())?;
+        let answers = client.subscribe(format!("{inbox}.*")).await?;
         Ok(Self { client, answers, errors, inbox, number: 0, streams: Streams::Unknown, plain: BTreeSet::new() })
     }
 

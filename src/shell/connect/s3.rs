@@ -12,8 +12,8 @@ use object_store::path::Path;
 use object_store::{ClientOptions, ObjectStoreExt as _, RetryConfig};
 
 use crate::config::outputs::OutputConfig;
-use crate::connect::http;
-use crate::connect::login::Login;
+use crate::connect::http::{self, ClientError};
+use crate::connect::login::{CredentialsError, Login};
 use crate::tls::ca_file::explain;
 use sensorctl_core::time::Wall;
 
@@ -34,12 +34,21 @@ pub struct Bucket {
     with_role: OnceLock<AmazonS3>,
 }
 
+/// Why there is no client for a bucket.
+#[derive(Debug, thiserror::Error)]
+enum StoreError {
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    #[error(transparent)]
+    Settings(object_store::Error),
+}
+
 impl Bucket {
     /// Does not connect yet.
     ///
     /// # Errors
     /// If the address or the CA certificates are invalid.
-    pub fn new(config: &OutputConfig, bucket: &str) -> Result<Self, String> {
+    pub(crate) fn from_config(config: &OutputConfig, bucket: &str) -> Result<Self, ClientError> {
         let endpoint = config.s3_endpoint.trim_end_matches('/');
         let scheme = if endpoint.is_empty() { "https:" } else { endpoint };
         let builder = if config.s3_role { AmazonS3Builder::from_env() } else { AmazonS3Builder::new() };
@@ -50,10 +59,7 @@ impl Bucket {
             .with_checksum_algorithm(Checksum::SHA256)
             // The output tries again, with pauses that fit an outage of days.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector(
-                http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)
-                    .map_err(|error| error.to_string())?,
-            ));
+            .with_http_connector(Connector(http::client_through(&config.proxy, scheme, &config.ca_file, TIMEOUT)?));
         let builder = match endpoint {
             // Wildcard certificates do not cover bucket names that contain a dot.
             "" => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
@@ -68,7 +74,8 @@ impl Bucket {
     /// Why the object was not stored.
     pub async fn put(&self, key: &str, bytes: Vec<u8>, _now: Wall) -> Result<(), String> {
         let path = Path::parse(key).map_err(|error| error.to_string())?;
-        self.store()?.put(&path, bytes.into()).await.map(drop).map_err(|error| describe_error(&error.to_string()))
+        let store = self.store().map_err(|error| error.to_string())?;
+        store.put(&path, bytes.into()).await.map(drop).map_err(|error| describe_error(&error.to_string()))
     }
 
     /// Checks that the bucket exists and accepts the credentials. Write permission shows only on a write.
@@ -76,7 +83,8 @@ impl Bucket {
     /// # Errors
     /// Why the bucket cannot be used.
     pub async fn find(&self, _now: Wall) -> Result<(), String> {
-        match self.store()?.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
+        let store = self.store().map_err(|error| error.to_string())?;
+        match store.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
             Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => {
                 Err(describe_error(&why))
             }
@@ -85,14 +93,14 @@ impl Bucket {
     }
 
     /// A client with the current credentials. A metadata service is queried only with `s3_role`.
-    fn store(&self) -> Result<AmazonS3, String> {
-        let build = |builder: AmazonS3Builder| builder.build().map_err(|error| error.to_string());
+    fn store(&self) -> Result<AmazonS3, StoreError> {
+        let build = |builder: AmazonS3Builder| builder.build().map_err(StoreError::Settings);
         let builder = self.builder.clone();
         if self.config.s3_role {
             let store = self.with_role.get().cloned().map_or_else(|| build(builder), Ok)?;
             return Ok(self.with_role.get_or_init(|| store).clone());
         }
-        build(match Login::read(&self.config)? {
+        build(match Login::from_config(&self.config)? {
             Login::User(id, secret) => builder.with_access_key_id(id).with_secret_access_key(secret),
             Login::Nobody | Login::Token(_) => {
                 builder.with_access_key_id("").with_secret_access_key("").with_skip_signature(true)
@@ -116,17 +124,27 @@ impl HttpService for Connector {
         &'a self,
         request: HttpRequest,
     ) -> Pin<Box<dyn Future<Output = Result<HttpResponse, HttpError>> + Send + 'b>> {
-        let failed = |why: String| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(why));
+        let failed = |why: ExchangeError| HttpError::new(HttpErrorKind::Unknown, std::io::Error::other(why));
         Box::pin(async move { self.exchange(request).await.map_err(failed) })
     }
 }
 
+/// Why a request got no response. It has no source, since its message includes the causes.
+#[derive(Debug, thiserror::Error)]
+enum ExchangeError {
+    #[error("{0}")]
+    RequestBody(axum::Error),
+    #[error("{}", explain(.0))]
+    Send(reqwest::Error),
+}
+
 impl Connector {
-    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, String> {
+    async fn exchange(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let (head, body) = request.into_parts();
-        let body = axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await.map_err(|it| it.to_string())?;
+        let body =
+            axum::body::to_bytes(axum::body::Body::new(body), usize::MAX).await.map_err(ExchangeError::RequestBody)?;
         let request = self.0.request(head.method, head.uri.to_string()).headers(head.headers).body(body);
-        let mut answer = request.send().await.map_err(|error| explain(&error.without_url()))?;
+        let mut answer = request.send().await.map_err(|error| ExchangeError::Send(error.without_url()))?;
         let mut body = Vec::new();
         while let (true, Ok(Some(part))) = (body.len() < ANSWER_BYTES_MAX, answer.chunk().await) {
             body.extend(part);

@@ -6,8 +6,8 @@ use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 
 use crate::config::outputs::{OutputConfig, OutputKind};
-use crate::connect::http;
-use crate::connect::login::Login;
+use crate::connect::http::{self, ClientError};
+use crate::connect::login::{CredentialsError, Login};
 use crate::tls::ca_file::explain;
 
 /// How long a request may take.
@@ -34,19 +34,24 @@ pub enum Answer {
     Refused(StatusCode, String),
 }
 
+/// Why the settings of an output yield no [`Target`].
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TargetError {
+    #[error("the url is invalid")]
+    InvalidUrl,
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
 impl Target {
     /// Does not connect yet.
     ///
     /// # Errors
     /// If the CA certificates cannot be loaded.
-    pub fn new(config: OutputConfig) -> Result<Self, String> {
-        let url: Url = config.url.parse().map_err(|_| "the url is invalid".to_owned())?;
-        Ok(Self {
-            client: http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)
-                .map_err(|error| error.to_string())?,
-            url,
-            config,
-        })
+    pub(crate) fn from_config(config: OutputConfig) -> Result<Self, TargetError> {
+        let url: Url = config.url.parse().map_err(|_| TargetError::InvalidUrl)?;
+        let client = http::client_through(&config.proxy, url.as_str(), &config.ca_file, TIMEOUT)?;
+        Ok(Self { client, url, config })
     }
 
     /// An unauthenticated request to the target.
@@ -58,9 +63,9 @@ impl Target {
     ///
     /// # Errors
     /// If a password cannot be read.
-    pub fn post(&self, url: Url) -> Result<RequestBuilder, String> {
+    pub(crate) fn authenticated_post(&self, url: Url) -> Result<RequestBuilder, CredentialsError> {
         let request = self.client.post(url);
-        Ok(match Login::read(&self.config)? {
+        Ok(match Login::from_config(&self.config)? {
             Login::Nobody => request,
             Login::User(user, password) => request.basic_auth(user, Some(password)),
             Login::Token(token) => {

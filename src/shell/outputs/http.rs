@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use reqwest::{RequestBuilder, StatusCode};
 
+use crate::connect::login::CredentialsError;
 use crate::connect::web::retry_after;
 use crate::outputs::output::{Down, Outcome, Refusal};
 use crate::tls::ca_file::explain;
@@ -23,9 +24,13 @@ pub(super) struct Reply {
 ///
 /// # Errors
 /// If there is no answer.
-pub(super) async fn exchange(request: Result<RequestBuilder, String>, bytes_max: usize) -> Result<Reply, Down> {
+pub(super) async fn exchange(
+    request: Result<RequestBuilder, CredentialsError>,
+    bytes_max: usize,
+) -> Result<Reply, Down> {
     let failed = |error: reqwest::Error| Down { timed_out: error.is_timeout(), ..explain(&error.without_url()).into() };
-    let mut response = request?.send().await.map_err(failed)?;
+    let request = request.map_err(|error| Down::from(error.to_string()))?;
+    let mut response = request.send().await.map_err(failed)?;
     let mut body = Vec::new();
     while body.len() < bytes_max
         && let Some(part) = response.chunk().await.map_err(failed)?

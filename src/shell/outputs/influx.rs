@@ -14,7 +14,7 @@ use reqwest::header::CONTENT_ENCODING;
 use reqwest::{StatusCode, Url};
 
 use crate::config::outputs::OutputConfig;
-use crate::connect::web::Target;
+use crate::connect::web::{Target, TargetError};
 use crate::offload::offload;
 use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
 use crate::outputs::output::{Down, Outcome, Output, Refusal};
@@ -51,8 +51,8 @@ impl Influx {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub(super) fn new(config: OutputConfig, clock: Clock) -> Result<Self, String> {
-        let target = Target::new(config)?;
+    pub(super) fn new(config: OutputConfig, clock: Clock) -> Result<Self, TargetError> {
+        let target = Target::from_config(config)?;
         let (write, make) = addresses(&target.url);
         Ok(Self { target, write, make, clock, is_slow: AtomicBool::new(false) })
     }
@@ -63,7 +63,7 @@ impl Influx {
         let is_compressed = text.len() > plain_max;
         let body = if is_compressed { offload(async move { gzip(&text) }).await } else { text.into_bytes() };
         let request = || {
-            let request = self.target.post(self.write.clone())?.body(body.clone());
+            let request = self.target.authenticated_post(self.write.clone())?.body(body.clone());
             Ok(if is_compressed { request.header(CONTENT_ENCODING, "gzip") } else { request })
         };
         let began = self.clock.now().mono;
@@ -72,7 +72,7 @@ impl Influx {
         let reply = reply?;
         if let Some(url) = &self.make
             && lacks_database(&reply)
-            && exchange(self.target.post(url.clone()), ANSWER_BYTES_MAX).await?.status.is_success()
+            && exchange(self.target.authenticated_post(url.clone()), ANSWER_BYTES_MAX).await?.status.is_success()
         {
             return exchange(request(), ANSWER_BYTES_MAX).await;
         }

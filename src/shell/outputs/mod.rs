@@ -48,6 +48,7 @@ use sensorctl_runtime::task;
 use influx::Influx;
 use monitor::Monitor;
 use nats::Nats;
+use output::OpenError;
 use parquet::Parquet;
 use prometheus::Prometheus;
 use run::Sender;
@@ -166,7 +167,7 @@ impl OutputHandle {
     }
 }
 
-fn open(config: &OutputConfig, node: &NodeHandle) -> Result<Target, String> {
+fn open(config: &OutputConfig, node: &NodeHandle) -> Result<Target, OpenError> {
     let gateway = node.params().node.as_str();
     Ok(match config.kind {
         OutputKind::Influx => Target::Points(Arc::new(Influx::new(config.clone(), node.clock())?)),

@@ -9,9 +9,9 @@ use tokio::sync::Mutex;
 
 use crate::api::rfc3339;
 use crate::config::outputs::OutputConfig;
-use crate::connect::login::Login;
-use crate::connect::nats::{Link, Message, PublishError, Server, Streams};
-use crate::outputs::output::{Outcome, Output};
+use crate::connect::login::{Login, read_credentials};
+use crate::connect::nats::{ConnectError, Link, Message, PublishError, Server, Streams};
+use crate::outputs::output::{OpenError, Outcome, Output};
 use crate::outputs::points::{Point, PointKind};
 use sensorctl_core::id::Hash;
 
@@ -37,31 +37,30 @@ impl Nats {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub(super) fn new(config: OutputConfig, gateway: &str) -> Result<Self, String> {
+    pub(super) fn new(config: OutputConfig, gateway: &str) -> Result<Self, OpenError> {
         let servers = config.urls().map(|url| server(url, &config.ca_file)).collect::<Option<_>>();
         let name = format!("sensorctl {gateway}");
-        let servers = servers.ok_or("the url is invalid")?;
+        let servers = servers.ok_or(OpenError::NatsUrl)?;
         Ok(Self { config, servers, name, link: Mutex::default(), has_stream: AtomicBool::new(false) })
     }
 
     /// Returns an open connection.
-    async fn link(&self, old: Option<Link>) -> Result<Link, String> {
+    async fn link(&self, old: Option<Link>) -> Result<Link, ConnectError> {
         if let Some(mut link) = old
             && link.ping().await.is_ok()
         {
             return Ok(link);
         }
         let file = Some(&self.config.credentials_file).filter(|file| !file.is_empty());
-        let read = |file| std::fs::read_to_string(file).map_err(|error| format!("{file} cannot be read: {error}"));
-        let credentials = file.map(read).transpose()?;
-        Link::open_any(&self.servers, &Login::read(&self.config)?, credentials.as_deref(), &self.name).await
+        let credentials = file.map(|file| read_credentials(file)).transpose()?;
+        Link::open_any(&self.servers, &Login::from_config(&self.config)?, credentials.as_deref(), &self.name).await
     }
 
     async fn publish(&self, points: &[Point]) -> Outcome {
         let mut current = self.link.lock().await;
         let mut link = match self.link(current.take()).await {
             Ok(link) => link,
-            Err(why) => return Outcome::RetryLater(why.into()),
+            Err(error) => return Outcome::RetryLater(error.to_string().into()),
         };
         link.streams = match (self.config.stream, self.has_stream.load(Ordering::Relaxed)) {
             (Some(false), _) => Streams::Ignored,

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+use crate::connect::http::ClientError;
+use crate::connect::web::TargetError;
 use crate::outputs::points::Point;
 
 /// A database or server that takes points.
@@ -65,6 +67,20 @@ pub(super) enum Refusal {
     Invalid,
     /// The target has failed, by itself or because of some point.
     ServerError,
+}
+
+/// Why an output cannot start with its settings.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OpenError {
+    #[error(transparent)]
+    Database(#[from] TargetError),
+    #[error("the url is invalid")]
+    NatsUrl,
+    /// The error of [`Destination::parse`](crate::config::files::Destination::parse).
+    #[error("{0}")]
+    Destination(String),
+    #[error(transparent)]
+    Bucket(ClientError),
 }
 
 /// Why a target accepts nothing now.

@@ -11,7 +11,7 @@ use crate::connect::folder::Folder;
 use crate::connect::parquet::{EstimateRow, Extras, write_estimates, write_readings};
 use crate::connect::s3::Bucket;
 use crate::offload::offload;
-use crate::outputs::output::Down;
+use crate::outputs::output::{Down, OpenError};
 use crate::outputs::points::{Origin, Point};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series::{Header, Sample, Series, Source};
@@ -41,12 +41,12 @@ impl Parquet {
     ///
     /// # Errors
     /// What is wrong with the address.
-    pub(super) fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, String> {
-        let target = match Destination::parse(&config.url)? {
+    pub(super) fn new(config: &OutputConfig, me: &str, clock: Clock) -> Result<Self, OpenError> {
+        let target = match Destination::parse(&config.url).map_err(OpenError::Destination)? {
             Destination::Folder(dir) => Target::Folder(Folder::new(dir, me)),
             Destination::S3 { bucket, path } => {
                 let path = if path.is_empty() { path } else { path + "/" };
-                Target::Bucket(Box::new(Bucket::new(config, &bucket)?), path)
+                Target::Bucket(Box::new(Bucket::from_config(config, &bucket).map_err(OpenError::Bucket)?), path)
             }
         };
         Ok(Self { clock, target: Mutex::new(target) })

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::config::outputs::OutputConfig;
 use crate::connect::remote_write::{STALE, Series, request};
-use crate::connect::web::Target;
+use crate::connect::web::{Target, TargetError};
 use crate::offload::offload;
 use crate::outputs::http::{ANSWER_BYTES_MAX, Reply, exchange};
 use crate::outputs::output::{Outcome, Output, Refusal};
@@ -34,8 +34,8 @@ impl Prometheus {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub(super) fn new(config: OutputConfig) -> Result<Self, String> {
-        let target = Target::new(config)?;
+    pub(super) fn new(config: OutputConfig) -> Result<Self, TargetError> {
+        let target = Target::from_config(config)?;
         let mut write = target.url.clone();
         if write.path() == "/" {
             write.set_path(PATH);
@@ -44,7 +44,7 @@ impl Prometheus {
     }
 
     async fn write(&self, series: Vec<Series>) -> Outcome {
-        let request = self.target.post(self.write.clone()).map(|post| {
+        let request = self.target.authenticated_post(self.write.clone()).map(|post| {
             let post = post.header("content-type", "application/x-protobuf").header("content-encoding", "snappy");
             post.header("x-prometheus-remote-write-version", "0.1.0").body(request(&series))
         });
@@ -59,7 +59,7 @@ impl Prometheus {
         let range_s = end_s.checked_sub(points[0].at.as_millis() / 1000)? + 1;
         let query = format!("{}[{range_s}s]", selector(points));
         url.query_pairs_mut().append_pair("query", &query).append_pair("time", &end_s.to_string());
-        let reply = exchange(self.target.post(url), QUERY_BYTES_MAX).await.ok()?;
+        let reply = exchange(self.target.authenticated_post(url), QUERY_BYTES_MAX).await.ok()?;
         let points = points.to_vec();
         offload(async move { find_in(&reply.body, &points) }).await
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use crate::api::outputs::{CheckpointGap, OutputState, Resend, ResendRequest};
 use crate::outputs::monitor::Monitor;
-use crate::outputs::output::Tally;
+use crate::outputs::output::{Down, Tally};
 use crate::outputs::run::Sender;
 use crate::outputs::transfer::{Recorder, Target, Transfer};
 use sensorctl_core::delivery::{ChainTask, PLAN_INTERVAL};
@@ -13,6 +13,7 @@ use sensorctl_core::id::{Index, Voter};
 use sensorctl_core::node::Node;
 use sensorctl_core::system::ChainProgress;
 use sensorctl_core::time::Wall;
+use sensorctl_runtime::runner::AskError;
 use sensorctl_runtime::task;
 
 /// Why nothing is sent again.
@@ -53,13 +54,22 @@ pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, R
         let Some(result) = sender.stop.run_until_cancelled(run(&sender, times, &mut progress)).await else { return };
         progress.update(|resend| {
             resend.done = true;
-            resend.error = result.err().or(resend.error.take());
+            resend.error = result.err().map(|error| error.to_string()).or(resend.error.take());
         });
     });
     Ok(resend)
 }
 
-async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Result<(), String> {
+/// Why a time span was not sent to its end.
+#[derive(Debug, thiserror::Error)]
+enum Interruption {
+    #[error(transparent)]
+    Node(#[from] AskError),
+    #[error("{}", .0.why)]
+    Target(Down),
+}
+
+async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Result<(), Interruption> {
     let Sender { node, target, settings, stop, .. } = sender.clone();
     let mut owners = sender.delivery().claims();
     if !settings.sensors.is_empty() {
@@ -77,12 +87,8 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
                 history.held().into_iter().filter(|chain| owners.contains(&chain.node) || is_offline(&chain.node));
             chains.map(|chain| ChainTask::again(history, chain, known.remove(chain))).collect()
         };
-        let tasks = if progress.with_readings {
-            node.inspect(tasks).await.map_err(|error| error.to_string())?
-        } else {
-            Vec::new()
-        };
-        if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(|down| down.why)? {
+        let tasks = if progress.with_readings { node.inspect(tasks).await? } else { Vec::new() };
+        if !transfer.round(tasks, progress.estimates_after, progress).await.map_err(Interruption::Target)? {
             if !transfer.is_behind() {
                 return Ok(());
             }

@@ -4,12 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::{Certificate, Client};
+use reqwest::{Certificate, Client, RequestBuilder, Url};
 use tokio::task::JoinHandle;
 
 use crate::alarms::Notifier;
 use crate::config::SendConfig;
+use crate::config::outputs::OutputConfig;
 use crate::connect::http;
+use crate::connect::login::Login;
+use crate::connect::s3::Bucket;
+use crate::connect::web::Target;
 use crate::status::health::Health;
 use crate::text::chain;
 use crate::tls::ca_file;
@@ -66,6 +70,32 @@ impl Notifier {
     /// Another name for [`Notifier::send`].
     pub async fn tell(&self, letter: &Notification) -> Result<(), String> {
         self.send(letter).await
+    }
+}
+
+impl Login {
+    /// Reads the files that the settings name.
+    pub fn read(config: &OutputConfig) -> Result<Self, String> {
+        Self::from_config(config).map_err(|error| error.to_string())
+    }
+}
+
+impl Target {
+    /// Does not connect yet.
+    pub fn new(config: OutputConfig) -> Result<Self, String> {
+        Self::from_config(config).map_err(|error| error.to_string())
+    }
+
+    /// An authenticated request to the target.
+    pub fn post(&self, url: Url) -> Result<RequestBuilder, String> {
+        self.authenticated_post(url).map_err(|error| error.to_string())
+    }
+}
+
+impl Bucket {
+    /// Does not connect yet.
+    pub fn new(config: &OutputConfig, bucket: &str) -> Result<Self, String> {
+        Self::from_config(config, bucket).map_err(|error| error.to_string())
     }
 }
 
