@@ -8,6 +8,7 @@ mod smtp;
 mod backlog;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -19,7 +20,7 @@ use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
 use crate::text::chain;
 
-use backlog::Deferred;
+use backlog::{Deferred, WriteError};
 use smtp::{Failure, Mail, mailbox, submit};
 
 pub(super) use backlog::Backlog;
@@ -42,6 +43,29 @@ struct Progress {
     refused: BTreeMap<String, String>,
 }
 
+/// Why messages have to be sent again.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MailError {
+    /// A failure that affects all addresses.
+    #[error("{0}")]
+    Server(String),
+    #[error(transparent)]
+    Addresses(RefusedAddresses),
+    #[error("{}", chain(.0))]
+    Backlog(WriteError),
+}
+
+/// The addresses that did not get their last mail, each with the reason.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) struct RefusedAddresses(BTreeMap<String, String>);
+
+impl fmt::Display for RefusedAddresses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let refusals: Vec<String> = self.0.iter().map(|(to, why)| format!("{to}: {why}")).collect();
+        f.write_str(&refusals.join("; "))
+    }
+}
+
 impl Mailer {
     pub(super) fn new(backlog: Backlog) -> Self {
         Self { progress: Mutex::default(), backlog }
@@ -51,7 +75,7 @@ impl Mailer {
     ///
     /// # Errors
     /// If no address got the messages, an address should be retried, or the backlog cannot be written.
-    pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), String> {
+    pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), MailError> {
         self.send_deferred(send).await;
         let Progress { partial, refused } = &mut *self.progress.lock().await;
         partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
@@ -80,7 +104,7 @@ impl Mailer {
                             .insert(to.clone());
                     }
                 }
-                Err(Failure::Server(why)) => return Err(why),
+                Err(Failure::Server(why)) => return Err(MailError::Server(why)),
                 Err(Failure::Address { why, is_permanent }) => {
                     if !is_permanent {
                         deferred.push(Deferred { to: to.clone(), mail, refusal: why.clone() });
@@ -93,9 +117,9 @@ impl Mailer {
             messages.iter().map(|it| Some(partial.get(&it.identity())?.0.elapsed())).collect();
         let is_deferred = deferred.iter().any(|it| !waiting.contains_key(&it.to));
         if ages.is_none_or(|ages| is_deferred && ages.iter().all(|age| *age < DEFERRED_MAX)) {
-            return Err(self.describe_refusals(send, refused).await.join("; "));
+            return Err(MailError::Addresses(self.refusals(send, refused).await));
         }
-        self.backlog.push(&send.name, deferred).await.map_err(|error| chain(&error))?;
+        self.backlog.push(&send.name, deferred).await.map_err(MailError::Backlog)?;
         for message in messages {
             partial.remove(&message.identity());
         }
@@ -133,20 +157,20 @@ impl Mailer {
     ///
     /// # Errors
     /// The addresses that did not get it, with the reasons.
-    pub(crate) async fn check_addresses(&self, send: &SendConfig) -> Result<(), String> {
+    pub(super) async fn check_addresses(&self, send: &SendConfig) -> Result<(), RefusedAddresses> {
         let refused = &self.progress.lock().await.refused;
-        let refusals = self.describe_refusals(send, refused).await;
-        if refusals.is_empty() { Ok(()) } else { Err(refusals.join("; ")) }
+        let refusals = self.refusals(send, refused).await;
+        if refusals.0.is_empty() { Ok(()) } else { Err(refusals) }
     }
 
-    /// One text for each address that is in `refused` or has a backlog.
-    async fn describe_refusals(&self, send: &SendConfig, refused: &BTreeMap<String, String>) -> Vec<String> {
+    /// The addresses that are in `refused` or have a backlog.
+    async fn refusals(&self, send: &SendConfig, refused: &BTreeMap<String, String>) -> RefusedAddresses {
         let mut refusals = refused.clone();
         for (to, (why, dropped)) in self.backlog.refusals(&send.name).await {
             let why = if dropped > 0 { format!("{why} (its backlog is full; mails dropped: {dropped})") } else { why };
             refusals.insert(to, why);
         }
-        refusals.iter().map(|(to, why)| format!("{to}: {why}")).collect()
+        RefusedAddresses(refusals)
     }
 }
 

@@ -231,7 +231,7 @@ impl Notifier {
             return Some(Err(why));
         }
         self.report_reached(receiver).await;
-        Some(receiver.mailer.check_addresses(&receiver.send).await)
+        Some(receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string()))
     }
 
     /// A receiver has taken a message, though perhaps not for all its addresses.
@@ -241,7 +241,7 @@ impl Notifier {
     }
 
     async fn report_addresses(&self, receiver: &Receiver) {
-        let outcome = receiver.mailer.check_addresses(&receiver.send).await;
+        let outcome = receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string());
         self.report(&format!("{RECEIVER} {:?} {ADDRESS}", receiver.send.name), outcome);
     }
 

@@ -154,7 +154,9 @@ impl Receiver {
     pub(super) async fn attempt(&self, messages: &[&Message]) -> Result<(), Refusal> {
         let send = &self.send;
         match (send.kind, send.command.split_first()) {
-            (Some(Service::Email), _) => Ok(self.mailer.send(send, messages).await?),
+            (Some(Service::Email), _) => {
+                Ok(self.mailer.send(send, messages).await.map_err(|error| error.to_string())?)
+            }
             (_, Some((program, args))) => {
                 Ok(command::run(program, args, &services::fields(send, messages).to_string(), send.attempt_timeout())
                     .await

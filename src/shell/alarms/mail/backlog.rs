@@ -64,7 +64,7 @@ pub(super) struct Deferred {
 /// The file was not replaced, which is the fault of the disk.
 #[derive(Debug, thiserror::Error)]
 #[error("deferred mail cannot be written to {}", path.display())]
-pub(super) struct WriteError {
+pub(in crate::alarms) struct WriteError {
     path: PathBuf,
     source: io::Error,
 }
