@@ -5,6 +5,7 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::config::Span;
+use crate::formats::times::zone_named;
 use sensorctl_core::time::Wall;
 
 const HOUR: u64 = 3_600_000;
@@ -28,6 +29,16 @@ enum Length {
     Months(u32),
 }
 
+/// Why the parameters of a request describe no spans.
+#[derive(Debug, thiserror::Error)]
+pub enum SpansError {
+    #[error("every is not a duration; write 5m, 1h, 1d, 1w or 1mo")]
+    Length,
+    /// The error of [`zone_named`].
+    #[error("{0}")]
+    Zone(String),
+}
+
 impl Spans {
     /// Spans of so many milliseconds in UTC.
     pub fn fixed(millis: u64) -> Self {
@@ -38,7 +49,7 @@ impl Spans {
     ///
     /// # Errors
     /// A description of the accepted forms.
-    pub fn parse(every: &str, zone: Option<&str>) -> Result<Self, String> {
+    pub fn parse(every: &str, zone: Option<&str>) -> Result<Self, SpansError> {
         let (number, unit) = every.trim().split_at(every.trim().find(|c: char| !c.is_ascii_digit()).unwrap_or(0));
         let count = number.parse::<u32>().ok().filter(|count| (1..=1200).contains(count));
         let length = match (unit.trim(), count) {
@@ -46,10 +57,10 @@ impl Spans {
             ("y" | "year" | "years", Some(count)) => Length::Months(12 * count),
             _ => match every.parse::<Span>().map(|every| u64::try_from(every.0.as_millis())) {
                 Ok(Ok(millis)) if (1..=1200 * MONTH).contains(&millis) => Length::Millis(millis),
-                _ => return Err("every is not a duration; write 5m, 1h, 1d, 1w or 1mo".to_owned()),
+                _ => return Err(SpansError::Length),
             },
         };
-        let zone = zone.map(crate::formats::times::zone_named).transpose()?;
+        let zone = zone.map(zone_named).transpose().map_err(SpansError::Zone)?;
         // Other lengths have no place in a calendar, and all zones are a whole number of quarter hours apart.
         let is_civil = |millis: u64| {
             (millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis)) && !(HOUR / 4).is_multiple_of(millis)

@@ -29,6 +29,22 @@ pub struct ImportBatch {
     last: Lookup<Channel, u32>,
 }
 
+/// Why a batch is refused. None of its readings is stored.
+#[derive(Debug, thiserror::Error)]
+pub enum BatchError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("more than {BATCH_MAX} readings in one request")]
+    TooLarge,
+    /// The error of [`PushReading::check`].
+    #[error("{0}")]
+    InvalidTemplate(String),
+    #[error("there is no template {index}")]
+    UnknownTemplate { index: u32 },
+    #[error("a reading of {channel} is from the future: the gateway's clock says {}", super::rfc3339(*now))]
+    Future { channel: Channel, now: Wall },
+}
+
 impl ImportBatch {
     /// Adds a reading of this time.
     pub fn add(&mut self, channel: &Channel, time: Wall, reading: &Reading) {
@@ -74,20 +90,21 @@ impl ImportBatch {
     ///
     /// # Errors
     /// What is wrong with the first invalid one.
-    pub fn read(body: &[u8], now: Wall) -> Result<Readings, String> {
-        let Self { templates, readings, .. } = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    pub fn read(body: &[u8], now: Wall) -> Result<Readings, BatchError> {
+        let Self { templates, readings, .. } = serde_json::from_slice(body)?;
         if readings.len().max(templates.len()) > BATCH_MAX {
-            return Err(format!("more than {BATCH_MAX} readings in one request"));
+            return Err(BatchError::TooLarge);
         }
-        let templates: Readings = templates.into_iter().map(|it| it.check(now)).collect::<Result<_, _>>()?;
+        let templates: Readings = templates
+            .into_iter()
+            .map(|it| it.check(now).map_err(BatchError::InvalidTemplate))
+            .collect::<Result<_, _>>()?;
         let latest = (now + FAST_MAX).as_millis();
         let mut all = Readings::with_capacity(readings.len());
         for (index, time_ms, value) in readings {
-            let (channel, template) =
-                templates.get(index as usize).ok_or_else(|| format!("there is no template {index}"))?;
+            let (channel, template) = templates.get(index as usize).ok_or(BatchError::UnknownTemplate { index })?;
             if time_ms > latest {
-                let now = super::rfc3339(now);
-                return Err(format!("a reading of {channel} is from the future: the gateway's clock says {now}"));
+                return Err(BatchError::Future { channel: channel.clone(), now });
             }
             all.push((channel.clone(), Reading { value, time: Wall::from_millis(time_ms), ..template.clone() }));
         }

@@ -14,6 +14,27 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::state::entry::Scope;
 use sensorctl_core::view::MemberView;
 
+/// Why a gateway was not queried over HTTP.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HttpQueryError {
+    #[error("{id} answers there")]
+    OtherGateway { id: String },
+    #[error("no answer in time")]
+    Timeout,
+    #[error("{}", UnknownKey)]
+    UnknownKey,
+    #[error("{}", chain(.0))]
+    Request(reqwest::Error),
+    #[error(transparent)]
+    Response(axum::http::Error),
+}
+
+impl From<reqwest::Error> for HttpQueryError {
+    fn from(error: reqwest::Error) -> Self {
+        if UnknownKey::is_why(&error) { Self::UnknownKey } else { Self::Request(error.without_url()) }
+    }
+}
+
 /// Queries `addr` after verifying that it is `node`: a loopback or private address may lead to another gateway.
 ///
 /// Needed for the first and second 0.1.0, which neither answer nor forward `QUERY`.
@@ -23,20 +44,20 @@ pub(super) async fn get_over_http(
     addr: &str,
     path: &str,
     timeout: Duration,
-) -> Result<Response, String> {
+) -> Result<Response, HttpQueryError> {
     let exchange = async {
         let response: NodeStatus = api.get(&format!("{addr}/v1/node")).send().await?.error_for_status()?.json().await?;
         if response.id != node.as_str() {
-            return Ok(Err(format!("{} answers there", response.id)));
+            return Err(HttpQueryError::OtherGateway { id: response.id });
         }
-        api.get(&format!("{addr}{path}")).send().await.map(Ok)
+        Ok(api.get(&format!("{addr}{path}")).send().await?)
     };
-    let answer = tokio::time::timeout(timeout, exchange).await.map_err(|_| "no answer in time")?.map_err(explain)??;
+    let answer = tokio::time::timeout(timeout, exchange).await.map_err(|_| HttpQueryError::Timeout)??;
     let mut head = Response::builder().status(answer.status());
     if let Some(kind) = answer.headers().get(CONTENT_TYPE) {
         head = head.header(CONTENT_TYPE, kind);
     }
-    head.body(Body::from_stream(answer.bytes_stream())).map_err(|error| error.to_string())
+    head.body(Body::from_stream(answer.bytes_stream())).map_err(HttpQueryError::Response)
 }
 
 /// Whether the readings of a gateway stay in its region.
@@ -44,8 +65,4 @@ pub(super) async fn get_over_http(
 /// Needed for the first and second 0.1.0, which do not announce their scope. It is usually the same as `own_scope`.
 pub(super) fn is_regional(member: &MemberView, own_scope: Scope) -> bool {
     member.regional || (!member.queries && own_scope == Scope::Region)
-}
-
-fn explain(error: reqwest::Error) -> String {
-    if UnknownKey::is_why(&error) { UnknownKey.to_string() } else { chain(&error.without_url()) }
 }

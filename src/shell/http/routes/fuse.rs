@@ -26,7 +26,7 @@ use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Rejected;
-use sensorctl_core::id::{GroupId, Hash, RegionId};
+use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId};
 use sensorctl_core::ledger::document::Document;
 use sensorctl_core::node::Node;
 use sensorctl_core::spelling::{encode, written};
@@ -82,7 +82,7 @@ pub(super) async fn fuse(
         if wanted.region.is_none() {
             match newest_global(&api).await? {
                 Ok(newest) => estimates.extend(across_regions(&api, newest.as_ref(), &wanted, now)),
-                Err(leader) => silent.push(leader),
+                Err(leader) => silent.push(leader.to_string()),
             }
         }
         estimates.sort_by(|a, b| {
@@ -105,7 +105,7 @@ pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
 
 /// The newest global document. A gateway that does not fetch them all asks the top-level leader (H16), which the inner
 /// error names.
-async fn newest_global(api: &Api) -> Result<Result<Option<Document>, String>, Failure> {
+async fn newest_global(api: &Api) -> Result<Result<Option<Document>, NodeId>, Failure> {
     let known = |node: &Node, now| {
         let top = (!node.follows_top()).then(|| node.view(now).top).flatten();
         (node.top().and_then(Group::committed).cloned(), top.and_then(|top| top.checkpoint.zip(top.leader)))
@@ -118,7 +118,7 @@ async fn newest_global(api: &Api) -> Result<Result<Option<Document>, String>, Fa
     let hash = newest.position.hash;
     let bytes = remote::bytes(api, &leader, &format!("/v1/documents/{hash}"), regions::TIMEOUT).await.ok();
     let document = bytes.and_then(|bytes| Document::parse_as(str::from_utf8(&bytes).ok()?, hash).ok());
-    Ok(document.map(Some).ok_or_else(|| leader.to_string()))
+    Ok(document.map(Some).ok_or(leader))
 }
 
 /// The estimates of groups that span regions, from a global document.

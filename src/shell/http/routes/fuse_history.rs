@@ -64,7 +64,7 @@ pub(super) async fn band(
     let length = until.millis_after(since).max(0) as u64;
     let default_step = format!("{}ms", round_interval(length / TIMES));
     let spans = Spans::parse(query.every.as_deref().unwrap_or(&default_step), query.tz.as_deref())
-        .map_err(Failure::bad_request)?;
+        .map_err(|error| Failure::bad_request(error.to_string()))?;
     let every = spans.millis();
     if length / every > TIMES_MAX {
         let message = format!("every is so short that there are more than {TIMES_MAX} estimates");

@@ -119,7 +119,7 @@ pub(super) fn times(since: Option<String>, until: Option<String>, now: Wall) -> 
 
 /// The aggregation spans, if any.
 pub(super) fn every(text: Option<&str>, zone: Option<&str>) -> Result<Option<Spans>, Failure> {
-    text.map(|every| Spans::parse(every, zone)).transpose().map_err(Failure::bad_request)
+    text.map(|every| Spans::parse(every, zone)).transpose().map_err(|error| Failure::bad_request(error.to_string()))
 }
 
 /// Parses a time: a duration before now, or a date with time and zone.

@@ -20,7 +20,8 @@ pub(super) async fn import(
     State(api): State<Api>,
     JsonBytes { bytes, .. }: JsonBytes<ImportBatch>,
 ) -> Result<Json<StreamReply>, Failure> {
-    let readings = ImportBatch::read(&bytes, present(&api).await?).map_err(Failure::bad_request)?;
+    let readings =
+        ImportBatch::read(&bytes, present(&api).await?).map_err(|error| Failure::bad_request(error.to_string()))?;
     let taken = readings.len() as u64;
     if taken > 0 {
         match answer(api.intake.import(readings).await?, TIMEOUT).await? {
