@@ -500,8 +500,8 @@ impl Rules {
         self.derived.iter().any(|derived| derived.name() == name)
     }
 
-    /// What kind of quantity a sensor measures: as its rule says, or that of a group that it is in, or else as name and
-    /// unit tell. An amount if none of them does.
+    /// What kind of quantity a sensor measures: from its rule, else from a group that it is in, else from its name
+    /// and unit. The default is an amount.
     pub fn kind(&self, region: &RegionId, node: &NodeId, channel: &Channel, unit: Option<&str>) -> Kind {
         let of_sensor = self.sensor(region, node, channel).and_then(|rule| rule.kind);
         let of_group = || self.groups_of(node, channel).find_map(|(_, rule)| rule.kind);

@@ -12,13 +12,13 @@ pub(crate) struct Template {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Token {
-    Letter(char),
+    Literal(char),
     /// `?`
-    One,
+    AnyChar,
     /// `*`
-    Piece,
+    Star,
     /// `**` and the slash after it.
-    Parts,
+    DoubleStar,
     /// `{name}`, by its index among the names.
     Name(usize),
 }
@@ -57,14 +57,14 @@ impl Template {
                 if !begins_part || !(after.is_empty() || after.starts_with('/')) {
                     return Err(TemplateError::MisplacedDoubleStar);
                 }
-                tokens.push(Token::Parts);
+                tokens.push(Token::DoubleStar);
                 rest = after.strip_prefix('/').unwrap_or(after);
                 continue;
             }
             rest = &rest[letter.len_utf8()..];
             tokens.push(match letter {
-                '*' => Token::Piece,
-                '?' => Token::One,
+                '*' => Token::Star,
+                '?' => Token::AnyChar,
                 '[' | ']' => return Err(TemplateError::Brackets),
                 '}' => return Err(TemplateError::UnopenedBrace),
                 '{' => {
@@ -80,7 +80,7 @@ impl Template {
                     }
                     Token::Name(at)
                 }
-                letter => Token::Letter(letter),
+                letter => Token::Literal(letter),
             });
         }
         Ok(Self { tokens, names })
@@ -101,10 +101,10 @@ impl Template {
     /// The text with `value(name)` in place of each name.
     pub(crate) fn fill(&self, value: impl Fn(&str) -> String) -> String {
         let write = |token: &Token| match token {
-            Token::Letter(letter) => letter.to_string(),
-            Token::One => "?".to_owned(),
-            Token::Piece => "*".to_owned(),
-            Token::Parts => "**/".to_owned(),
+            Token::Literal(letter) => letter.to_string(),
+            Token::AnyChar => "?".to_owned(),
+            Token::Star => "*".to_owned(),
+            Token::DoubleStar => "**/".to_owned(),
             Token::Name(at) => value(&self.names[*at]),
         };
         self.tokens.iter().map(write).collect()
@@ -119,14 +119,14 @@ fn fit<'a>(tokens: &[Token], text: &'a str, found: &mut Vec<Option<&'a str>>) ->
         (from..=part).filter(|at| text.is_char_boundary(*at))
     };
     match token {
-        Token::Letter(letter) => text.strip_prefix(*letter).is_some_and(|rest| fit(tokens, rest, found)),
-        Token::One => {
+        Token::Literal(letter) => text.strip_prefix(*letter).is_some_and(|rest| fit(tokens, rest, found)),
+        Token::AnyChar => {
             let letter = text.chars().next().filter(|letter| *letter != '/');
             letter.is_some_and(|letter| fit(tokens, &text[letter.len_utf8()..], found))
         }
-        Token::Piece => ends(0).any(|end| fit(tokens, &text[end..], found)),
-        Token::Parts if tokens.is_empty() => !text.is_empty(),
-        Token::Parts => {
+        Token::Star => ends(0).any(|end| fit(tokens, &text[end..], found)),
+        Token::DoubleStar if tokens.is_empty() => !text.is_empty(),
+        Token::DoubleStar => {
             let begins = std::iter::once(0).chain(text.match_indices('/').map(|(at, _)| at + 1));
             begins.into_iter().any(|begin| fit(tokens, &text[begin..], found))
         }

@@ -61,7 +61,7 @@ impl Spans {
             },
         };
         let zone = zone.map(zone_named).transpose().map_err(SpansError::Zone)?;
-        // Other lengths have no place in a calendar, and all zones are a whole number of quarter hours apart.
+        // Other lengths do not align with a calendar, and all zones are a whole number of quarter hours apart.
         let is_civil = |millis: u64| {
             (millis.is_multiple_of(DAY) || DAY.is_multiple_of(millis)) && !(HOUR / 4).is_multiple_of(millis)
         };

@@ -36,7 +36,7 @@ pub fn clock(time: &str) -> String {
 
 /// The time of day, to the second, from Unix milliseconds.
 pub(crate) fn clock_at(ms: i64) -> String {
-    Timestamp::from_millisecond(ms).map(|time| written(time, zone(), "%H:%M:%S")).unwrap_or_default()
+    Timestamp::from_millisecond(ms).map(|time| format_with_offset(time, zone(), "%H:%M:%S")).unwrap_or_default()
 }
 
 /// Time axis labels from Unix milliseconds: times of day, with dates unless all are today.
@@ -48,7 +48,7 @@ fn labels_at<const N: usize>(times: [i64; N], now: &Zoned) -> [String; N] {
     let zone = now.time_zone();
     let times = times.map(|ms| Timestamp::from_millisecond(ms).unwrap_or_default());
     let is_today = times.iter().all(|time| time.to_zoned(zone.clone()).date() == now.date());
-    times.map(|time| written(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
+    times.map(|time| format_with_offset(time, zone, if is_today { "%H:%M:%S" } else { "%Y-%m-%d %H:%M" }))
 }
 
 /// The day (unless today) and minute, from Unix milliseconds.
@@ -68,7 +68,7 @@ pub struct ParseTimeError {
     text: String,
 }
 
-/// Reads a time as people say it: `1h` or `1mo` ago, `yesterday`, `noon`, `14:30`, a month or a date, in local time.
+/// Parses an informal time: `1h` or `1mo` ago, `yesterday`, `noon`, `14:30`, a month or a date, in local time.
 ///
 /// # Errors
 /// If the text has none of these formats.
@@ -164,10 +164,10 @@ fn moment_at(text: &str, now: &Zoned) -> Option<Timestamp> {
 }
 
 fn format_time(text: &str, zone: &TimeZone, format: &str) -> String {
-    text.parse().map_or_else(|_| text.to_owned(), |time| written(time, zone, format))
+    text.parse().map_or_else(|_| text.to_owned(), |time| format_with_offset(time, zone, format))
 }
 
-fn written(time: Timestamp, zone: &TimeZone, format: &str) -> String {
+fn format_with_offset(time: Timestamp, zone: &TimeZone, format: &str) -> String {
     let time = time.to_zoned(zone.clone());
     let offset = if time.offset().seconds() == 0 { "Z" } else { "%:z" };
     time.strftime(&format!("{format}{offset}")).to_string()

@@ -226,7 +226,7 @@ impl SourceConfig {
         }
     }
 
-    /// The time between two readings, if the settings say it.
+    /// The time between two readings, if it is configured.
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self {
             Self::System(SystemSource { interval, .. })
@@ -374,7 +374,7 @@ pub fn not_negative(key: &'static str, value: f64) -> Finding {
 
 /// The setting path and error of each source that fails to deserialize.
 ///
-/// `serde` reads a source as a whole before its kind is known, and so loses where in it a mistake stands.
+/// `serde` buffers a source before its kind is known, and so loses the position of a mistake in it.
 pub(super) fn mistakes(file: &Table) -> Vec<(Path, String)> {
     let at = |steps: &[&str]| steps.iter().map(|step| (*step).to_owned()).collect::<Path>();
     let of_nodes = file.get("nodes").and_then(Value::as_array).into_iter().flatten().enumerate();

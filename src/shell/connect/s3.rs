@@ -1,4 +1,4 @@
-//! S3, as Amazon and many others speak it, by `object_store` over the HTTP client of all outputs.
+//! A client for S3 and compatible services: `object_store` over the HTTP client that all outputs use.
 
 use std::pin::Pin;
 use std::sync::OnceLock;
@@ -22,7 +22,7 @@ const REGION: &str = "us-east-1";
 /// How long a file may take on a slow line.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// A nonexistent key, requested to check the bucket and the credentials.
-const NOTHING: &str = "sensorctl-asks-whether-this-bucket-is-there";
+const PROBE_KEY: &str = "sensorctl-asks-whether-this-bucket-is-there";
 /// Bytes of an answer that are read. Answers are errors or credentials.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 
@@ -84,7 +84,7 @@ impl Bucket {
     /// Why the bucket cannot be used.
     pub async fn find(&self, _now: Wall) -> Result<(), String> {
         let store = self.store().map_err(|error| error.to_string())?;
-        match store.get(&Path::from(NOTHING)).await.map_err(|error| error.to_string()) {
+        match store.get(&Path::from(PROBE_KEY)).await.map_err(|error| error.to_string()) {
             Err(why) if !matches!(xml_element(&why, "Code"), Some("NoSuchKey" | "AccessDenied")) => {
                 Err(describe_error(&why))
             }

@@ -23,7 +23,7 @@ pub struct Target {
     config: OutputConfig,
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// The database accepted the data.
@@ -120,14 +120,14 @@ async fn classify(mut answer: Response) -> Answer {
 #[cfg(test)]
 mod tests {
     use axum::Router;
-    use axum::extract::Path as Asked;
+    use axum::extract::Path;
     use tokio::net::TcpListener;
 
     use super::*;
     use sensorctl_runtime::task;
 
     /// Responds with the status that its path names, and echoes the client's credentials.
-    async fn answer(Asked(status): Asked<u16>, headers: HeaderMap) -> (StatusCode, String) {
+    async fn answer(Path(status): Path<u16>, headers: HeaderMap) -> (StatusCode, String) {
         let credentials = headers.get("authorization").map(|credentials| credentials.to_str().unwrap().to_owned());
         (StatusCode::from_u16(status).unwrap(), credentials.unwrap_or_default())
     }

@@ -160,7 +160,7 @@ impl Identity {
         Self(format!("{} {name}", self.0))
     }
 
-    /// As [`Reading::device`] has it.
+    /// The value for [`Reading::device`].
     pub(crate) fn id(&self) -> Arc<str> {
         short(&self.0, DEVICE_BYTES_MAX).into()
     }

@@ -144,7 +144,7 @@ pub(crate) fn all(origin: &Origin<'_>, message: &Value, now: Wall) -> Decoded {
 }
 
 /// The picked numbers of a message. `open` are the parts of the topic that `{1}`, `{2}`, … stand for; `source` names the message
-/// in complaints.
+/// in errors.
 pub(crate) fn pick(
     picks: &[Pick],
     open: &[&str],

@@ -41,7 +41,7 @@ const FORMATS: [(&[u8], &str); 6] = [
 
 const ZIP: &[u8] = b"PK\x03\x04";
 
-/// A row as it stands in its table.
+/// The raw cells of a row.
 pub struct Cells<'a> {
     record: &'a ByteRecord,
     layout: &'a Layout,
@@ -117,7 +117,7 @@ impl Cells<'_> {
     }
 }
 
-/// A row, of which `N` columns are asked for.
+/// A row, reduced to `N` requested columns.
 pub struct Row<'a, const N: usize> {
     cells: Cells<'a>,
     /// The indices of the wanted columns.
@@ -125,7 +125,7 @@ pub struct Row<'a, const N: usize> {
 }
 
 impl<const N: usize> Row<'_, N> {
-    /// The cells that are asked for, in that order.
+    /// The requested cells, in the requested order.
     pub fn cells(&self) -> [Cow<'_, str>; N] {
         self.columns.map(|column| self.cells.text(column))
     }
@@ -173,7 +173,7 @@ impl LineEnd {
         }
     }
 
-    /// The line on which the last record began. The reader says only where it has stopped: behind a `\n` or a `\r`.
+    /// The line on which the last record began. The reader reports only where it stopped: after a `\n` or a `\r`.
     fn line<R: Read>(self, csv: &csv::Reader<R>, record: &ByteRecord, rows: usize) -> u64 {
         let inside = record.as_slice().iter().filter(|byte| **byte == b'\n').count() as u64;
         match self {
@@ -264,7 +264,7 @@ impl Table {
         }
     }
 
-    /// Whether semicolons stand between the columns.
+    /// Whether the delimiter is a semicolon.
     pub(crate) fn has_semicolons(&self) -> bool {
         self.layout.delimiter == b';'
     }

@@ -9,7 +9,7 @@ use sensorctl_core::time::Wall;
 
 pub use crate::formats::payload::Pick;
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
     /// These readings of a device.

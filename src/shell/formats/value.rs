@@ -6,16 +6,16 @@ use std::borrow::Cow;
 
 use sensorctl_core::reading::UNIT_BYTES_MAX;
 
-/// What a text says.
+/// A parsed text.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ParsedValue {
-    /// A number, and its unit if one stands behind it.
+    /// A number, and its unit if one follows it.
     Value(f64, Option<String>),
     /// A word that means there is no value.
     Nothing(String),
 }
 
-/// Words that say that a sensor gave no value, in small letters.
+/// Lower-case words that mean that a sensor gave no value.
 const NOTHING: &[&str] = &[
     "",
     "-",

@@ -27,7 +27,7 @@ pub(crate) enum ResendError {
     Busy,
 }
 
-/// Begins to send the readings that this gateway is the sender of, and the estimates if they are asked for.
+/// Begins to send the readings that this gateway is the sender of, and the estimates if requested.
 pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, ResendError> {
     let now = sender.node.clock().now().wall;
     let resend = sender.monitor.update(|status| {
@@ -40,7 +40,7 @@ pub(super) fn start(sender: Sender, request: &ResendRequest) -> Result<Resend, R
         }
         Ok(status.resend.insert(Resend { id: now.as_millis(), ..Resend::default() }).clone())
     })?;
-    // A file of estimates that is written again could have fewer rows, since the ledger is thinned.
+    // A file of estimates that is written again could have fewer rows, since the ledger is pruned.
     let with_estimates = request.estimates && matches!(sender.target, Target::Points(_));
     let mut progress = Progress {
         monitor: sender.monitor.clone(),

@@ -72,14 +72,15 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
         .stderr(Stdio::piped())
         .process_group(0)
         .spawn();
-    let mut group = Group(child.map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?);
+    let mut group = ProcessGroup(child.map_err(|error| CommandError::Spawn { program: program.to_owned(), error })?);
     let mut text = Vec::new();
     let mut stderr_text = Vec::new();
     let child = &mut group.0;
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
     let run = async {
-        let mut reading = Box::pin(async { tokio::join!(keep(stdout, &mut text), keep(stderr, &mut stderr_text)) });
+        let mut reading =
+            Box::pin(async { tokio::join!(drain_pipe(stdout, &mut text), drain_pipe(stderr, &mut stderr_text)) });
         tokio::select! {
             _ = &mut reading => child.wait().await,
             status = child.wait() => {
@@ -111,7 +112,7 @@ async fn output(command: &[String], limit: Duration) -> Result<Vec<u8>, CommandE
 }
 
 /// Reads a pipe to its end, and keeps a little more than the longest output.
-async fn keep(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
+async fn drain_pipe(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
     let Some(mut pipe) = pipe else { return };
     let mut chunk = [0; 4096];
     while let Ok(read @ 1..) = pipe.read(&mut chunk).await {
@@ -122,9 +123,9 @@ async fn keep(pipe: Option<impl AsyncRead + Unpin>, retained: &mut Vec<u8>) {
 }
 
 /// A command's process group, killed as a whole unless the command has exited by itself.
-struct Group(Child);
+struct ProcessGroup(Child);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         // The child has no id once it has been reaped.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id as i32)) {
@@ -171,7 +172,7 @@ enum OutputError {
 fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<String>), OutputError> {
     let text = std::str::from_utf8(output).map_err(|_| OutputError::NotText)?;
     if !text.trim_start().starts_with(['{', '[']) {
-        return Ok((vec![plain(text, config, now)?], Vec::new()));
+        return Ok((vec![parse_number(text, config, now)?], Vec::new()));
     }
     let mut readings = Readings::new();
     let mut refused = Vec::new();
@@ -188,7 +189,7 @@ fn read(output: &[u8], config: &ExecSource, now: Wall) -> Result<(Readings, Vec<
 }
 
 /// Parses non-JSON output as a number.
-fn plain(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), OutputError> {
+fn parse_number(text: &str, config: &ExecSource, now: Wall) -> Result<(Channel, Reading), OutputError> {
     let content = match config.field {
         Some(field) => text
             .split_whitespace()

@@ -25,7 +25,7 @@ const TRIES: usize = 3;
 /// One input of a device.
 struct Input {
     channel: Channel,
-    /// The serial number of its device and its name, if the driver tells that number.
+    /// The serial number of its device and its name, if the driver exposes that number.
     identity: Option<Identity>,
     chip: String,
     name: String,

@@ -12,7 +12,7 @@ use crate::formats::Readings;
 use crate::sensors::feed::Feed;
 use sensorctl_runtime::task;
 
-/// Asks devices by `read`, which blocks.
+/// Polls devices with the blocking function `read`.
 pub(super) struct Reader<T> {
     read: fn(&Path) -> Vec<T>,
     /// Reads that timed out. Each device is awaited only once, and polled again after its read completes.

@@ -83,7 +83,7 @@ impl Group {
     }
 }
 
-/// A client that asks nodes of a region.
+/// A client for the nodes of a region.
 fn client_for_region(client: &Client, status: &Status, region: &str) -> Result<Client, CliError> {
     if !status.regions.iter().any(|known| known.id == region) {
         let known: Vec<&str> = status.regions.iter().map(|known| known.id.as_str()).collect();

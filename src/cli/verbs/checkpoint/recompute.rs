@@ -1,4 +1,4 @@
-//! Estimates of checkpoints, computed again from the readings that nodes keep.
+//! Estimates of checkpoints, recomputed from the readings that nodes store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +20,8 @@ pub(super) struct Regions {
     /// Fetched on first use.
     status: Option<Status>,
     /// Regions whose readings are unavailable, with the reason.
-    without: BTreeMap<RegionId, String>,
-    /// The regions in `without` in which no node responds.
+    unavailable: BTreeMap<RegionId, String>,
+    /// The regions in `unavailable` in which no node responds.
     silent: BTreeSet<RegionId>,
 }
 
@@ -66,12 +66,12 @@ impl From<RegionCheckpointError> for RecomputeError {
 
 impl Regions {
     pub(super) fn new(client: &Client) -> Self {
-        Self { client: client.clone(), status: None, without: BTreeMap::new(), silent: BTreeSet::new() }
+        Self { client: client.clone(), status: None, unavailable: BTreeMap::new(), silent: BTreeSet::new() }
     }
 
     /// Regions whose readings are unavailable, with the reason.
-    pub(super) fn without(&self) -> &BTreeMap<RegionId, String> {
-        &self.without
+    pub(super) fn unavailable(&self) -> &BTreeMap<RegionId, String> {
+        &self.unavailable
     }
 
     /// Recomputes from readings the leaders' summaries that underlie a global document's estimates. `regions` are those
@@ -110,7 +110,7 @@ impl Regions {
         Ok(match outcome {
             Ok(()) => Ok(Some(summaries)),
             Err((region, _, RecomputeError::Missing(why))) => {
-                self.without.insert(region.clone(), why);
+                self.unavailable.insert(region.clone(), why);
                 Ok(None)
             }
             Err((region, index, RecomputeError::Broken(error))) => {
@@ -152,7 +152,7 @@ impl Regions {
         index: Index,
     ) -> Result<(Vec<u8>, Vec<u8>), RecomputeError> {
         if self.silent.contains(region) {
-            return Err(RecomputeError::Missing(self.without.get(region).cloned().unwrap_or_default()));
+            return Err(RecomputeError::Missing(self.unavailable.get(region).cloned().unwrap_or_default()));
         }
         let region_client = client_for_region(&self.client, status, region.as_str())
             .map_err(|error| RecomputeError::Missing(error.message))?;

@@ -128,7 +128,7 @@ pub async fn ledger(cx: &Context, region: Option<&str>) -> Result<Result<Ledger,
 }
 
 impl Chain {
-    /// Adds the next document, or says why it does not belong there.
+    /// Appends the next document, unless it does not continue the chain.
     fn add(&mut self, document: &Document, index: Index) -> Result<(), LedgerError> {
         let header = document.header();
         // Old checkpoints are pruned: the one after a gap references the last retained one.
@@ -241,7 +241,7 @@ async fn walk(
         next = to + 1;
     }
     drop(progress);
-    for (region, why) in regions.without() {
+    for (region, why) in regions.unavailable() {
         eprintln!("not all estimates that use readings of {region} were recomputed: {why}");
     }
     Ok(Ok(()))

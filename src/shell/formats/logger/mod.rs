@@ -120,7 +120,7 @@ pub struct Logger {
     zone: TimeZone,
     /// What comes first in dates that may begin with the day or the month.
     order: Option<Order>,
-    /// Whether the newest row stands first.
+    /// Whether rows are sorted newest first.
     newest_first: bool,
     /// Whether times are the day numbers of a spreadsheet.
     has_day_numbers: bool,
@@ -196,7 +196,7 @@ impl Logger {
         read.map_err(|error| error.to_string())
     }
 
-    /// As [`Logger::read`], with all that the table says of a reading.
+    /// As [`Logger::read`], with the quality, sigma and note of each reading.
     ///
     /// # Errors
     /// If the file cannot be read.
@@ -205,7 +205,7 @@ impl Logger {
         self.each_row(&mut take)
     }
 
-    /// The same, compiled once and with the optimizations of this crate.
+    /// The non-generic body of [`Logger::read_rows`]: compiled once, with the optimizations of this crate.
     fn each_row(&mut self, take: &mut dyn FnMut(Result<Row, UnreadableRow>) -> bool) -> Result<(), LoggerError> {
         let is_recording = matches!(self.header.kind, Kind::Recording);
         self.fields(|field| match field {
@@ -344,7 +344,7 @@ impl Logger {
         Ok(())
     }
 
-    /// Counts what each column holds, and finds out in which order the rows stand.
+    /// Counts what each column holds, and detects the order of the rows.
     fn survey(&mut self) -> Result<(), LoggerError> {
         let mut last = None;
         let mut later = 0u64;

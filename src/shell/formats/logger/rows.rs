@@ -277,7 +277,7 @@ pub(super) fn has_digit(text: &str) -> bool {
     text.contains(|c: char| c.is_ascii_digit())
 }
 
-/// The time of a row. If date and time of day stand apart, the date may have a time of its own, which is midnight.
+/// The time of a row. If date and time of day are separate columns, the date may include a time of midnight.
 pub(super) fn time_text<'a>(columns: &Columns, cells: &'a Cells<'_>) -> Cow<'a, str> {
     let text = |column: &usize| cells.text(*column);
     if columns.has_date_parts {

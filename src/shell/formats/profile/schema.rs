@@ -192,7 +192,7 @@ impl Profile {
         })
     }
 
-    /// What a rule says of a field. `around` are the objects that may state its unit, the nearest first.
+    /// Describes a field by its rule. `around` are the objects that may state its unit, the nearest first.
     pub(crate) fn describe<'a>(&'a self, rule: Option<&'a FieldRule>, around: &[&Value]) -> Description<'a> {
         let Some(rule) = rule else { return Description { errors: &self.errors, ..Description::default() } };
         let stated = around.iter().find_map(|object| rule.unit_from.iter().find_map(|key| object.get(key)?.as_str()));

@@ -38,7 +38,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
     let Some((device, identity)) = device(&config) else { return };
     let prefix = if config.prefix.is_empty() { &config.name } else { &config.prefix };
     let mut models = config.sunspec.then(|| Models::new(prefix, &identity, &config.profiles.loaded));
-    let mut named = Named::new(&config.read, &identity);
+    let mut configured = ConfiguredRegisters::new(&config.read, &identity);
     let every = config.interval.0;
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -48,7 +48,8 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
         let mut readings = Readings::new();
         let mut refused = Vec::new();
         let now = feed.now();
-        let mut outcome = named.read(&device, now, &mut readings, &mut refused).await.map_err(PollError::Registers);
+        let mut outcome =
+            configured.read(&device, now, &mut readings, &mut refused).await.map_err(PollError::Registers);
         if outcome.is_ok()
             && let Some(models) = models.as_mut()
         {
@@ -58,7 +59,7 @@ pub async fn run(config: ModbusSource, feed: &Feed) {
             Err(why) if readings.is_empty() => {
                 let why = format!("{}{}: {why}", config.server, config.serial);
                 feed.lose(&why);
-                feed.all_offline(named.failed(&why, feed.now()), &why).await;
+                feed.all_offline(configured.failed(&why, feed.now()), &why).await;
                 sleep(backoff.next_delay()).await;
                 ticks.reset_immediately();
             }
@@ -89,22 +90,22 @@ fn device(config: &ModbusSource) -> Option<(Device, Identity)> {
 }
 
 /// The registers that the settings name.
-struct Named<'a> {
+struct ConfiguredRegisters<'a> {
     /// The plan lists these registers' ranges in this order, followed by those of their scale registers.
     entries: Vec<(ReadRange, &'a Register, Channel)>,
     identity: &'a Identity,
     plan: Plan,
 }
 
-impl<'a> Named<'a> {
+impl<'a> ConfiguredRegisters<'a> {
     fn new(registers: &'a [Register], identity: &'a Identity) -> Self {
-        let entries: Vec<_> = registers.iter().filter_map(want).collect();
-        let factors = entries.iter().filter_map(|(want, register, _)| factor_of(*want, register));
-        let wants: Vec<ReadRange> = entries.iter().map(|(want, ..)| *want).chain(factors).collect();
-        Self { entries, identity, plan: Plan::new(&wants) }
+        let entries: Vec<_> = registers.iter().filter_map(locate).collect();
+        let factors = entries.iter().filter_map(|(range, register, _)| factor_of(*range, register));
+        let ranges: Vec<ReadRange> = entries.iter().map(|(range, ..)| *range).chain(factors).collect();
+        Self { entries, identity, plan: Plan::new(&ranges) }
     }
 
-    /// Adds a reading for each register, and a complaint for each that cannot be read.
+    /// Adds a reading for each register, and an error for each that cannot be read.
     async fn read(
         &mut self,
         device: &Device,
@@ -114,30 +115,30 @@ impl<'a> Named<'a> {
     ) -> Result<(), ReadError> {
         let answers = self.plan.read(device).await?;
         let mut factors = answers.iter().skip(self.entries.len());
-        for ((want, register, channel), answer) in self.entries.iter().zip(&answers) {
-            let factor = factor_of(*want, register).and_then(|range| Some(words(range, factors.next()?)));
-            let read = words(*want, answer).and_then(|words| Ok(reading(register, words, factor.transpose()?, now)));
+        for ((range, register, channel), answer) in self.entries.iter().zip(&answers) {
+            let factor = factor_of(*range, register).and_then(|scale| Some(words(scale, factors.next()?)));
+            let read = words(*range, answer).and_then(|words| Ok(reading(register, words, factor.transpose()?, now)));
             let reading = read.unwrap_or_else(|why| {
                 refused.push(format!("{channel}: {why}"));
                 bad(&why.to_string(), now)
             });
-            readings.push((channel.clone(), self.labelled(*want, register, reading)));
+            readings.push((channel.clone(), self.labelled(*range, register, reading)));
         }
         Ok(())
     }
 
     /// A bad reading for each register.
     fn failed(&self, why: &str, now: Wall) -> Readings {
-        let failed = |(want, register, channel): &(ReadRange, &Register, Channel)| {
-            (channel.clone(), self.labelled(*want, register, bad(why, now)))
+        let failed = |(range, register, channel): &(ReadRange, &Register, Channel)| {
+            (channel.clone(), self.labelled(*range, register, bad(why, now)))
         };
         self.entries.iter().map(failed).collect()
     }
 
     /// Adds the unit and the sensor.
-    fn labelled(&self, want: ReadRange, register: &Register, reading: Reading) -> Reading {
+    fn labelled(&self, range: ReadRange, register: &Register, reading: Reading) -> Reading {
         let bit = register.bit.map(|bit| format!(".{bit}")).unwrap_or_default();
-        let identity = self.identity.below(&format!("{}/{}{bit}", want.table.as_str(), want.first));
+        let identity = self.identity.below(&format!("{}/{}{bit}", range.table.as_str(), range.first));
         Description::new(identity, &register.unit).label(reading)
     }
 }
@@ -157,7 +158,7 @@ pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
     let Some((device, _)) = device(config) else { return Vec::new() };
     let is_plain = |register: &&Register| register.bit.is_none() && register.scale_register.is_none();
     let mut all = Vec::new();
-    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter(is_plain).filter_map(want) {
+    for (ReadRange { table, first, .. }, register, _) in config.read.iter().filter(is_plain).filter_map(locate) {
         if !table.has_bits() {
             for count in [4, 2, 1].into_iter() {
                 match device.read(table, first, count).await {
@@ -175,15 +176,15 @@ pub async fn look(config: &ModbusSource) -> Vec<RegisterDump> {
     all
 }
 
-fn want(register: &Register) -> Option<(ReadRange, &Register, Channel)> {
+fn locate(register: &Register) -> Option<(ReadRange, &Register, Channel)> {
     let (table, first) = register.place()?;
-    let want = ReadRange { table, first: u16::try_from(first).ok()?, count: register.count() };
-    Some((want, register, Channel::new(&register.channel).ok()?))
+    let range = ReadRange { table, first: u16::try_from(first).ok()?, count: register.count() };
+    Some((range, register, Channel::new(&register.channel).ok()?))
 }
 
 /// The register that holds the power of ten for another.
-fn factor_of(want: ReadRange, register: &Register) -> Option<ReadRange> {
-    register.scale_register.map(|first| ReadRange { table: want.table, first, count: 1 })
+fn factor_of(range: ReadRange, register: &Register) -> Option<ReadRange> {
+    register.scale_register.map(|first| ReadRange { table: range.table, first, count: 1 })
 }
 
 /// Decodes a register. `factor` is the content of its scale register.

@@ -33,7 +33,7 @@ pub(super) type Answer = Result<Vec<u16>, ReadError>;
 
 /// The requests that cover all ranges. They are split if the device needs smaller ones.
 pub(super) struct Plan {
-    wants: Vec<ReadRange>,
+    wanted: Vec<ReadRange>,
     requests: Vec<Request>,
     /// The last range that was answered. It distinguishes a silent register from a silent device.
     answered: Option<ReadRange>,
@@ -46,18 +46,18 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) fn new(wants: &[ReadRange]) -> Self {
-        let mut sorted: Vec<(usize, ReadRange)> = wants.iter().copied().enumerate().collect();
-        sorted.sort_by_key(|(_, want)| *want);
+    pub(super) fn new(wanted: &[ReadRange]) -> Self {
+        let mut sorted: Vec<(usize, ReadRange)> = wanted.iter().copied().enumerate().collect();
+        sorted.sort_by_key(|(_, range)| *range);
         let mut requests: Vec<Request> = Vec::new();
-        for (index, want) in sorted {
-            match requests.last_mut().filter(|request| request.takes(&want)) {
-                Some(request) => request.0.push((index, want)),
-                None => requests.push(Request(vec![(index, want)])),
+        for (index, range) in sorted {
+            match requests.last_mut().filter(|request| request.takes(&range)) {
+                Some(request) => request.0.push((index, range)),
+                None => requests.push(Request(vec![(index, range)])),
             }
         }
         Self {
-            wants: wants.to_vec(),
+            wanted: wanted.to_vec(),
             requests,
             answered: None,
             next_probe: 0,
@@ -80,17 +80,17 @@ impl Plan {
         let mut answers = BTreeMap::new();
         let mut requested = Vec::new();
         let mut is_any_good = false;
-        let mut gone = None;
+        let mut unreachable = None;
         let mut open: VecDeque<Request> = self.requests.iter().cloned().collect();
         while let Some(request) = open.pop_front() {
-            let answer = match gone.clone().or_else(|| self.skip_reason(&request)) {
+            let answer = match unreachable.clone().or_else(|| self.skip_reason(&request)) {
                 Some(why) => Err(why),
                 None => self.send(device, &request).await,
             };
             match &answer {
                 Ok(_) => is_any_good = true,
                 Err(ReadError::Refused(why)) if !why.is_about_range() => {}
-                Err(ReadError::Unreachable(_)) => gone = answer.clone().err(),
+                Err(ReadError::Unreachable(_)) => unreachable = answer.clone().err(),
                 Err(_) if request.0.len() > 1 => {
                     let (front, back) = request.split();
                     open.push_front(back);
@@ -100,14 +100,14 @@ impl Plan {
                 Err(_) => {}
             }
             let (_, first, _) = request.range();
-            for (index, want) in &request.0 {
-                let own = |words: &Vec<u16>| words[usize::from(want.first - first)..][..want.count].to_vec();
+            for (index, range) in &request.0 {
+                let own = |words: &Vec<u16>| words[usize::from(range.first - first)..][..range.count].to_vec();
                 answers.insert(*index, answer.as_ref().map(own).map_err(Clone::clone));
             }
             requested.push(request);
         }
-        self.is_silent = gone.is_some();
-        match gone {
+        self.is_silent = unreachable.is_some();
+        match unreachable {
             Some(error @ ReadError::Unreachable(_)) if !is_any_good => return Err(error),
             // A device that refuses everything may only be starting.
             None if is_any_good => self.requests = requested,
@@ -119,7 +119,7 @@ impl Plan {
     /// Sends a request. It counts as unanswered only if the device answers another; else the device is unreachable.
     async fn send(&mut self, device: &Device, request: &Request) -> Answer {
         let (table, first, count) = request.range();
-        let (index, want) = request.0[0];
+        let (index, range) = request.0[0];
         let mut answer = device.read(table, first, count).await;
         if let Err(ReadError::Unanswered(why)) = &answer {
             let unreachable = || ReadError::Unreachable(why.clone());
@@ -132,7 +132,7 @@ impl Plan {
         }
         match &answer {
             Ok(_) => {
-                self.answered = Some(want);
+                self.answered = Some(range);
                 self.unanswered.remove(&index);
             }
             Err(why @ ReadError::Unanswered(_)) if request.0.len() == 1 => {
@@ -154,19 +154,19 @@ impl Plan {
 
     /// A range other than `failed`: the one that was answered last, or else the next in turn.
     fn range_to_probe(&mut self, failed: Option<ReadRange>) -> Option<ReadRange> {
-        let in_turn = self.wants.iter().copied().cycle().skip(self.next_probe).take(self.wants.len());
-        self.answered.take().into_iter().chain(in_turn).find(|want| Some(*want) != failed)
+        let in_turn = self.wanted.iter().copied().cycle().skip(self.next_probe).take(self.wanted.len());
+        self.answered.take().into_iter().chain(in_turn).find(|range| Some(*range) != failed)
     }
 
     /// Requests one range, to see whether the device is reachable.
-    async fn probe(&mut self, device: &Device, want: ReadRange) -> Result<(), ReadError> {
-        match device.read(want.table, want.first, want.count).await {
+    async fn probe(&mut self, device: &Device, range: ReadRange) -> Result<(), ReadError> {
+        match device.read(range.table, range.first, range.count).await {
             Ok(_) | Err(ReadError::Refused(_)) => {
-                self.answered = Some(want);
+                self.answered = Some(range);
                 Ok(())
             }
             Err(ReadError::Unanswered(why) | ReadError::Unreachable(why)) => {
-                self.next_probe = (self.next_probe + 1) % self.wants.len();
+                self.next_probe = (self.next_probe + 1) % self.wanted.len();
                 Err(ReadError::Unreachable(why))
             }
         }
@@ -175,7 +175,7 @@ impl Plan {
 
 impl Request {
     fn end(&self) -> usize {
-        self.0.iter().map(|(_, want)| want.end()).max().unwrap_or_default()
+        self.0.iter().map(|(_, range)| range.end()).max().unwrap_or_default()
     }
 
     fn range(&self) -> (Table, u16, usize) {
@@ -183,16 +183,16 @@ impl Request {
         (table, first, self.end() - usize::from(first))
     }
 
-    fn takes(&self, want: &ReadRange) -> bool {
+    fn takes(&self, range: &ReadRange) -> bool {
         let (table, first, _) = self.range();
-        let is_near = usize::from(want.first) <= self.end() + GAP_MAX;
-        want.table == table && is_near && want.end() - usize::from(first) <= table.count_max()
+        let is_near = usize::from(range.first) <= self.end() + GAP_MAX;
+        range.table == table && is_near && range.end() - usize::from(first) <= table.count_max()
     }
 
     /// Two smaller requests: cut at the widest gap, or else in the middle.
     fn split(mut self) -> (Self, Self) {
         let gap = |index: usize| {
-            let end = self.0[..index].iter().map(|(_, want)| want.end()).max().unwrap_or_default();
+            let end = self.0[..index].iter().map(|(_, range)| range.end()).max().unwrap_or_default();
             usize::from(self.0[index].1.first).saturating_sub(end)
         };
         let middle = self.0.len() / 2;
@@ -227,8 +227,8 @@ mod tests {
 
     #[test]
     fn a_request_is_cut_at_its_widest_gap() {
-        let cut = |wants: &[ReadRange]| {
-            let (front, back) = Plan::new(wants).requests.remove(0).split();
+        let cut = |wanted: &[ReadRange]| {
+            let (front, back) = Plan::new(wanted).requests.remove(0).split();
             ranges(&[front, back])
         };
         assert_eq!(cut(&[input(0, 1), input(1, 1), input(4, 1), input(15, 2)]), [(0, 5), (15, 2)]);

@@ -61,7 +61,7 @@ impl<'a> Models<'a> {
         Self { prefix, address, profiles, found: Vec::new() }
     }
 
-    /// Adds a reading for each point with a value, and a complaint for each model that cannot be read.
+    /// Adds a reading for each point with a value, and an error for each model that cannot be read.
     ///
     /// # Errors
     /// Why no model can be read.

@@ -27,7 +27,7 @@ async fn device() -> (u16, ModbusServer) {
 
 /// The device of these settings, and the plan for them.
 fn planned(config: &ModbusSource) -> (Device, Plan) {
-    let wants: Vec<ReadRange> = config.read.iter().map(|register| want(register).unwrap().0).collect();
+    let wants: Vec<ReadRange> = config.read.iter().map(|register| locate(register).unwrap().0).collect();
     (super::device(config).unwrap().0, Plan::new(&wants))
 }
 
@@ -143,7 +143,7 @@ fn gateways_know_a_sensor_by_its_address_whatever_they_call_it() {
     let sensor = |text: &str, register: &str| {
         let config: ModbusSource = toml::from_str(&format!("{text}\nread = [{register}]")).unwrap();
         let identity = super::device(&config).unwrap().1;
-        Named::new(&config.read, &identity).failed("", Wall::default()).remove(0).1.device.unwrap()
+        ConfiguredRegisters::new(&config.read, &identity).failed("", Wall::default()).remove(0).1.device.unwrap()
     };
     let one = sensor("server = 'plc'", "{ input = 1, channel = 'a' }");
     assert_eq!(one, sensor("server = 'PLC:502'", "{ input = 1, channel = 'b' }"));
