@@ -9,12 +9,13 @@ use crate::alarm::rule::Checked;
 use crate::alerting::{Alerting, Cluster, Fact, Inputs, Leadership, RegionState};
 use crate::consensus::Group;
 use crate::cx::Cx;
-use crate::event::Reply;
+use crate::event::{RefusedCommand, Reply};
 use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::ledger::document::Document;
 use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
-use crate::node::clients::reply;
+use crate::node::clients::{refuse, reply};
+use crate::node::commands::index_or_redirect;
 use crate::node::topology::{Topology, topology};
 use crate::node::uplink;
 use crate::reading::Reading;
@@ -93,9 +94,15 @@ impl Node {
         self.route_alerting_facts(cx);
     }
 
-    /// Acknowledges an alarm. Returns false if none fires with this number.
-    pub(super) fn acknowledge_alarm(&mut self, cx: &mut Cx<'_>, number: u64) -> bool {
-        self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) == Some(true)
+    /// Acknowledges a firing alarm. The next document records that.
+    pub(super) fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
+        if index_or_redirect(cx, self.topology(), request).is_none() {
+            return;
+        }
+        match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) {
+            Some(true) => reply(cx, request, Reply::Done),
+            Some(false) | None => refuse(cx, request, RefusedCommand::UnknownAlarm(number)),
+        }
     }
 
     /// Applies what the driver reports of receivers and outputs, and publishes the result in `@rules`.

@@ -182,18 +182,6 @@ impl Node {
         }
     }
 
-    /// Acknowledges an alarm. The next document records that.
-    fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
-        if index_or_redirect(cx, self.topology(), request).is_none() {
-            return;
-        }
-        if self.acknowledge_alarm(cx, number) {
-            reply(cx, request, Reply::Done)
-        } else {
-            refuse(cx, request, RefusedCommand::UnknownAlarm(number))
-        }
-    }
-
     /// Gives a cluster without regions a top level.
     fn on_grow(&mut self, cx: &mut Cx<'_>, request: RequestId) {
         if self.hierarchy.is_some() {
@@ -302,7 +290,7 @@ fn write_refusal(
 }
 
 /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
-fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId) -> Option<Index> {
+pub(super) fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId) -> Option<Index> {
     match topology.region.group() {
         None => refuse(cx, request, topology.not_joined()),
         Some(group) if !group.is_leader() => redirect(cx, request, topology.region.leader().cloned()),

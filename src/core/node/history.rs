@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{Ack, RefusedCommand, Reply};
 use crate::fusion::params::Rules;
@@ -56,19 +57,6 @@ impl Node {
         }
     }
 
-    #[inline(never)]
-    pub(super) fn on_history_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: HistoryMessage) {
-        let Some(from) = self.topology().sender_on(link) else { return };
-        // An outpost may only write under its own name.
-        let is_relayed = matches!(&message, HistoryMessage::HistoryTail(tail) if tail.chain.node != from.node);
-        if (is_relayed || matches!(message, HistoryMessage::HistoryReturn(_))) && self.access.is_outpost_on(link) {
-            return;
-        }
-        if let Some(history) = &mut self.history {
-            history.on_message(cx, &from.node, message);
-        }
-    }
-
     /// Defers the reply to a write until its readings, which follow the segment `after`, are as durable in the history
     /// as `ack` requires.
     pub(super) fn await_durable_readings(
@@ -78,16 +66,7 @@ impl Node {
         after: TailPosition,
         ack: Ack,
     ) {
-        let safety = match ack {
-            Ack::Memory | Ack::Peers(0) => return,
-            Ack::Disk => Safety { own_disk: true, copies: 0, medium: Medium::Disk },
-            Ack::Mirrored => Safety { own_disk: true, copies: 1, medium: Medium::Disk },
-            Ack::Peers(peers) => Safety { own_disk: false, copies: peers as usize, medium: Medium::Memory },
-            Ack::Checkpoint => {
-                let minority = self.group().map_or(0, |group| group.voters().iter().count() / 2);
-                Safety { own_disk: true, copies: minority.max(1), medium: Medium::Disk }
-            }
-        };
+        let Some(safety) = safety_for(ack, self.group()) else { return };
         if let Some(history) = &mut self.history {
             self.clients.await_history(request);
             history.secure(cx, request, after, safety);
@@ -171,6 +150,25 @@ impl Node {
     }
 }
 
+#[inline(never)]
+pub(super) fn on_message(
+    cx: &mut Cx<'_>,
+    topology: Topology<'_>,
+    history: Option<&mut History>,
+    link: LinkId,
+    message: HistoryMessage,
+) {
+    let Some(from) = topology.sender_on(link) else { return };
+    // An outpost may only write under its own name.
+    let is_relayed = matches!(&message, HistoryMessage::HistoryTail(tail) if tail.chain.node != from.node);
+    if (is_relayed || matches!(message, HistoryMessage::HistoryReturn(_))) && topology.access.is_outpost_on(link) {
+        return;
+    }
+    if let Some(history) = history {
+        history.on_message(cx, &from.node, message);
+    }
+}
+
 /// Recomputes the assignment of history replicas.
 pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: &mut History, rules: Arc<Rules>) {
     history.follow(rules, &topology.params.region);
@@ -204,4 +202,18 @@ pub(super) fn choose_replicas(cx: &mut Cx<'_>, topology: Topology<'_>, history: 
     let absent = if topology.region.group().is_some() { absent.count() } else { usize::MAX };
     history.expect(confirming, absent);
     history.on_members(cx, alive, steady, |chain| !stores.contains(chain));
+}
+
+/// The copies in the history that an acknowledgement promises. `None` if it promises none.
+fn safety_for(ack: Ack, group: Option<&Group>) -> Option<Safety> {
+    match ack {
+        Ack::Memory | Ack::Peers(0) => None,
+        Ack::Disk => Some(Safety { own_disk: true, copies: 0, medium: Medium::Disk }),
+        Ack::Mirrored => Some(Safety { own_disk: true, copies: 1, medium: Medium::Disk }),
+        Ack::Peers(peers) => Some(Safety { own_disk: false, copies: peers as usize, medium: Medium::Memory }),
+        Ack::Checkpoint => {
+            let minority = group.map_or(0, |group| group.voters().iter().count() / 2);
+            Some(Safety { own_disk: true, copies: minority.max(1), medium: Medium::Disk })
+        }
+    }
 }

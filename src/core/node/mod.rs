@@ -1,24 +1,30 @@
 //! The node: hands each event to the part that handles it, and the facts of one part to the next.
 //!
-//! These parts have a state of their own, which no other file can reach:
+//! These components own their state, and decide on it:
 //! - [`replication`]: the replica, and the entries that this node writes.
 //! - [`region`]: the group of its region.
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
+//! - [`ledgers`]: which documents are missing.
+//! - [`pace`]: when the region's next checkpoint is due.
+//! - [`quiet`]: how little an idle top level may send.
 //! - [`restart_leases`]: which gateway may restart.
 //! - [`metering`]: whether the region is metered, and who has its uplink.
 //! - [`shared_tree`]: whether the region pushes along one tree.
 //! - [`region_reports`]: the checkpoints that regions report to the top.
 //! - [`rules`]: the agreed rules.
+//! - [`delivery`]: the progress of outputs.
 //!
-//! They read the rest of the node through [`Topology`].
+//! They read the rest of the node through [`Topology`], and are passed any other part that they change. So are the
+//! functions without a state: [`admission`] and [`forgetting`] check commands, [`queries`] routes requests for other
+//! gateways, [`compat`] allows for older versions, and [`viewing`] builds the view.
+//!
+//! The methods of [`Node`] connect the parts: [`agreement`] for groups and archive, [`spreading`] for gossip,
+//! [`access`] for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] and [`epochs`] for the top
+//! level, [`reporting`], [`uplink`] and [`hub_time`] for traffic between regions, [`probes`] for measuring propagation,
+//! and [`commands`] for clients.
 //!
 //! Large handlers off the hot path of readings are never inlined: they would spread that path over many code pages.
-//!
-//! The other files route facts between them: [`agreement`] for groups and archive, [`spreading`] for gossip, [`access`]
-//! for the roster, [`history`] for the history, [`alarms`] for alerting, [`top`] for the top level.
-//! [`commands`] executes client commands, [`queries`] routes requests for other gateways, [`quiet`], [`reporting`] and
-//! [`uplink`] handle cross-region traffic, [`probes`] measures propagation, and [`viewing`] builds the view.
 
 mod access;
 mod admission;
@@ -460,7 +466,7 @@ impl Node {
                 self.on_access_message(cx, link, message);
             }
             Message::History(message) if self.accept_message(cx, link, is_in_use, kind) => {
-                self.on_history_message(cx, link, message);
+                history::on_message(cx, topology!(self), self.history.as_mut(), link, message);
             }
             Message::Query(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 queries::on_message(cx, topology!(self), &mut self.queries, link, message);

@@ -30,11 +30,8 @@ impl Node {
             return refuse(cx, request, self.topology().not_joined());
         }
         let timeout = timeout.min(TIMEOUT_MAX);
-        match self
-            .probes
-            .admit(cx.now.mono, awaited.len())
-            .and_then(|()| write_probe(cx, &self.me.node, &mut self.replication, timeout))
-        {
+        let admitted = self.probes.admit(cx.now.mono, awaited.len());
+        match admitted.and_then(|()| write_probe(cx, &self.me.node, &mut self.replication, timeout)) {
             Ok(stamp) => self.probes.on_written(cx, request, stamp, timeout, awaited),
             Err(why) => refuse(cx, request, why),
         }

@@ -1,17 +1,24 @@
 //! Decides when a region's leader reports its checkpoint to the top, and when a global document can wait (H4, H13).
+//! Receives and acknowledges these reports at the top.
 
-use crate::cx::Cx;
-use crate::hierarchy;
-use crate::hierarchy::news::{Inbox, Outbox};
-use crate::id::{NodeId, RegionId};
-use crate::ledger::document::{Document, RegionCheckpoint};
-use crate::message::news::RegionNews;
-use crate::message::uplink::BATCH_INTERVAL;
-use crate::node::topology::Topology;
-use crate::time::Mono;
-use crate::view::Liveness;
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+use crate::cx::Cx;
+use crate::gossip::Gossip;
+use crate::hierarchy::news::{Inbox, Outbox};
+use crate::hierarchy::{Hierarchy, Lead};
+use crate::id::{NodeId, RegionId};
+use crate::ledger::document::{Document, RegionCheckpoint};
+use crate::message::NewsMessage;
+use crate::message::news::{RegionNews, RegionNewsAck};
+use crate::message::uplink::BATCH_INTERVAL;
+use crate::node::topology::Topology;
+use crate::node::uplink;
+use crate::params::Params;
+use crate::session::Sessions;
+use crate::time::Mono;
+use crate::view::Liveness;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.
 const STALE_AFTER: u32 = 3;
@@ -23,7 +30,7 @@ const LATE_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(2);
 
 /// A new top-level leader waits this long for reports from all live regions, so that its first estimates are complete.
-pub(super) const GATHER: Duration = Duration::from_secs(1);
+const GATHER: Duration = Duration::from_secs(1);
 
 /// The reports that this node sends as its region's leader, and receives as the top-level leader.
 #[derive(Debug, Default)]
@@ -66,6 +73,51 @@ impl RegionReports {
         Some(RegionNews { next_ms, ..report })
     }
 
+    /// As the top-level leader, takes a report of a region, and returns its acknowledgement.
+    pub(super) fn on_report(
+        &mut self,
+        cx: &mut Cx<'_>,
+        hierarchy: &mut Hierarchy,
+        lead: Lead,
+        news: &RegionNews,
+    ) -> Option<RegionNewsAck> {
+        let region = &news.checkpoint.region;
+        let header = hierarchy.group().accepted().header();
+        if !hierarchy.group().is_leader() || !header.has_region(region) {
+            return None;
+        }
+        let is_missed = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
+        let is_first = self.inbox.of(region).is_none();
+        hierarchy.regions_mut().committed(news.checkpoint.clone());
+        let top = hierarchy.group_mut(cx, lead);
+        if is_first && top.leads_since().is_some_and(|since| cx.now.mono < since + GATHER) {
+            top.checkpoint_now(cx);
+        } else if is_missed {
+            top.checkpoint_within(GATHER);
+        }
+        Some(self.inbox.on_news(news))
+    }
+
+    /// Takes an acknowledgement for our region, and passes any other back along the route of its report.
+    pub(super) fn route_ack(
+        &mut self,
+        cx: &mut Cx<'_>,
+        params: &Params,
+        sessions: &Sessions,
+        gossip: &mut Gossip,
+        mut ack: RegionNewsAck,
+    ) {
+        ack.route.pop_if(|last| *last == params.node);
+        match ack.route.last().map(|previous| sessions.link_of(previous)) {
+            None if ack.region == params.region => self.outbox.on_ack(&ack),
+            Some(Some(link)) => {
+                let is_urgent = ack.lacks_base || ack.was_whole;
+                uplink::send_or_batch(cx, gossip, link, NewsMessage::RegionNewsAck(ack).into(), is_urgent);
+            }
+            None | Some(None) => {}
+        }
+    }
+
     /// The regions of the global document after `parent`.
     pub(crate) fn regions_after(
         &self,
@@ -73,7 +125,7 @@ impl RegionReports {
         cx: &Cx<'_>,
         parent: &Document,
     ) -> BTreeMap<RegionId, RegionCheckpoint> {
-        let Some(announced) = topology.hierarchy.map(hierarchy::Hierarchy::regions) else {
+        let Some(announced) = topology.hierarchy.map(Hierarchy::regions) else {
             return BTreeMap::new();
         };
         let fresh = topology.params.consensus.checkpoint_interval_min() * STALE_AFTER + Duration::from_secs(2);

@@ -7,10 +7,10 @@ use crate::hlc::Stamp;
 use crate::id::LinkId;
 use crate::ledger::document::Document;
 use crate::message::NewsMessage;
-use crate::message::news::{RegionNews, RegionNewsAck};
+use crate::message::news::RegionNews;
 use crate::node::Node;
 use crate::node::queries;
-use crate::node::region_reports::{GATHER, Timing};
+use crate::node::region_reports::Timing;
 use crate::node::topology::topology;
 use crate::node::uplink;
 use crate::state::entry::{Scope, Value};
@@ -55,65 +55,27 @@ impl Node {
                 self.route_news(cx, news);
             }
             NewsMessage::RegionNews(_) => {}
-            NewsMessage::RegionNewsAck(ack) => self.route_ack(cx, ack),
+            NewsMessage::RegionNewsAck(ack) => {
+                self.reports.route_ack(cx, &self.params, &self.sessions, self.replication.gossip_mut(), ack)
+            }
         }
     }
 
     fn route_news(&mut self, cx: &mut Cx<'_>, news: RegionNews) {
         if news.to == self.me.node {
-            return self.on_news(cx, &news);
+            if let Some(hierarchy) = &mut self.hierarchy
+                && let Some(ack) = self.reports.on_report(cx, hierarchy, self.region.lead(), &news)
+            {
+                self.reports.route_ack(cx, &self.params, &self.sessions, self.replication.gossip_mut(), ack);
+            }
+            return;
         }
         if let Some(link) = queries::next_hop(self.topology(), &news.to, &news.route, &[]) {
             // Until the leader has a summary, its estimates lack the region.
             let is_urgent = news.summary.is_some();
-            uplink::send_or_batch(
-                cx,
-                self.replication.gossip_mut(),
-                link,
-                NewsMessage::RegionNews(news).into(),
-                is_urgent,
-            );
+            let message = NewsMessage::RegionNews(news).into();
+            uplink::send_or_batch(cx, self.replication.gossip_mut(), link, message, is_urgent);
         }
-    }
-
-    fn route_ack(&mut self, cx: &mut Cx<'_>, mut ack: RegionNewsAck) {
-        ack.route.pop_if(|last| *last == self.me.node);
-        match ack.route.last().map(|previous| self.sessions.link_of(previous)) {
-            None if ack.region == self.params.region => self.reports.outbox.on_ack(&ack),
-            Some(Some(link)) => {
-                let is_urgent = ack.lacks_base || ack.was_whole;
-                uplink::send_or_batch(
-                    cx,
-                    self.replication.gossip_mut(),
-                    link,
-                    NewsMessage::RegionNewsAck(ack).into(),
-                    is_urgent,
-                );
-            }
-            None | Some(None) => {}
-        }
-    }
-
-    fn on_news(&mut self, cx: &mut Cx<'_>, news: &RegionNews) {
-        let region = &news.checkpoint.region;
-        let lead = self.region.lead();
-        let leads = |hierarchy: &&mut hierarchy::Hierarchy| hierarchy.group().is_leader();
-        let Some(hierarchy) = self.hierarchy.as_mut().filter(leads) else { return };
-        let header = hierarchy.group().accepted().header();
-        if !header.has_region(region) {
-            return;
-        }
-        let is_missed = header.regions.get(region).is_none_or(|referenced| referenced.stale_ms.is_some());
-        let is_first = self.reports.inbox.of(region).is_none();
-        hierarchy.regions_mut().committed(news.checkpoint.clone());
-        let top = hierarchy.group_mut(cx, lead);
-        if is_first && top.leads_since().is_some_and(|since| cx.now.mono < since + GATHER) {
-            top.checkpoint_now(cx);
-        } else if is_missed {
-            top.checkpoint_within(GATHER);
-        }
-        let ack = self.reports.inbox.on_news(news);
-        self.route_ack(cx, ack);
     }
 
     /// Proposes a global document with the newest checkpoints of all regions (H4), unless it may wait.

@@ -275,7 +275,7 @@ impl<'a> Topology<'a> {
         known(node).or_else(as_voter).or_else(|| known(&roster.last_line_of(node)?.by))
     }
 
-    /// The regions that only the roster knows, with their gateways: after a restore, the sites that have not joined again.
+    /// The regions that only the roster knows, with their gateways: after a restore, sites that have not joined again.
     pub(super) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
         let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
