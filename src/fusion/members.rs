@@ -7,29 +7,63 @@ use std::collections::BTreeSet;
 use crate::partial::Sensor;
 use crate::places::Held;
 
-/// Members in the order of their sensors. They are boxed, since most groups have one and a tree node has room for eleven.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Members(BTreeSet<BySensor>);
+/// Members in the order of their sensors. They are boxed, since a tree node has room for eleven.
+#[derive(Clone, Debug)]
+pub(super) struct Members(Repr);
+
+#[derive(Clone, Debug)]
+enum Repr {
+    /// Most groups never have a second member, and need no tree.
+    One(BySensor),
+    Tree(BTreeSet<BySensor>),
+}
 
 #[derive(Clone, Debug)]
 struct BySensor(Box<Held>);
 
+impl Default for Members {
+    fn default() -> Self {
+        Self(Repr::Tree(BTreeSet::new()))
+    }
+}
+
 impl Members {
     /// Adds a member, or replaces that of the same sensor.
     pub(crate) fn insert(&mut self, held: Held) {
-        self.0.replace(BySensor(Box::new(held)));
+        let new = BySensor(Box::new(held));
+        self.0 = match std::mem::take(self).0 {
+            Repr::One(old) if old != new => Repr::Tree(BTreeSet::from([old, new])),
+            Repr::Tree(mut tree) if !tree.is_empty() => {
+                tree.replace(new);
+                Repr::Tree(tree)
+            }
+            Repr::One(_) | Repr::Tree(_) => Repr::One(new),
+        };
     }
 
     pub(crate) fn remove(&mut self, sensor: &Sensor) {
-        self.0.remove(sensor);
+        match &mut self.0 {
+            Repr::One(one) if one.0.member.sensor == *sensor => *self = Self::default(),
+            Repr::One(_) => {}
+            Repr::Tree(tree) => {
+                tree.remove(sensor);
+            }
+        }
     }
 
     pub(crate) fn get(&self, sensor: &Sensor) -> Option<&Held> {
-        Some(&self.0.get(sensor)?.0)
+        match &self.0 {
+            Repr::One(one) => (one.0.member.sensor == *sensor).then_some(&one.0),
+            Repr::Tree(tree) => Some(&tree.get(sensor)?.0),
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Held> + Clone {
-        self.0.iter().map(|member| &*member.0)
+        let (one, tree) = match &self.0 {
+            Repr::One(one) => (Some(one), Default::default()),
+            Repr::Tree(tree) => (None, tree.iter()),
+        };
+        one.into_iter().chain(tree).map(|member| &*member.0)
     }
 
     /// The member, if there is exactly one.
@@ -38,11 +72,14 @@ impl Members {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        match &self.0 {
+            Repr::One(_) => 1,
+            Repr::Tree(tree) => tree.len(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 }
 

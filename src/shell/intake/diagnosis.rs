@@ -71,7 +71,8 @@ struct Sensors {
 
 struct Sensor {
     diagnosis: Diagnosis,
-    limits: Limits,
+    /// The uncertainty that its last reading stated.
+    sigma: Option<f64>,
     /// Derived from the rules, its name and its unit.
     setup: Setup,
     /// When its last reading came.
@@ -203,7 +204,7 @@ impl Diagnoser {
         let now = self.0.node.clock().now().wall;
         let mut sensors = self.0.sensors();
         let active = sensors.by_channel.iter_mut().filter_map(|(channel, sensor)| {
-            sensor.diagnosis.look(now, &sensor.limits);
+            sensor.diagnosis.look(now, &sensor.limits());
             Some(StandingFault { channel: channel.clone(), verdict: sensor.diagnosis.standing()? })
         });
         active.collect()
@@ -277,20 +278,22 @@ impl Sensor {
     }
 
     fn observe(&mut self, channel: &Channel, reading: &mut Reading, value: f64, now: Now) -> Option<Verdict> {
-        self.limits = Limits {
-            sigma: reading.sigma.filter(|sigma| *sigma > 0.0).or(self.setup.limits.sigma),
-            ..self.setup.limits
-        };
+        self.sigma = reading.sigma.filter(|sigma| *sigma > 0.0);
         self.read_at = now.mono;
-        let verdict = self.diagnosis.observe(&self.setup.observation(channel, reading, value, now), &self.limits, None);
+        let verdict =
+            self.diagnosis.observe(&self.setup.observation(channel, reading, value, now), &self.limits(), None);
         if reading.sigma.is_none() {
             reading.step = reading.step.or_else(|| self.diagnosis.step());
         }
         verdict
     }
 
+    fn limits(&self) -> Limits {
+        Limits { sigma: self.sigma.or(self.setup.limits.sigma), ..self.setup.limits }
+    }
+
     fn is_reporting(&self, now: Mono) -> bool {
-        now.since(self.read_at).as_millis() <= u128::from(self.limits.silent_after_ms)
+        now.since(self.read_at).as_millis() <= u128::from(self.setup.limits.silent_after_ms)
     }
 
     fn jump(&self) -> Option<Jump> {
@@ -303,7 +306,7 @@ impl Sensor {
         if let Some(comparison) = comparison.filter(|comparison| self.compared != Some(comparison.time)) {
             self.compared = Some(comparison.time);
             self.group = Some(comparison.group);
-            self.diagnosis.compare(&comparison, &self.limits);
+            self.diagnosis.compare(&comparison, &self.limits());
         }
         std::mem::replace(&mut self.fault, self.diagnosis.lasting_fault()) != self.fault
     }
@@ -419,15 +422,7 @@ impl Shared {
             let resume = |learned| Diagnosis::resume(&active, learned);
             let diagnosis = stored.remove(channel).map_or_else(|| Diagnosis::new(&active), resume);
             let fault = diagnosis.lasting_fault();
-            Box::new(Sensor {
-                diagnosis,
-                limits: setup.limits,
-                setup,
-                read_at: now.mono,
-                compared: None,
-                group: None,
-                fault,
-            })
+            Box::new(Sensor { diagnosis, sigma: None, setup, read_at: now.mono, compared: None, group: None, fault })
         });
         sensor.setup = setup;
         sensor
