@@ -44,7 +44,7 @@ impl<'a> RawReading<'a> {
             unit: rest.field(r#","unit":""#, |rest| plain(rest, UNIT_BYTES_MAX)),
             sigma: rest.field(r#","sigma":"#, unsigned),
             note: rest.field(r#","note":""#, |rest| plain(rest, NOTE_BYTES_MAX)),
-            time: Wall::from_millis(rest.field(r#","time":"#, unsigned)?.parse().ok()?),
+            time: Wall::from_millis(rest.field(r#","time":"#, integer)?),
             step: rest.field(r#","step":"#, unsigned),
             device: rest.field(r#","device":""#, |rest| plain(rest, DEVICE_BYTES_MAX)),
             machine: rest.field(r#","machine":true"#, |rest| Some(("", rest))).is_some(),
@@ -84,7 +84,7 @@ type Cut<'a> = Option<(&'a str, &'a str)>;
 impl<'a> Rest<'a> {
     /// Inlined, since a `start` of known length is compared without a call.
     #[inline(always)]
-    fn field(&mut self, start: &str, cut: impl FnOnce(&'a str) -> Cut<'a>) -> Option<&'a str> {
+    fn field<T>(&mut self, start: &str, cut: impl FnOnce(&'a str) -> Option<(T, &'a str)>) -> Option<T> {
         let (field, rest) = cut(self.0.strip_prefix(start)?)?;
         self.0 = rest;
         Some(field)
@@ -112,6 +112,32 @@ pub(super) fn finite(text: &str) -> Cut<'_> {
     ((!has_exponent && end <= FINITE_BYTES_MAX) || number.parse().is_ok_and(f64::is_finite)).then_some((number, rest))
 }
 
+/// The integer at the start of a text, written without sign and leading zeros, and what follows its digits.
+#[doc(hidden)]
+pub fn integer(text: &str) -> Option<(u64, &str)> {
+    let bytes = text.as_bytes();
+    // Times and stamps have thirteen digits.
+    let (mut number, mut end) = bytes.first_chunk().and_then(eight_digits).map_or((0, 0), |number| (number, 8));
+    while let Some(digit) = bytes.get(end).filter(|byte| byte.is_ascii_digit()) {
+        number = number.checked_mul(10)?.checked_add(u64::from(digit - b'0'))?;
+        end += 1;
+    }
+    (end == 1 || (end > 1 && bytes[0] != b'0')).then(|| (number, &text[end..]))
+}
+
+/// Converts eight digits at once, by joining neighbours into pairs, fours and the whole.
+fn eight_digits(bytes: &[u8; 8]) -> Option<u64> {
+    const EACH: u64 = u64::from_le_bytes([1; 8]);
+    let digits = u64::from_le_bytes(*bytes) ^ (EACH * u64::from(b'0'));
+    // Adding 6 carries a byte above 9 into its upper half.
+    if (digits | digits.wrapping_add(EACH * 6)) & (EACH * 0xf0) != 0 {
+        return None;
+    }
+    let pairs = (digits * 10 + (digits >> 8)) & 0x00ff_00ff_00ff_00ff;
+    let fours = (pairs * 100 + (pairs >> 16)) & 0x0000_ffff_0000_ffff;
+    Some((fours & 0xffff) * 10_000 + (fours >> 32))
+}
+
 fn unsigned(text: &str) -> Cut<'_> {
     if text.starts_with('-') { None } else { finite(text) }
 }
@@ -132,6 +158,19 @@ pub(super) fn plain(text: &str, bytes_max: usize) -> Cut<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn integers_are_read_as_the_standard_library_does() {
+        for digits in ["1234567890123456789012", "9999999999999999999999", "18446744073709551615", "0012345678"] {
+            for len in 0..=digits.len() {
+                for rest in ["", ",1234567", ":1234567", "/1234567", "ü1234567", ".5"] {
+                    let digits = &digits[..len];
+                    let expected = digits.parse::<u64>().ok().filter(|number| number.to_string() == digits);
+                    assert_eq!(integer(&format!("{digits}{rest}")), expected.map(|number| (number, rest)));
+                }
+            }
+        }
+    }
 
     #[test]
     fn a_string_ends_at_its_quotation_mark_wherever_that_stands() {

@@ -5,6 +5,7 @@
 
 use crate::hlc::Hlc;
 use crate::message::gossip::SensorUpdate;
+use crate::reading::usual::integer;
 use crate::state::entry::{KeyedEntry, Scope, Value};
 use crate::time::Wall;
 
@@ -16,6 +17,7 @@ const ENTRY_BYTES_MIN: usize = 100;
 
 /// Appends an update as the content of a frame.
 pub(super) fn write(update: &SensorUpdate, into: &mut Vec<u8>) {
+    into.reserve(update.entries.iter().map(|entry| ENTRY_BYTES_MIN + entry.value.as_str().len()).sum());
     into.extend_from_slice(START);
     for (number, entry) in update.entries.iter().enumerate() {
         if number > 0 {
@@ -32,27 +34,27 @@ pub(super) fn sensor_update(frame: &[u8]) -> Option<SensorUpdate> {
     let mut rest = std::str::from_utf8(rest).ok()?;
     let mut entries = Vec::with_capacity(rest.len() / ENTRY_BYTES_MIN);
     loop {
-        let (entry, after) = entry(rest, entries.last())?;
+        let (entry, end) = entry(rest, entries.last())?;
         entries.push(entry);
-        match after.strip_prefix(',') {
+        match end.strip_prefix(',') {
             Some(next) => rest = next,
-            None => return (after == "]}").then_some(SensorUpdate { entries }),
+            None => return (end == "]}").then_some(SensorUpdate { entries }),
         }
     }
 }
 
 /// The entry at the beginning, and what follows it.
 fn entry<'a>(text: &'a str, previous: Option<&KeyedEntry>) -> Option<(KeyedEntry, &'a str)> {
-    let (origin, rest) = name(text.strip_prefix(r#"{"origin":""#)?)?;
-    let (channel, rest) = name(rest.strip_prefix(r#","channel":""#)?)?;
-    let (millis, rest) = number(rest.strip_prefix(r#","stamp":["#)?)?;
+    let (origin, rest) = name(after(text, r#"{"origin":""#)?)?;
+    let (channel, rest) = name(after(rest, r#","channel":""#)?)?;
+    let (millis, rest) = number(after(rest, r#","stamp":["#)?)?;
     let (counter, rest) = number(rest.strip_prefix(',')?)?;
     let rest = rest.strip_prefix(']')?;
-    let (scope, rest) = match rest.strip_prefix(r#","scope":"region""#) {
+    let (scope, rest) = match after(rest, r#","scope":"region""#) {
         Some(rest) => (Scope::Region, rest),
         None => (Scope::Global, rest),
     };
-    let (value, rest) = Value::at_start(rest.strip_prefix(r#","value":"#)?)?;
+    let (value, rest) = Value::at_start(after(rest, r#","value":"#)?)?;
     let (confirm, rest) = flag(rest, r#","confirm":true"#);
     let (repaired, rest) = flag(rest, r#","repaired":true"#);
     let stamp = Hlc::new(Wall::from_millis(millis), counter.try_into().ok()?);
@@ -71,19 +73,21 @@ fn name(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
+/// Like [`str::strip_prefix`], but always inlined: a prefix of known length is compared without a call.
+#[inline(always)]
+fn after<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    (start.as_bytes() == prefix.as_bytes()).then_some(rest)
+}
+
 #[inline(always)]
 fn flag<'a>(text: &'a str, flag: &str) -> (bool, &'a str) {
-    text.strip_prefix(flag).map_or((false, text), |rest| (true, rest))
+    after(text, flag).map_or((false, text), |rest| (true, rest))
 }
 
 /// Parses an integer of at most 48 bits without leading zeros.
 fn number(text: &str) -> Option<(u64, &str)> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, rest) = text.split_at(digits);
-    let is_plain = digits == 1 || !number.starts_with('0');
-    // Fifteen digits cannot overflow.
-    let number = number.bytes().fold(0u64, |sum, digit| sum.wrapping_mul(10).wrapping_add(u64::from(digit & 0xf)));
-    (is_plain && (1..=15).contains(&digits) && number < 1 << 48).then_some((number, rest))
+    integer(text).filter(|(number, _)| *number < 1 << 48)
 }
 
 #[cfg(test)]

@@ -340,8 +340,10 @@ impl Gossip {
                 replica.admit(keyed, wall)
             };
             // A refused entry is not held, so it is not confirmed.
-            if !matches!(outcome, Outcome::Refused { .. }) {
-                confirmed.extend(to_confirm);
+            if let Some(to_confirm) = to_confirm
+                && !matches!(outcome, Outcome::Refused { .. })
+            {
+                confirmed.push(to_confirm);
             }
             match outcome {
                 Outcome::New { key, entry, meaning } => {
