@@ -7,6 +7,7 @@ use std::hash::{BuildHasher, Hash};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 
 /// Finds the items of a list by their keys. It holds positions alone: `key_at` gives the key at a position.
 #[derive(Clone, Debug, Default)]
@@ -92,12 +93,15 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 
     /// Sets the value of a key.
     pub fn insert(&mut self, key: K, value: V) {
-        if let Some(existing) = self.get_mut(&key) {
-            *existing = value;
-            return;
+        let items = &mut self.items;
+        let key_at = |at: &u32| &items[*at as usize].0;
+        match self.positions.0.entry(hash(&key), |at| *key_at(at) == key, |at| hash(key_at(at))) {
+            Entry::Occupied(found) => items[*found.get() as usize].1 = value,
+            Entry::Vacant(free) => {
+                free.insert(items.len() as u32);
+                items.push((key, value));
+            }
         }
-        self.items.push((key, value));
-        self.positions.add(self.items.len() as u32 - 1, |at| &self.items[at].0);
     }
 
     /// Removes a key, and returns its value. The last item takes its position.

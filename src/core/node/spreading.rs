@@ -88,6 +88,7 @@ impl Node {
     pub(super) fn route_shared_facts(&mut self, cx: &mut Cx<'_>) -> bool {
         let (spread, watched) = self.replication.take_facts();
         let any = !spread.is_empty() || !watched.is_empty();
+        cx.fx.reserve(spread.len());
         for fact in spread {
             match fact {
                 gossip::Fact::Accepted { from, key, entry, meaning } => {

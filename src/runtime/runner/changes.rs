@@ -97,6 +97,12 @@ impl Changes {
         lock(&self.0).take()
     }
 
+    /// The number of changes that wait.
+    #[doc(hidden)]
+    pub fn waiting(&self) -> usize {
+        lock(&self.0).waiting.len()
+    }
+
     /// Takes the oldest change, or wakes the task once there is one.
     pub fn poll(&mut self, cx: &Context<'_>) -> Poll<Result<Change, Missed>> {
         let mut queue = lock(&self.0);

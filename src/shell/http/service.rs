@@ -29,6 +29,9 @@ use sensorctl_core::roster::Role;
 const PATH: &str = "/v1/readings";
 /// Longer bodies take a millisecond and more to read.
 const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
+/// The usual sizes of a reply without its stamps, and of a stamp.
+const REPLY_BYTES: usize = 128;
+const STAMP_BYTES: usize = 20;
 
 /// The router of all paths.
 pub fn router(api: Api) -> Router {
@@ -89,7 +92,9 @@ impl ApiService {
 
 /// The same answer as [`Json`] gives, which sets its header twice and writes through another buffer.
 fn json(reply: &PutReply) -> Response {
-    let mut answer = Response::new(serde_json::to_vec(reply).expect("a reply is JSON").into());
+    let mut body = Vec::with_capacity(REPLY_BYTES + reply.stamps.len() * STAMP_BYTES);
+    serde_json::to_writer(&mut body, reply).expect("a reply is JSON");
+    let mut answer = Response::new(body.into());
     answer.headers_mut().insert(CONTENT_TYPE, const { HeaderValue::from_static("application/json") });
     answer
 }

@@ -382,6 +382,7 @@ impl Replication {
     }
 
     fn insert_own(&mut self, cx: &mut Cx<'_>, entries: Vec<(Channel, Entry)>, keys: &mut Vec<(Key, Scope)>) {
+        cx.fx.reserve(entries.len());
         for (channel, entry) in entries {
             self.note_own_change(cx, &channel);
             let key = Key::new(self.me.node.clone(), channel);

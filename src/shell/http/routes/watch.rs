@@ -126,6 +126,7 @@ impl Watcher {
     /// All events that are ready.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Vec<u8>> {
         let now = self.clock.now().wall;
+        self.buffer.reserve((self.changes.waiting() * EVENT_BYTES).min(BYTES_AT_ONCE + EVENT_BYTES));
         while self.buffer.len() < BYTES_AT_ONCE
             && let Poll::Ready(change) = self.changes.poll(cx)
         {
@@ -137,13 +138,13 @@ impl Watcher {
             }
         }
         if self.buffer.is_empty() {
+            // The changes may all have been of other regions. An idle watcher keeps no memory.
+            self.buffer = Vec::new();
             ready!(self.idle.poll_unpin(cx));
             self.buffer.extend_from_slice(KEEP_ALIVE);
         }
         self.idle.begin(SILENCE_MAX);
-        // After a full buffer more is waiting.
-        let capacity = if self.buffer.len() >= BYTES_AT_ONCE { BYTES_AT_ONCE + EVENT_BYTES } else { 0 };
-        Poll::Ready(std::mem::replace(&mut self.buffer, Vec::with_capacity(capacity)))
+        Poll::Ready(std::mem::take(&mut self.buffer))
     }
 
     fn append_change(&mut self, change: &Change, now: Wall) {

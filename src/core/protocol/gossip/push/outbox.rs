@@ -10,8 +10,6 @@ use crate::system::has_priority;
 
 /// Bytes of an entry on the wire besides its names and value, roughly.
 const ENTRY_OVERHEAD: usize = 72;
-/// Number of entries to preallocate for.
-const ENTRIES_EXPECTED: usize = 64;
 /// An empty queue keeps room for this many keys.
 const IDLE_CAPACITY: usize = 8;
 
@@ -88,7 +86,7 @@ impl Outbox {
 
     /// Takes keys with their newest entries, until these have `bytes_max` bytes; at least one.
     pub(super) fn take(&mut self, replica: &Replica, bytes_max: usize) -> Vec<KeyedEntry> {
-        let mut entries = Vec::with_capacity(self.len().min(ENTRIES_EXPECTED));
+        let mut entries = Vec::with_capacity(self.len().min(bytes_max / ENTRY_OVERHEAD + 1));
         let mut bytes = 0;
         for half in [&mut self.system, &mut self.readings] {
             let first = entries.len();
