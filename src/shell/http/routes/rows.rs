@@ -7,8 +7,7 @@ use crate::api::rfc3339;
 use crate::status::readings::reading_row;
 use sensorctl_core::id::{GroupId, Index, RegionId};
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::reading::Quality;
-use sensorctl_core::reading::json::write_part;
+use sensorctl_core::reading::json::write_parts;
 use sensorctl_core::reading::usual::RawReading;
 use sensorctl_core::state::entry::{Entry, Key};
 use sensorctl_core::time::Wall;
@@ -31,29 +30,25 @@ impl RowWriter {
             return write_any(into, key, entry, region, now);
         };
         // Names need no escapes.
-        write_part(into, r#"{"node":""#, key.origin.as_str());
-        write_part(into, r#"","region":""#, region.as_str());
-        write_part(into, r#"","channel":""#, &key.channel.written());
-        write_part(into, r#"","value":"#, reading.value);
+        let channel = key.channel.written();
+        let names = [r#"{"node":""#, key.origin.as_str(), r#"","region":""#, region.as_str(), r#"","channel":""#];
+        write_parts(into, &names);
+        write_parts(into, &[&channel, r#"","value":"#, reading.value]);
         match reading.unit {
-            Some(unit) => {
-                write_part(into, r#","unit":""#, unit);
-                into.push(b'"');
-            }
-            None => write_part(into, r#","unit":"#, "null"),
+            Some(unit) => write_parts(into, &[r#","unit":""#, unit, r#"","sigma":"#]),
+            None => write_parts(into, &[r#","unit":null,"sigma":"#]),
         }
-        write_part(into, r#","sigma":"#, reading.sigma.unwrap_or("null"));
-        write_part(into, r#","quality":""#, Quality::Good.as_str());
+        write_parts(into, &[reading.sigma.unwrap_or("null"), r#","quality":"good"#]);
         if let Some(note) = reading.note {
-            write_part(into, r#"","note":""#, note);
+            write_parts(into, &[r#"","note":""#, note]);
         }
-        let mut digits = itoa::Buffer::new();
-        write_part(into, r#"","stamp":""#, digits.format(entry.stamp.wall().as_millis()));
-        write_part(into, ".", digits.format(u64::from(entry.stamp.counter())));
-        into.extend_from_slice(br#"","time":""#);
+        let [mut millis, mut counter] = [itoa::Buffer::new(); 2];
+        let millis = millis.format(entry.stamp.wall().as_millis());
+        let counter = counter.format(u64::from(entry.stamp.counter()));
+        write_parts(into, &[r#"","stamp":""#, millis, ".", counter, r#"","time":""#]);
         self.write_time(into, reading.time);
-        write_part(into, r#"","age_ms":"#, digits.format(now.millis_after(reading.time).max(0) as u64));
-        into.push(b'}');
+        let age_ms = now.millis_after(reading.time).max(0) as u64;
+        write_parts(into, &[r#"","age_ms":"#, itoa::Buffer::new().format(age_ms), "}"]);
         true
     }
 
@@ -106,7 +101,7 @@ mod tests {
     use crate::api::hash_or_index;
     use sensorctl_core::hlc::Hlc;
     use sensorctl_core::id::Hash;
-    use sensorctl_core::reading::Reading;
+    use sensorctl_core::reading::{Quality, Reading};
     use sensorctl_core::state::entry::{Scope, Value};
 
     #[test]
