@@ -92,7 +92,9 @@ impl Home {
             let why = |why| CliError::usage(format!("SENSORCTL_HOME {why}"));
             return paths::given(home.into()).map(Self).map_err(why);
         }
-        let data = dirs::data_dir().ok_or_else(|| {
+        // By the XDG Base Directory Specification, a relative path is ignored.
+        let xdg = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+        let data = xdg.or_else(|| Some(std::env::home_dir()?.join(".local/share"))).ok_or_else(|| {
             CliError::failed("no data directory is known for this user").hint("set SENSORCTL_HOME to a directory")
         })?;
         Ok(Self(data.join("sensorctl")))

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// # Errors
 /// If it names somebody else's home, or a variable that is not set.
 pub fn expand(text: &str) -> Result<PathBuf, String> {
-    expand_with(text, dirs::home_dir(), |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    expand_with(text, std::env::home_dir(), |name| std::env::var(name).ok().filter(|value| !value.is_empty()))
         .map_err(|error| error.to_string())
 }
 
@@ -124,7 +124,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(folder.path().join("~/data")).unwrap();
         assert_eq!(resolve("~/data", folder.path()).unwrap(), folder.path().join("~/data"));
-        assert_eq!(resolve("~/other", folder.path()).unwrap(), dirs::home_dir().unwrap().join("other"));
+        assert_eq!(resolve("~/other", folder.path()).unwrap(), std::env::home_dir().unwrap().join("other"));
         assert_eq!(resolve("data", folder.path()).unwrap(), folder.path().join("data"));
     }
 

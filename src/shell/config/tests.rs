@@ -295,7 +295,7 @@ fn the_data_directory_may_lie_in_the_home_directory() {
         NodeConfig::load(&path, &Overrides::default())
     };
     let folder = tempfile::tempdir().unwrap();
-    let home = dirs::home_dir().unwrap();
+    let home = std::env::home_dir().unwrap();
     for text in ["~/sensorctl-test", "$HOME/sensorctl-test", "${HOME}/sensorctl-test"] {
         assert_eq!(load(folder.path(), text).unwrap().data_dir, Some(home.join("sensorctl-test")), "{text}");
     }
