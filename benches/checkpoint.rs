@@ -18,11 +18,12 @@ use sensorctl::core::state::entry::{Entry, Key, KeyRef, KeyedEntry, Scope, Value
 use sensorctl::core::time::Wall;
 
 const READINGS: u64 = 100_000;
-/// How many of them have changed since the last checkpoint.
+/// Number of readings that have changed since the last checkpoint.
 const CHANGED: u64 = 1_000;
 const WALL: Wall = Wall::from_millis(1_700_000_000_000);
 
-/// Readings in key order, of a thousand gateways with a hundred sensors each; the first `changed` a second later.
+/// Readings of a thousand gateways with a hundred sensors each, in key order. The first `changed` readings are one
+/// second newer than the rest.
 fn readings(changed: u64) -> Vec<(Key, Entry)> {
     let one = |n: u64| {
         let later = if n < changed { 1_000 } else { 0 };

@@ -25,7 +25,7 @@ static ALLOCATED: PeakAlloc = PeakAlloc;
 /// Bytes of a frame with its length: a reading or two.
 const FRAME_BYTES: usize = 200;
 const FRAMES: usize = 5_000;
-/// Frames before those that are measured.
+/// Number of frames sent before the measurement begins.
 const WARM_UP: usize = 500;
 /// Pause between two frames, long enough for the tasks to become idle.
 const PAUSE: Duration = Duration::from_millis(1);

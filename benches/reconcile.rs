@@ -57,7 +57,8 @@ fn base64(bytes: usize) -> usize {
     bytes.div_ceil(3) * 4
 }
 
-/// As `core/gossip/repair.rs` does it: 32 symbols and 224 counts, and then as many symbols as the counts call for.
+/// The cost of coded symbols, sent as in `core/gossip/repair.rs`: first 32 symbols and 224 counts, then as many more
+/// symbols as the counts show to be needed.
 fn symbols(sketches: &[Sketch; 2], stale: usize) -> Cost {
     let [ours, theirs] = sketches.each_ref().map(Sketch::symbols);
     let envelope = 150;
@@ -100,7 +101,7 @@ fn merkle(sets: &Sets) -> Cost {
         cost.trips += 1;
         let mut next = Vec::new();
         for (from, bits) in level {
-            // The children's hashes one way; which of them differ, as 16 bits, the other.
+            // One side sends the hashes of the 16 children. The other replies with 16 bits that mark those that differ.
             cost.bytes += 16 * 8 + 2;
             for child in 0..16u64 {
                 let (from, bits) = (from + (child << (bits - 4)), bits - 4);
@@ -116,8 +117,8 @@ fn merkle(sets: &Sets) -> Cost {
     cost
 }
 
-/// One writer a key, as readings of as many gateways with one sensor each: a number of four bytes for each of them,
-/// and no fewer when nothing differs.
+/// The cost of a version vector if every key has its own writer, as with one sensor per gateway. It has a four-byte
+/// counter per writer, even if nothing differs.
 fn version_vector() -> Cost {
     Cost { bytes: ENTRIES as usize * (1 + 4), trips: 1 }
 }

@@ -25,7 +25,8 @@ fn sample(time: u64, value: f64, unit: &str) -> Sample {
     Sample { time, value: Some(value), sigma: None, unit, quality: Quality::Good, note: None }
 }
 
-/// An hour of channels that are read together, every `every_ms`: a slow wave, a walk, and noise of 0.1, in hundredths.
+/// One hour of channels that are all sampled every `every_ms`. Each value is the sum of a slow wave, a random walk and
+/// noise of 0.1, rounded to hundredths.
 fn synthetic(channels: usize, every_ms: usize) -> Series {
     let mut rng = Rng::new(1);
     let mut noise = move || (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0;

@@ -25,14 +25,15 @@ const CORE: Layers = &[
 /// The folders that group the core's modules. Their names are not part of paths.
 const CORE_FOLDERS: [&str; 4] = ["data", "interface", "protocol", "services"];
 
-/// The modules on the core's layers below this one are data, and may import their own layer.
+/// The core's first layer of state machines. Modules on lower layers are data types, and may import from their own
+/// layer.
 const CORE_MACHINES: usize = 3;
 
-/// Machines of the core that may import each other all the same, and why.
+/// Imports between the core's state machines that are allowed as exceptions, each with its reason.
 const CORE_EXCEPTIONS: &[(&str, &str)] = &[
-    // The archive implements the group's view of holdings; it calls nothing of the group.
+    // The archive implements a trait through which consensus asks what is stored. It calls no consensus code.
     ("archive", "consensus"),
-    // Both speak of the peer on a link, which sessions identify.
+    // Both refer to the peer on a link, which `session` identifies.
     ("gossip", "session"),
     ("liveness", "session"),
 ];
@@ -124,7 +125,8 @@ fn the_core_and_the_simulator_use_no_io_and_no_hash_order() {
     for folder in ["values", "fusion", "core", "sim"] {
         for path in sources(&src.join(folder)) {
             let text = code(&path);
-            // What is hashed has no order: it stands in one file, from which nobody can take it in any.
+            // Hash maps have no deterministic order. They are confined to one file, which must offer no way to iterate
+            // them.
             let hashed = path.ends_with("data/lookup.rs");
             let order = [
                 ".iter",
@@ -239,7 +241,7 @@ fn sources(root: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Code without its tests: what stands below `#[cfg(test)]` at the foot of a file may import anything.
+/// A file's code without its tests. Code below `#[cfg(test)]` at the end of a file may import anything.
 fn code(path: &Path) -> String {
     let text = fs::read_to_string(path).expect("source is text");
     match text.split_once("#[cfg(test)]\nmod tests {") {

@@ -123,12 +123,12 @@ fn rules_hold_between_regions_under_a_storm_of_faults() {
 fn an_oracle_ends_a_run_that_does_not_reach_its_goal() {
     // There is one checkpoint per hour: when everything works again, the next commit comes too late.
     let timing = Timing { checkpoint_ms: 3_600_000, ..Timing::default() };
-    // A write that waits for a checkpoint would bring one about.
+    // No client writes: a write that waits for a checkpoint would trigger one.
     let load = Load { puts_per_s: 0.0, ..Load::default() };
     let late = Scenario { timing, load, duration_s: 8.0, swarm: false, ..Scenario::default() };
     let violation = |seed| go(&late, seed).violation.expect("the goal is not reached");
     let all: Vec<_> = (1..=24).map(violation).collect();
-    // If the leader stays the same, the quorum has nothing to commit either: that run ends one phase earlier.
+    // Without a leader change, nothing is committed in the quorum phase either, so such a run fails one phase earlier.
     assert!(all.iter().all(|violation| ["equal", "liveness"].contains(&violation.oracle)), "{all:?}");
     let late = |violation: &&Violation| violation.oracle == "equal";
     assert!(

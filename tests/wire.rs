@@ -2,7 +2,7 @@
 
 use sensorctl::core::message::Message;
 
-/// One frame of every type, as it stands on the wire.
+/// One frame of every type, exactly as it is sent.
 const GOLDEN: &str = include_str!("wire.jsonl");
 
 #[test]

@@ -46,7 +46,7 @@ impl Cut {
         self.turn / 2.0
     }
 
-    /// By how much a value on the line must move to be written as an angle.
+    /// The multiple of a turn to add to a value on the line to bring it back into the range of angles.
     pub(crate) fn back(&self, value: f64) -> f64 {
         let from = if self.signed { -self.turn / 2.0 } else { 0.0 };
         -self.turn * ((value - from) / self.turn).floor()

@@ -132,7 +132,7 @@ impl Derived {
         matches!(self.operation, Operation::Minimum | Operation::Maximum)
     }
 
-    /// Whether it is a minimum or a maximum, and `value` is beyond that `extreme`.
+    /// Whether `value` is above `extreme` for a maximum, or below it for a minimum. False for other operations.
     pub(crate) fn is_beyond(&self, value: f64, extreme: f64) -> bool {
         match self.operation {
             Operation::Maximum => value > extreme,
@@ -233,7 +233,7 @@ impl Term {
     }
 }
 
-/// Errors that the sensors of an input share may be those of the other inputs too, so they add up in full.
+/// Adds terms. Their shared errors may be fully correlated, so those add linearly rather than in quadrature.
 fn sum(terms: &[Term]) -> Term {
     let shared = |term: &Term| term.shared.unwrap_or(0.0);
     let own: Option<f64> = terms.iter().map(|term| Some(term.sigma? * term.sigma? - shared(term) * shared(term))).sum();
@@ -247,7 +247,7 @@ fn sum(terms: &[Term]) -> Term {
     }
 }
 
-/// Shared errors may cancel here, but nothing says that they do: the inputs count as independent.
+/// Subtracts `b` from `a`. Shared errors might cancel, but that is not known, so the inputs count as independent.
 fn difference(a: Term, b: Term) -> Term {
     Term { sigma: joint(a.sigma, b.sigma), shared: joint(a.shared, b.shared), ..sum(&[a, b.negated()]) }
 }
@@ -273,7 +273,7 @@ const MAGNUS: (f64, f64) = (17.62, 243.12);
 const CELSIUS: (f64, f64) = (-100.0, 200.0);
 const PERCENT: (f64, f64) = (0.01, 110.0);
 
-/// In the unit of the temperature.
+/// The dew point, in the unit of the temperature.
 fn dew_point(temperature: &Estimate, humidity: &Estimate) -> Option<Term> {
     let unit = temperature.subject.unit.as_deref()?;
     let of_humidity = humidity.subject.unit.as_deref();
@@ -307,7 +307,7 @@ fn dew_point(temperature: &Estimate, humidity: &Estimate) -> Option<Term> {
     Some(term.converted(back))
 }
 
-/// The natural logarithm to ten digits, by operations that round alike everywhere.
+/// The natural logarithm to ten digits, using only operations that round identically on every platform.
 fn ln(x: f64) -> f64 {
     let root = (0..12).fold(x, |x, _| x.sqrt());
     let z = (root - 1.0) / (root + 1.0);

@@ -20,7 +20,7 @@ use crate::uncertainty::{Prior, WeightedValues, priors};
 use sensorctl_values::id::RegionId;
 use sensorctl_values::time::Wall;
 
-/// Reason of a sensor whose gateway calls it good, but whose value lies too far from the others'.
+/// Rejection reason for a sensor that its gateway considers healthy, but whose value lies too far from the others.
 pub const OUTLIER: &str = "outlier";
 /// Rejection reason for a reading that another gateway has also received from the same device.
 pub const COPY: &str = "copy";
@@ -77,7 +77,7 @@ pub struct Estimate {
     pub value: Option<f64>,
     /// The standard uncertainty. Absent for states, and for a single sensor that reports none.
     pub sigma: Option<f64>,
-    /// Contains the true value while at most `tolerates` sensors are wrong, and the value give or take two sigma.
+    /// Contains the true value while at most `tolerates` sensors are wrong. Also contains `value` ± 2 `sigma`.
     pub interval: Option<Interval>,
     /// Sensors with a fresh reading, faulty ones included.
     pub n: u64,
@@ -90,8 +90,8 @@ pub struct Estimate {
     pub unnamed: u64,
     /// Sensors whose last reading is too old.
     pub stale: u64,
-    /// How many of the `n` may be wrong: the faulty ones that are known, and fewer than a third of the rest, or the
-    /// outlier of three.
+    /// How many of the `n` sensors may be wrong: those known to be faulty, plus fewer than a third of the rest. If
+    /// three remain and one is an outlier, that one is tolerated too.
     pub tolerates: u64,
     /// Whether it is trustworthy.
     pub status: Status,
@@ -269,8 +269,8 @@ fn by_reference<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms
     parts
 }
 
-/// Fills in the estimate of an amount or a direction. Calibrated sensors that agree less than they did side by side are in
-/// different places, and are judged as they would be without the scatter of their records.
+/// Fills in the estimate of an amount or a direction. If calibrated sensors agree less well than during calibration,
+/// they are assumed to be in different places, and are evaluated without the scatter from their calibration records.
 fn average<'a>(estimate: &mut Estimate, voters: &[(&'a Member, f64)], terms: &Terms, at: Wall) -> Vec<Part<'a>> {
     let before = voters.iter().any(|(member, _)| member.stated_sigma.is_some()).then(|| estimate.clone());
     let parts = weighted_average(estimate, voters, terms, at);
@@ -319,7 +319,7 @@ fn weighted_average<'a>(
         }
         return fresh.iter().map(|(member, _)| Part::plain(member, fresh.len())).collect();
     };
-    // Two of three are a majority: the median of their claims contains the true value if one is wrong.
+    // Two of three are a majority: the median of their intervals contains the true value if one sensor is wrong.
     let is_two_of_three = fresh.len() == 3 && location.part.iter().filter(|part| **part).count() == 2;
     if has_small_rules && is_two_of_three && terms.tolerate != Some(0) {
         budget = 1;
@@ -436,8 +436,8 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
     let budget = budget(sketch.grid.n(), terms);
     let weighted = WeightedValues { part: vec![true; data.len()], data, student: None };
     let Some(mut location) = locate(&weighted, budget) else { return };
-    // Every value moves by half a cell at most, and so do medians; the deviations that make the gate and the weights by
-    // twice that.
+    // The grid moves each value, and so each median, by at most half a cell. The deviations that determine the outlier
+    // gate and the weights move by at most twice that.
     let approximate = 2.0 * sketch.grid.error();
     location.sigma = (location.sigma * location.sigma + approximate * approximate / 4.0).sqrt();
     estimate.approximate = Some(approximate);
@@ -446,7 +446,8 @@ fn average_sketch(estimate: &mut Estimate, sketch: &Sketch, terms: &Terms) {
         (Interval::new(cell.range.lo - reach, cell.range.hi + reach), cell.count)
     };
     let intervals: Vec<(Interval, u64)> = cells.iter().map(reach).collect();
-    // The ends that are kept are exact; beyond them cells, rounded outward, are safe.
+    // Use the sketch's exact interval endpoints if it has enough. Otherwise use the cells, which are rounded outward
+    // and so still contain the true value.
     let agreed = if (budget as usize) < sketch.lowers.len() && cut.is_none() {
         let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
         interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)

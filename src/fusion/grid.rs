@@ -1,9 +1,9 @@
 //! A sketch of many values: each rounded down to a multiple of one power of two, and counted.
 //!
-//! The width of the cells is the smallest power of two with which no more than [`CELLS_MAX`] are occupied. Rounding
-//! twice is rounding once to the wider cell, and parts never need wider cells than the whole; so the sketch of a union
-//! is the same to the bit however the parts were merged. (A t-digest depends on the order and uses transcendental
-//! functions, KLL is randomized; neither can be computed again by everybody who wants to check.)
+//! The cell width is the smallest power of two at which at most [`CELLS_MAX`] cells are occupied. Rounding twice equals
+//! rounding once to the wider cell, and a subset never needs wider cells than the whole. So the sketch of a union is
+//! bit-identical in any merge order. (A t-digest depends on the order and uses transcendental functions, and KLL is
+//! randomized, so a verifier could recompute neither.)
 //!
 //! Invariant: the value that a cell stands for is at most half a cell from every value in it.
 

@@ -127,8 +127,8 @@ impl Groups {
         units::common(current.filter_map(|current| Some((current.unit.as_deref()?, 1))))
     }
 
-    /// A group's partial, of one region or of all, in the unit that most of its sensors have; that unit; and how it is
-    /// estimated.
+    /// A group's partial for one region or for all, its unit, and the terms for estimating it. The unit is the most
+    /// common one among its sensors.
     fn partial(&self, key: &GroupKey, region: Option<&RegionId>, at: Wall) -> (Partial, Option<String>, Terms) {
         let regions = self.regions(key, region);
         let unit = self.unit_of(key, region);
@@ -234,7 +234,7 @@ impl Groups {
         self.subjects_without(|_, _, _| false)
     }
 
-    /// The same without those automatic groups of a single sensor that `is_omitted` names.
+    /// Like `subjects`, but without the automatic single-sensor groups for which `is_omitted` is true.
     #[doc(hidden)]
     pub fn subjects_without(
         &self,
@@ -556,7 +556,7 @@ mod tests {
         }
     }
 
-    /// The narrowest last: that is where its peers are looked for.
+    /// The most specific group comes last, and provides the sensor's peers.
     #[test]
     fn a_sensor_is_in_the_group_of_its_channel_and_then_in_those_of_the_rules_that_name_it() {
         let mut groups = by_rules(&[rule("hall", "hall/*")]);

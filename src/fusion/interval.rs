@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(marzullo(&intervals, 0), None);
     }
 
-    /// Two points that touch are agreement; nothing at all is none.
+    /// Intervals that touch in one point agree. An empty list gives no interval.
     #[test]
     fn ends_belong_to_their_intervals() {
         assert_eq!(marzullo(&of(&[(0.0, 1.0), (1.0, 2.0)]), 0), Some(Interval::new(1.0, 1.0)));
@@ -250,7 +250,7 @@ mod tests {
             prop_assert!(safe.lo <= smallest.lo && smallest.hi <= safe.hi);
         }
 
-        /// An interval that stands for three is the same as three.
+        /// An interval with a count of three acts like three equal intervals.
         #[test]
         fn counts_stand_for_repetition(ends in prop::collection::vec((-5.0..5.0f64, -5.0..5.0f64), 1..10), f in 0u64..8) {
             let counted: Vec<_> = ends.iter().map(|(a, b)| (Interval::new(*a, *b), 3)).collect();

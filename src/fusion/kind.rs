@@ -71,7 +71,7 @@ impl Kind {
         }
     }
 
-    /// The kind of values without a unit whose name tells nothing: states, if they are all 0 or 1.
+    /// Infers the kind from the values, if neither unit nor name reveals it: a state if all values are 0 or 1.
     pub fn by_values(values: impl IntoIterator<Item = f64>) -> Self {
         let states = values.into_iter().all(|value| value == 0.0 || value == 1.0);
         if states { Self::State } else { Self::Amount }
@@ -93,7 +93,7 @@ pub struct Measure {
 const LEAST_KELVIN: f64 = 0.1;
 
 impl Measure {
-    /// Of a quantity of this kind in this unit.
+    /// The measure for a quantity of this kind and unit.
     pub fn of(kind: Option<Kind>, unit: Option<&str>) -> Self {
         let unit = unit.and_then(units::find);
         let least_sigma = unit.and_then(|unit| unit.kelvin()).map_or(0.0, |kelvin| LEAST_KELVIN * kelvin);
@@ -134,7 +134,7 @@ fn word(letters: &[u8]) -> Option<Kind> {
     small.copy_from_slice(letters);
     small.make_ascii_lowercase();
     let find = |word: &[u8]| WORDS.binary_search_by(|(known, _)| known.as_bytes().cmp(word)).ok().map(|at| WORDS[at].1);
-    // `co2` is not `co`: digits are part of a name this short.
+    // Keep the digits of such a short name, so that `co2` is not read as `co`.
     let name = small.iter().rposition(|letter| !letter.is_ascii_digit()).map_or(0, |last| last + 1);
     find(small).or_else(|| if name > 2 { find(&small[..name]) } else { None })
 }

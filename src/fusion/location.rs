@@ -53,12 +53,12 @@ const SCALE_MIN: f64 = 0.7;
 
 /// The robust location of data of which no more than `tolerated` sensors are wrong; `None` if too few are left to tell.
 ///
-/// - Excluded values lie further from the median than three joint uncertainties (more among many sensors, and more where
-///   all scatter by more than they claim), again and again until nobody is. The median's own uncertainty counts, so that
-///   a precise sensor is not thrown out by imprecise ones.
-/// - The rest is averaged by weight, from six sensors on after Huber. No sensor gets more than the median weight.
-/// - The uncertainty grows where the sensors disagree by more than chance explains, and by what hidden faulty ones among
-///   them may do.
+/// - Values more than three joint uncertainties from the median are excluded, repeatedly until none is left. The
+///   threshold is higher in large groups, and if all sensors scatter by more than they state. It includes the median's
+///   own uncertainty, so that imprecise sensors cannot exclude a precise one.
+/// - The rest get a weighted mean, or Huber's estimator from six sensors on. Weights are capped at the median weight.
+/// - The uncertainty grows if the sensors disagree by more than chance explains, and by the bias that undetected faulty
+///   sensors could cause.
 pub(super) fn locate(weighted: &WeightedValues, tolerated: u64) -> Option<Location> {
     let all = &weighted.data;
     let (part, gate, scale) = match weighted.student {
@@ -152,7 +152,7 @@ fn gate(data: &[Datum], n: u64) -> Option<(Gate, f64)> {
         1_001..=100_000 => 4.5,
         _ => 5.0,
     };
-    // If locations differ, extreme values are far out but usually correct.
+    // Widen the gate: among sensors in different places, extreme values are far out but usually correct.
     let decimals = 7.0 * (scale - 1.0).max(0.0);
     let times = if n < LARGE_GROUP { healthy } else { (healthy + decimals).min(healthy.max(5.0)) };
     Some((Gate { middle, middle_sigma, times: times * scale.max(1.0) }, scale))

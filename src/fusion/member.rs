@@ -59,7 +59,7 @@ pub struct Member {
     /// The reading's TTL in milliseconds, if it overrides the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
-    /// If `sigma` is the scatter of a calibration record: the sigma that it has without the record, or 0 for none.
+    /// If `sigma` comes from a calibration record: the sensor's sigma without that record, or 0 if it has none.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stated_sigma: Option<f64>,
@@ -110,7 +110,7 @@ impl Member {
         if self.fault.as_deref() == Some("range") { self.value } else { None }
     }
 
-    /// Whether it has a value under a statistical mark.
+    /// Whether the member has a value, and its only fault is a statistical one.
     pub(super) fn is_only_marked(&self) -> bool {
         self.value.is_some() && self.is_computable() && self.fault.as_deref().is_some_and(is_statistical_mark)
     }

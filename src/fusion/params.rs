@@ -160,13 +160,13 @@ pub struct SensorRule {
     /// Calibration: the standard uncertainty that corrected values have in common. It replaces that of their group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_sigma: Option<f64>,
-    /// Calibration: the least and the greatest raw value that it was made with.
+    /// Calibration: the least and the greatest raw value that the record was fitted to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub range: Option<[f64; 2]>,
     /// Calibration: the start of validity, as `2026-01-31` or in RFC 3339. With any other text it always applies.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub date: Option<String>,
-    /// Calibration: what it was made against.
+    /// Calibration: what the sensor was calibrated against.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<String>,
 }
@@ -184,7 +184,8 @@ impl SensorRule {
         date::parse(self.date.as_deref()?)
     }
 
-    /// Whether it has settings that are looked up one by one: a record, `ttl` or `reference`.
+    /// Whether the rule has settings that are looked up individually: a calibration record, `ttl`, `keep` or
+    /// `reference`.
     fn has_additions(&self) -> bool {
         self.has_record() || self.ttl.is_some() || self.keep.is_some() || self.reference.is_some()
     }
@@ -214,8 +215,8 @@ pub struct Rules {
     sensors: Vec<Pattern>,
     /// Indexes of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
     describing: Vec<usize>,
-    /// Indexes of the rules with additions, by their channel; those with a glob are under the empty name. Thousands of
-    /// sensors may each have a record.
+    /// Indexes of the rules with individually looked-up settings, by channel. Rules with a glob are under the empty
+    /// name. The index is needed because thousands of sensors may each have a calibration record.
     adding: BTreeMap<String, Vec<usize>>,
     derived: Vec<Derived>,
     exclude: Vec<Glob>,
@@ -397,8 +398,8 @@ impl Rules {
         first.map(|at| &self.params.sensors[*at])
     }
 
-    /// The rule with the calibration record that a sensor has at a time: the first that holds by then, or a newer one with
-    /// the same `sensors`.
+    /// The rule with a sensor's calibration record at time `at`: the first rule in effect by then, or a newer one in
+    /// effect with the same `sensors`.
     #[doc(hidden)]
     pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
         let holds = |rule: &SensorRule| rule.has_record() && rule.holds_from() <= Some(at);
@@ -429,7 +430,7 @@ impl Rules {
         self.correct(&record, self.sensor(region, node, channel), reading)
     }
 
-    /// The same, given the record and what is `known` of the sensor.
+    /// Like `calibrated`, for a given record. `known` is the sensor's rule.
     pub(super) fn correct(&self, record: &Record, known: Option<&SensorRule>, reading: &Reading) -> Option<f64> {
         let raw = reading.value?;
         let value = if self.params.edition >= Edition::DATED_RECORDS {
@@ -452,7 +453,8 @@ impl Rules {
         self.ttl_of(region, node, channel, None)
     }
 
-    /// The same for a sensor that may state its [interval](Reading::interval_s). Without a rule, it may miss one report.
+    /// Like `ttl_ms`, for a sensor that may state its [interval](Reading::interval_s). Unless a rule sets the TTL, it
+    /// allows for one missed report.
     #[doc(hidden)]
     pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
         let own = self.addition((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
@@ -679,7 +681,7 @@ mod tests {
         assert_eq!(newer, "fusion: edition 5 is newer than this program; take a newer one");
     }
 
-    /// A gateway of an earlier version reads rules strictly, and everything else leniently.
+    /// Earlier versions reject unknown fields inside a rule, but ignore them elsewhere.
     #[test]
     fn kinds_are_written_beside_the_rules() {
         let door = GroupRule { kind: Some(Kind::State), ..hall() };

@@ -80,7 +80,7 @@ pub struct Sketch {
     pub stale: u64,
     /// Sensors that are faulty or have failed.
     pub faulty: u64,
-    /// The first of those, by name.
+    /// The first faulty sensors, with their names.
     pub named: Vec<Rejected>,
     /// The time of the oldest contributing reading.
     pub oldest: Option<Wall>,

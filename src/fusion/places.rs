@@ -63,7 +63,7 @@ pub fn places<'a>(
     });
     let by_rule = move |(name, rule): (Cow<'a, str>, &'a GroupRule)| {
         let unit = rule.unit.as_deref().or(unit);
-        // `telling` determines the kind, which must be the same for all spellings.
+        // `telling` is the name from which the kind is inferred. All spellings of a quantity must get the same kind.
         let (quantity, telling) = match rule.quantity.as_deref() {
             Some(given) => (given, given),
             None if rules.params().edition < Edition::DESCRIBED_SENSORS => (quantity(channel), channel.as_str()),
@@ -120,7 +120,7 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
         Quality::Uncertain => Some(reason(reading.note.as_deref(), "uncertain")),
         Quality::Bad => Some("failed".to_owned()),
     };
-    // Edition 1 knows neither; its summaries are compared to the byte.
+    // Edition 1 has neither `step` nor `device`, and its summaries must stay byte-identical.
     let later = rules.params().edition > Edition::FIRST;
     let Sensor { node, channel } = &sensor;
     let record = rules.calibration(region, node, channel, reading.time).map(Record::of);

@@ -84,7 +84,7 @@ pub fn huber(data: &[Datum], start: f64, scale: f64, bend: f64) -> (f64, f64) {
         total = weights;
         let step = pull / weights;
         center += step;
-        // Far below the uncertainty of the result: nothing is left to gain.
+        // Converged: the step is far below the uncertainty of the result.
         if step * step * weights <= 1e-18 {
             break;
         }
@@ -206,7 +206,7 @@ mod tests {
         assert!((mad(&[(1.0, 1), (2.0, 1), (3.0, 1)], 2.0).unwrap() - MAD_TO_SIGMA).abs() < 1e-15);
     }
 
-    /// The root of `4 psi(-m) + psi(10 - m)`, where the far one pulls with no more than its bend.
+    /// The result solves `4 psi(-m) + psi(10 - m) = 0`, in which the outlier's term is capped at `bend`.
     #[test]
     fn hubers_location_is_pulled_by_no_more_than_the_bend() {
         let values = data(&[0.0, 0.0, 0.0, 0.0, 10.0], 1.0);

@@ -42,18 +42,20 @@ const BY_UNIT: [(&str, f64, f64); 21] = [
     ("µS/cm", 50.0, 0.3),
     ("m", 0.1, 0.3),
 ];
-/// The same for all other quantities.
+/// The absolute and relative thresholds for all other quantities.
 const DEFAULT_LIMITS: (f64, f64) = (10.0, 0.5);
 /// One of three values is an outlier if it is beyond the limit, and its distance is this multiple of the gap between
 /// the others.
 const FAR: f64 = 3.0;
-/// Without a fixed limit, a value is also an outlier at this ratio, if it is off by a tenth of the others' value.
+/// If the quantity has no fixed limit, a value is also an outlier when its distance is this multiple of the gap between
+/// the others, and exceeds a tenth of their value.
 const VERY_FAR: f64 = 20.0;
 
 /// How the values of a small group relate to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Agreement {
-    /// No value is beyond the limit, or the group is not of this kind.
+    /// No contradiction was found. Also returned if all sensors state a sigma, or if there are not two or three of
+    /// them.
     Usual,
     /// Two agree, and the one with this index is far from both.
     Outlier(usize),
@@ -114,8 +116,8 @@ pub(super) fn sigma_range(values: &[Prior], terms: &Terms, unit: Option<&str>) -
     Some([least / LEAST_SIGMAS, absolute.max(relative * size) / FAR])
 }
 
-/// Assigns an uncertainty within a [`sigma_range`] to sensors that state none. A pair may always get the one that its
-/// difference implies.
+/// Assigns an uncertainty within a [`sigma_range`] to sensors that state none. For a pair, the uncertainty that their
+/// difference implies is allowed even above that range.
 pub(super) fn weigh_within(priors: &[Prior], range: Option<[f64; 2]>) -> WeightedValues {
     let Some([least, greatest]) = range else { return weigh(priors) };
     let priors: Vec<Prior> = priors.iter().map(|prior| Prior { least: prior.least.max(least), ..*prior }).collect();

@@ -71,7 +71,7 @@ mod tests {
         Wall::from_millis(1_700_000_000_000 + second * 1000)
     }
 
-    /// A value that stands still, measured n times with sigma 1: the mean, known to 1 over the root of n.
+    /// A constant measured n times with sigma 1 gives the mean, with an uncertainty of `1 / sqrt(n)`.
     #[test]
     fn a_value_that_stands_still_is_averaged() {
         let mut smoother = Smoother::new(0.0);
@@ -95,8 +95,8 @@ mod tests {
         assert_eq!(lasting.0, 30.0);
     }
 
-    /// Sigma 10 twice, four seconds apart, of a value that wanders by 0.5 in one: what was known has a variance of 101
-    /// by then, and what is measured of 100.
+    /// Two measurements with sigma 10, four seconds apart, and a `walk` of 0.5. At the second one, the prior has a
+    /// variance of 101 and the measurement a variance of 100.
     #[test]
     fn prior_and_measurement_are_weighted_by_variance() {
         let mut smoother = Smoother::new(0.5);
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!([0, 1].map(|second| sure.update(at(second), 20.0, 0.0)), [(20.0, 0.0, true); 2]);
     }
 
-    /// Four roots of the sum of both variances: of two equal ones 5.657 of their uncertainties.
+    /// The gate is four times the square root of the summed variances. For two equal variances that is 5.657 sigma.
     #[test]
     fn the_gate_is_as_wide_in_any_unit_and_either_way() {
         for sigma in [0.1, 1.0, 10.0] {

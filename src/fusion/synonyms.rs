@@ -14,7 +14,7 @@ pub(super) fn canonical(name: &str) -> Option<&'static str> {
     SYNONYMS.iter().find(|names| names.iter().any(|other| other.eq_ignore_ascii_case(name))).map(|names| names[0])
 }
 
-/// Whether an alarm, a query or an input that names one also means the other. A limit for `temp` does not apply to
+/// Whether an alarm, a query or an input that names `one` also matches `other`. A limit for `temp` does not apply to
 /// `tempf`.
 pub(super) fn are_synonyms(one: &str, other: &str) -> bool {
     let is_fahrenheit = |name: &str| name.ends_with(['f', 'F']);

@@ -295,7 +295,7 @@ pub fn common<'a>(texts: impl Iterator<Item = (&'a str, u64)> + Clone) -> Option
     Some(if spellings.len() == 1 { spellings.first()?.to_string() } else { name.to_owned() })
 }
 
-/// A unit that sensors seldom have: the table of edition 1 is longer.
+/// Looks up a rare unit in the table of edition 1, which has more units.
 fn rare_unit(text: &str) -> Option<Unit> {
     let (dimension, name, base) = first::find(text)?;
     let measures = match dimension {

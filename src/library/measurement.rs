@@ -38,7 +38,7 @@ impl Measurement {
         Ok((channel, reading))
     }
 
-    /// The same in the JSON of the API.
+    /// The measurement in the JSON format of the HTTP API.
     #[cfg(feature = "gateway")]
     pub(crate) fn to_json(&self) -> Result<sensorctl_shell::formats::json::PushReading, Error> {
         // JSON would turn a value that is not finite into `null`.

@@ -517,7 +517,7 @@ mod tests {
         let received = sim.take_held();
         assert!(received.iter().all(|received| received.len() == 50), "every gateway holds every update");
         let pushes = sim.take_traffic()["SENSOR_UPDATE"].0 as f64 / (50.0 * 40.0);
-        // Flooding takes about seven. An overlay that is still choosing its links floods over each new one once.
+        // Flooding would take about seven copies. While the overlay still changes, each new link is flooded once.
         assert!((0.95..2.0).contains(&pushes), "{pushes} copies per gateway and update");
         let late = received.iter().flatten().map(|(update, _, at)| at - (begun + (update - 1) * 20_000)).max();
         assert!((1_000..12_000).contains(&late.unwrap()), "{late:?}");

@@ -54,7 +54,8 @@ mod tests {
     use super::*;
     use crate::scenario::{Expect, Timing};
 
-    /// Checkpoints come an hour apart, so that a whole quorum does not commit, whatever has gone wrong before.
+    /// A scenario that fails whichever faults occur: checkpoints are an hour apart, so even a healthy quorum does not
+    /// commit in time.
     fn late() -> Scenario {
         let timing = Timing { checkpoint_ms: 3_600_000, ..Timing::default() };
         let faults = BTreeMap::from([(Fault::Crash, 0.2), (Fault::Reset, 0.5), (Fault::Pause, 0.2)]);

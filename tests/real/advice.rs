@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Parser;
 use sensorctl::cli::Cli;
 
-/// Messages that name a command or an option, and do not ask to type it like this.
+/// Commands that messages only mention by name. They are not meant to be typed as shown.
 const MENTIONS: &[&str] = &["calibrate", "checkpoint verify --node", "join", "rules apply", "token"];
 
 #[test]

@@ -163,7 +163,7 @@ fn agreed_rules_win_over_files_outlast_a_restart_and_can_be_undone() {
 
 #[test]
 fn a_receiver_that_cannot_be_reached_fails_its_test_and_is_named_in_status() {
-    // It accepts connections and closes them.
+    // The receiver accepts connections and closes them at once.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let c = watched(&format!("http://{}/ring", listener.local_addr().unwrap()));
     thread::spawn(move || listener.incoming().for_each(drop));

@@ -28,7 +28,7 @@ fn closed(stream: &mut TcpStream) -> bool {
 
 #[test]
 fn garbage_truncation_size_and_slowness_cost_that_connection_and_nothing_else() {
-    // A closed cluster hangs up at the first byte.
+    // A closed cluster would drop the connection at the first byte.
     let c = Cluster::prepare();
     c.ok(&["cluster", "start", "--detach", "--open", "--config", &c.file()]);
     let pid = c.json(&["status"])["nodes"][0]["pid"].as_u64().unwrap();

@@ -64,7 +64,7 @@ fn a_rate_that_cannot_be_kept_is_lowered_and_passes_no_threshold() {
     let mut command = c.command(&[&few[..], &["--threshold", "p99<100s", "-o", "json"]].concat());
     let mut bench = command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap()).spawn().unwrap();
     let (pid, output) = (Pid::from_child(&bench), || std::fs::read_to_string(&log).unwrap());
-    // As on a busy machine, it gets the processor only now and then.
+    // Stop and resume the benchmark repeatedly, to simulate a busy machine.
     c.until("the rate is lowered", || {
         for signal in [Signal::STOP, Signal::CONT] {
             kill_process(pid, signal).unwrap();
@@ -159,7 +159,8 @@ fn dead_gateways_are_detected_by_all_others_and_rejoin() {
         let (each, last) = (figure["each"]["p50_us"].as_u64().unwrap(), figure["last"]["max_us"].as_u64().unwrap());
         assert!(0 < each && each <= last, "{report}");
     }
-    // A stopped process keeps its connections: it has to be silent for `silence_max`, less one keepalive on its way.
+    // A stopped process keeps its connections open, so detection takes `silence_max` minus at most one keepalive
+    // interval.
     assert!(row(1)["each"]["p50_us"].as_u64().unwrap() >= 1_500_000, "{report}");
 }
 

@@ -10,7 +10,7 @@ use crate::single_gateway::SingleGateway;
 
 const TUTORIAL: &str = include_str!("../../src/docs/tutorial.md");
 
-/// The demo under the name that the harness cleans up, and its greeting.
+/// Starts the demo under the cluster name that the harness cleans up. Also returns its welcome message.
 fn demo() -> (Cluster, String) {
     let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
     let port = free_row(104).to_string();
@@ -18,7 +18,7 @@ fn demo() -> (Cluster, String) {
     (c, greeting)
 }
 
-/// The temperature of a group. An inconsistent one has another exit code.
+/// The temperature estimate of a group. Ignores the exit code, which is not 0 for an inconsistent estimate.
 fn temperature(c: &Cluster, group: &str) -> Option<Value> {
     let answer: Value =
         serde_json::from_slice(&c.run(&["fuse", "temp", "--group", group, "-o", "json"]).stdout).ok()?;

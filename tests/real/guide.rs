@@ -40,7 +40,7 @@ fn cells() -> impl Iterator<Item = Vec<String>> {
     })
 }
 
-/// The settings of every source that has an example, by itself.
+/// The settings of each example source, one string per source.
 fn sources() -> Vec<String> {
     let in_cells = cells().map(|code| code.join("\n")).filter(|code| code.starts_with("kind = "));
     in_cells.chain(block("toml").split("[[sources]]\n").skip(1).map(ToOwned::to_owned)).collect()
@@ -104,13 +104,13 @@ fn every_source_in_the_guide_reads_the_right_value() {
             "exec" => ("boiler/temp", 61.5, "°C", 0.0),
             "file" | "stdin" => ("lobby/temp", 21.5, "°C", 0.0),
             "replay" => ("cold-room/temp", last, "°C", 0.0),
-            // Half of what a day spans, and ten sigma.
+            // The tolerance is the amplitude of the daily cycle plus ten sigma.
             "simulated" => ("cellar/temp", 12.0, "°C", 0.5 + 10.0 * 0.1),
             other => panic!("say here what {other} reads"),
         };
         gateway.until(&format!("{settings}\ngives {:?}", right()), || {
             match kind.as_str() {
-                // A file is followed from where it ends when it is seen first: lines are added until one is read.
+                // A file source starts reading at the end of the file, so keep appending lines until one is read.
                 "file" => append(&gateway.home.path().join("readings.ndjson"), line),
                 "stdin" => gateway.send(line),
                 _ => {}
@@ -120,7 +120,7 @@ fn every_source_in_the_guide_reads_the_right_value() {
         });
         kinds.insert(kind);
     }
-    // The program itself lists its kinds when it is asked for another one.
+    // The error for an unknown kind lists all known kinds.
     let known = toml::from_str::<SourceConfig>("kind = \"?\"").unwrap_err().to_string();
     // These need a device, and have their examples in the page Devices, which has tests of its own.
     let devices = ["mqtt", "mqtt-listener", "modbus", "scrape", "opcua", "http", "weather", "w1", "iio"];

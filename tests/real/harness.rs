@@ -21,8 +21,8 @@ pub(crate) struct Cluster {
     pub apis: Vec<String>,
 }
 
-/// Addresses that are free, and stay so: below the ports that systems draw for outgoing connections, or a redial to a
-/// dead node could take that node's own port; and each given out once.
+/// Free addresses, each returned only once. Their ports are below the ephemeral range: otherwise a redial to a dead
+/// node could take that node's own port.
 pub(crate) fn free(count: usize) -> Vec<String> {
     std::iter::repeat_with(|| format!("127.0.0.1:{}", free_row(1))).take(count).collect()
 }

@@ -95,7 +95,7 @@ fn forge(c: &Cluster, node: &str) {
 #[test]
 fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     let c = Cluster::start();
-    // A tail of a megabyte is sealed at once: long notes make one of few readings.
+    // The unsealed tail is sealed as soon as it reaches a megabyte. Long notes get it there with few readings.
     let reading = |n: u64| {
         let time = format!("2026-01-01T{:02}:{:02}:{:02}Z", n / 3600, n / 60 % 60, n % 60);
         json!({ "channel": "lobby/temp", "value": n % 50, "time": time, "note": format!("{n:0200}") })
@@ -118,7 +118,7 @@ fn a_checkpoint_proves_what_was_sealed_and_finds_a_forged_block() {
     let elsewhere = c.json(&["history", "verify", "lobby/temp", "--since", "2026-01-02", "--until", "2026-01-03"]);
     assert_eq!(elsewhere["chains"], json!([]), "nothing was measured then");
 
-    // While they run, the block is repaired as soon as it is read.
+    // Kill the history replicas first: while they run, a damaged block is repaired as soon as it is read.
     let keepers = ["gw-2", "gw-3"];
     for keeper in keepers {
         c.until("a keeper has the block", || verify(keeper)["chains"][0]["readings"].as_u64().filter(|it| *it > 4000));

@@ -147,7 +147,7 @@ fn a_rolling_upgrade_goes_on_committing_and_whoever_speaks_another_version_is_re
         let index = c.index("gw-1");
         c.until("two releases commit together", || (c.index("gw-1") > index).then_some(()));
     }
-    // The next release speaks the first version no more: it works with those that speak both.
+    // The next release drops protocol version 1. It still works with gateways that support both versions.
     restart("gw-3", "[2, 2]");
     c.ok(&["wait", "converged"]);
     assert!(crate::harness::extends(&c.ledger("gw-3"), &before), "the ledger goes on");
@@ -167,7 +167,7 @@ fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let mut command = c.command(&["cluster", "start", "--in-process", "--config", &c.file()]);
     let output = c.file() + ".said";
     let mut process = command.stdout(std::fs::File::create(&output).unwrap()).stderr(Stdio::null()).spawn().unwrap();
-    // Before its greeting, Ctrl-C interrupts the start.
+    // Wait for the welcome message: an earlier Ctrl-C would interrupt the start.
     c.until("it greets", || std::fs::read_to_string(&output).unwrap().contains("is healthy").then_some(()));
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
     c.until("they commit", committed);

@@ -10,7 +10,7 @@ fn a_web_page_elsewhere_neither_stops_a_gateway_nor_writes_nor_reads() {
     let api = gateway.api.as_str();
     let reading = r#"{"channel":"hall/temp","value":99}"#;
 
-    // A form of another page, as browsers since 2023 send it, and as older ones do.
+    // A form posted by another site, with the headers of browsers since 2023 and with those of older ones.
     let new = [("Host", api), ("Origin", "https://evil.example"), ("Sec-Fetch-Site", "cross-site"), FORM];
     let old = [("Host", api), ("Origin", "https://evil.example"), FORM];
     for headers in [&new[..], &old[..]] {
@@ -46,7 +46,7 @@ fn programs_proxies_and_names_of_the_machine_go_on_working() {
     for name in &names {
         let headers = [("Host", name.as_str())];
         assert_eq!(gateway.ask("POST", "/v1/readings", &headers, reading).0, 200, "{name}");
-        // Typed into a browser, and opened from a link on a page elsewhere.
+        // A URL typed into a browser, and one opened from a link on another site.
         let typed = [headers[0], ("Accept-Language", "en"), ("Sec-Fetch-Site", "none"), ("Sec-Fetch-Mode", "navigate")];
         assert_eq!(gateway.ask("GET", "/v1/status", &typed, "").0, 200, "{name}");
         let link = [headers[0], ("Sec-Fetch-Site", "cross-site"), ("Sec-Fetch-Mode", "navigate")];
@@ -63,7 +63,7 @@ fn programs_proxies_and_names_of_the_machine_go_on_working() {
         ("Sec-Fetch-Mode", "cors"),
     ];
     assert_eq!(gateway.ask("POST", "/v1/readings", &browser, reading).0, 200);
-    // A name that the configuration lists, for pages too.
+    // A host name that the configuration lists is accepted, also in requests from a browser.
     let listed = [("Host", "sensors.example.org"), ("Accept-Language", "en"), ("Origin", "http://sensors.example.org")];
     assert_eq!(gateway.ask("POST", "/v1/readings", &listed, reading).0, 200);
 }

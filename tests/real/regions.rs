@@ -38,7 +38,8 @@ fn another_region_leads_the_top_after_the_leading_one_is_killed_and_readings_are
         |id: &str| nodes.iter().find(|node| node["id"] == id).unwrap()["region"].as_str().unwrap().to_owned();
     let home = region_of(&leader);
 
-    // Readings stay in their region: asked for by name elsewhere, they come from there and say so.
+    // Readings stay in their region. A query from another region fetches them from there, and the answer names the
+    // source.
     let eu = c.json(&["get", "eu/*:temp", "--from", "gw-4"]);
     assert_eq!(eu["readings"].as_array().unwrap().len(), 3, "{eu}");
     assert_eq!(eu["forwarded"][0]["region"], "eu");

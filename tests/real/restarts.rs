@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::harness::{Cluster, TIMEOUT};
 
-/// Time between two lines of a program.
+/// Time between two lines that the test program writes.
 const PACE: Duration = Duration::from_millis(20);
 
 /// A command that prints lines for as long as it runs.

@@ -24,7 +24,7 @@ impl SingleGateway {
         Self::start_in(tempfile::tempdir().unwrap(), settings)
     }
 
-    /// The same in a folder that holds the files of its sources.
+    /// Like `start`, in a folder that holds the files of the gateway's sources.
     pub(crate) fn start_in(home: tempfile::TempDir, settings: &str) -> Self {
         let addrs = free(2);
         let (listen, api) = (&addrs[0], addrs[1].clone());
@@ -61,7 +61,7 @@ impl SingleGateway {
         }
     }
 
-    /// Sends a request with these headers, `Host` among them if it is to have one.
+    /// Sends a request with these headers. No `Host` header is added automatically.
     pub(crate) fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
         ask(&self.api, method, path, headers, body)
             .unwrap_or_else(|| panic!("{method} {path}: no answer\n{}", self.log()))

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::harness::Cluster;
 
-/// The store id that a node said it started on last.
+/// The store id that a node logged at its latest start.
 fn store(c: &Cluster, node: &str) -> String {
     let log = c.log(node);
     let line = log.lines().rfind(|line| line.contains("started") && line.contains("store=")).expect("it has started");
@@ -22,7 +22,7 @@ fn comes_back_as_a_stranger(c: &Cluster, old: &str) {
         let node = nodes.iter().find(|node| node["id"] == "gw-3")?;
         (status["healthy"] == true && node["liveness"] == "alive").then_some(())
     });
-    // It may be back before its death was noticed: then the others were healthy all along.
+    // The node may be back before its death is detected, so a healthy status does not prove that it has joined.
     let before = c.until("it joins the cluster that it is shown", || {
         let log = c.log("gw-3");
         let last_run = &log[log.rfind("store=")?..];

@@ -9,7 +9,7 @@ use std::thread;
 use crate::harness::Cluster;
 use crate::single_gateway::{SingleGateway, ask};
 
-/// When the process that answers has started, by its metrics.
+/// The number of starts that the gateway has logged.
 fn log_starts(gateway: &SingleGateway) -> usize {
     gateway.log().matches("started id=").count()
 }

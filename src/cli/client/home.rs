@@ -42,7 +42,7 @@ pub struct LocalCluster {
     pub nodes: Vec<LocalNode>,
     /// All nodes run in one process.
     pub in_process: bool,
-    /// The configuration it has, as TOML.
+    /// The current configuration, as TOML.
     pub config: String,
     /// Its original configuration, if nodes have been added or removed since.
     #[serde(default)]
@@ -201,7 +201,7 @@ impl Home {
 impl LocalCluster {
     /// Whether `init` or `join` created this cluster, which may then have gateways on other machines too.
     pub(crate) fn is_part_of_fleet(&self) -> bool {
-        // Only such a configuration names voters that need not be among its own gateways.
+        // Only `init` and `join` write a list of voters, which may name gateways outside this configuration.
         let made_from = self.made_from.parse::<toml::Table>().unwrap_or_default();
         made_from.get("defaults").and_then(|defaults| defaults.get("cluster")?.get("voters")).is_some()
     }

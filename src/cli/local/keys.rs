@@ -48,7 +48,7 @@ pub(crate) fn admin_for_owner(first: &NodeId, now: Wall) -> Change {
     (id, Line::new(grant, first, now))
 }
 
-/// A new fleet's initial roster entry: its sites have no vote, so that a dead one blocks nothing.
+/// A new fleet's initial roster entry: sites get no vote in the top group, so that a dead site cannot block commits.
 pub(crate) fn sites_without_vote(first: &NodeId, now: Wall) -> Change {
     let (id, grant) = Roster::default().setting_note(Setting::SitesVote, false);
     (id, Line::new(grant, first, now))

@@ -14,7 +14,7 @@ use sensorctl_runtime::history::{self, History};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_shell::config::NodeConfig;
 
-/// Upper estimate of a block's line in the file of headers.
+/// Upper estimate of the bytes that one block takes in the file of headers.
 const HEADER_BYTES: u64 = 1024;
 
 /// The history of one region in a backup.

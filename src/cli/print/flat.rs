@@ -65,7 +65,7 @@ pub(crate) fn csv_row<T: Serialize>(columns: &[&str], item: &T) -> String {
     String::from_utf8(csv.into_inner().expect("writing to a Vec does not fail")).expect("cells are text")
 }
 
-/// Names and values of one row. `None` is null, where other rows may have an object.
+/// Column names and values of one row. `None` is a JSON null; other rows may have an object in that field.
 type Cells = Vec<(String, Option<String>)>;
 
 fn columns(rows: &[Cells]) -> Vec<String> {

@@ -199,7 +199,8 @@ async fn write_other_regions(
     Ok(blocks)
 }
 
-/// Names a lost disk of the region of which nothing was restored, so that the last backup with its history is kept.
+/// Describes a lost disk in this region whose history was never restored. The new backup then counts as incomplete, so
+/// the last backup that has this history is kept.
 async fn unrestored(client: &Client, region: &str) -> Option<String> {
     let path = format!("/v1/history?pattern={region}/*:*&since=1970-01-01T00:00:00Z&until=1970-01-01T00:00:01Z");
     let page: HistoryPage = client.get(&path, TIMEOUT).await.ok()?;

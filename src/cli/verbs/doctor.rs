@@ -87,7 +87,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
 }
 
-/// Warnings about a top that one failure would block, and files that are not loaded.
+/// Warns if a single failure would cost the top group its quorum, or if a configuration file is not loaded.
 fn warnings(status: &Status) -> impl Iterator<Item = Finding> {
     let votes = status.notes.iter().filter(|note| note.starts_with(FRAGILE_TOP)).map(|note| ("votes", note));
     let files = status.nodes.iter().filter_map(|node| Some(("config", node.own.config_note.as_ref()?)));
@@ -178,7 +178,7 @@ fn disk(found: &DiskUse) -> Finding {
 fn history(found: &HistoryUse) -> Finding {
     let HistoryUse { bytes, size_max, written_bytes, since, minutes_since, hours_since, full_in_days, retention_bytes } =
         found;
-    // A tenth is left for all other readings.
+    // Leave a tenth of the history's size for readings without a `keep` rule.
     if let Some(needed) = retention_bytes.filter(|needed| *needed > size_max / 10 * 9) {
         let what = format!(
             "the readings that rules keep will take about {}, and the history has {} for all: raise history.size_max, \

@@ -208,8 +208,8 @@ async fn resend(cx: &Context, survey: &Survey, args: &ResendArgs) -> Result<(), 
     if rows.iter().any(|row| row.resend.error.is_some()) { Err(CliError::silent(Kind::Failed)) } else { Ok(()) }
 }
 
-/// Sends the estimates from a gap on, in order, each part by a gateway that can compute it. Only what no gateway has is
-/// skipped.
+/// Resends the estimates from the start of `gap` on, in order. Each range is sent by a gateway that can compute it. A
+/// range is skipped only if no gateway can.
 ///
 /// `send` takes a gateway, and `after` and `skip_until` of a [`ResendRequest`]. It returns the gap at which the resend
 /// stopped.

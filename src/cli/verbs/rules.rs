@@ -230,7 +230,7 @@ fn lines(difference: &RuleDifference) -> String {
     old.chain(new).collect::<Vec<_>>().join("\n")
 }
 
-/// Waits until all running gateways use the rules of an answer.
+/// Waits until all running gateways use the rule set that `applied` reports.
 async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<(), CliError> {
     let number = applied.number;
     let end = Instant::now() + SPREAD_TIMEOUT;

@@ -47,7 +47,7 @@ pub async fn run(cx: &Context, args: WatchArgs) -> Result<(), CliError> {
     // Fetched after the stream is open, so that no change is missed in between.
     let current = current_readings(&client, &selection.pattern).await?;
     if cx.format.is_for_people() && current.is_empty() {
-        // Without this note, a wrong pattern would never print anything.
+        // Without this note, a mistyped pattern would produce no output at all.
         print_note(&format!("no reading matches {} yet{}", args.pattern, suggestions(&client, &args.pattern).await));
     }
     for row in &current {

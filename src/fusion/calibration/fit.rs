@@ -60,11 +60,11 @@ pub struct Fit {
 pub struct Fitted {
     /// The record.
     pub record: Record,
-    /// Number of values that it was made with.
+    /// Number of values that the record was fitted to.
     pub rows: usize,
     /// Number of values that were left out as outliers.
     pub outliers: usize,
-    /// What it corrects.
+    /// What the record corrects.
     pub model: Model,
     /// Its error against the reference or the peers.
     pub errors: Errors,
@@ -111,7 +111,7 @@ pub fn fit(table: &Table<'_>) -> Fit {
     let target = table.reference.map_or_else(|| table.mean_of_peers(), <[_]>::to_vec);
     let lines: Vec<Result<Line, Unfit>> = table.sensors.iter().map(|raw| table.line(raw, &target)).collect();
     let fitted = || table.sensors.iter().zip(&lines).filter_map(|(raw, line)| Some((raw, line.as_ref().ok()?)));
-    // A sensor with a large error has a small weight in estimates, and none here.
+    // Exclude sensors with a large error from the mean, since estimates give them little weight too.
     let typical = median_of(fitted().map(|(_, line)| line.errors.corrected)).unwrap_or(0.0);
     let rounding = ROUNDING * rms(&target).unwrap_or(0.0);
     let sound: Vec<_> = fitted().filter(|(_, line)| line.errors.corrected <= ERRATIC * typical + rounding).collect();
@@ -121,17 +121,17 @@ pub fn fit(table: &Table<'_>) -> Fit {
     let residual = mean(|l| &l.residual);
     let mean = rms(&raw).zip(rms(&validated)).map(|(raw, corrected)| Errors { raw, corrected });
     let mean = if table.reference.is_some() { mean } else { None };
-    // A distance from a mean of n that includes the sensor itself is too small by the root of (n - 1) / n.
+    // The mean of n sensors includes the sensor itself, which shrinks its distance by `sqrt((n - 1) / n)`. Undo that.
     let unbiased = (sound.len() as f64 / (sound.len() as f64 - 1.0).max(1.0)).sqrt();
     let scatter = |line: &Line| {
         let apart: Column = line.residual.iter().zip(&residual).map(|(own, all)| Some((*own)? - (*all)?)).collect();
         unbiased * rms(&apart).unwrap_or(line.errors.corrected)
     };
-    // Weights from so short a period do not help, so no sensor counts as better than the median.
+    // So short a period gives no useful weights, so no sensor gets less than the median scatter.
     let least = median_of(sound.iter().map(|(_, line)| scatter(line))).unwrap_or(0.0);
     let shared_before = || median_of(table.records.iter().flatten().filter_map(|record| record.shared_sigma));
     let shared_sigma = if table.reference.is_some() { mean.map(|errors| errors.corrected) } else { shared_before() };
-    // One sensor has no scatter against its peers, nor have coarse ones that never differed: they keep their sigma.
+    // The scatter is zero for a single sensor, and for coarse sensors that always agreed. These keep their own sigma.
     let complete = |line: &Line| Fitted {
         record: Record {
             scatter: Some(SCATTER_INFLATION * scatter(line).max(least)).filter(|scatter| *scatter > rounding),
@@ -154,9 +154,9 @@ struct Line {
     errors: Errors,
     /// Errors of the raw values.
     raw: Column,
-    /// Corrected by the fit of all values.
+    /// Errors after correction with the fit of all values.
     residual: Column,
-    /// Corrected by the fit of the other half.
+    /// Errors after correcting each half of the period with the fit of the other half.
     validated: Column,
 }
 
@@ -170,7 +170,8 @@ impl Table<'_> {
         if pairs.len() < ROWS_MIN {
             return Err(Unfit::TooFew(pairs.len()));
         }
-        // A coarse sensor beside a steady reference may well hold its value, which is then no more than a step away.
+        // A low-resolution sensor may report a constant value while the reference is steady. It is then at most one
+        // step off.
         if is_unrelated(&pairs, STEP_MAX) {
             return Err(Unfit::Unrelated);
         }
@@ -240,8 +241,8 @@ impl Table<'_> {
         Record { offset, gain, scatter: None, shared_sigma: None, range }
     }
 
-    /// The mean of the sensors that track each other, at each time at which two of them have a value. It stays the same
-    /// when one of them is missing, and its level is that of the calibrated ones, or else of all.
+    /// The mean of the sensors that track each other, at each time at which at least two have a value. It does not jump
+    /// when a sensor is missing. Its absolute level is that of the calibrated sensors, or of all if none is calibrated.
     fn mean_of_peers(&self) -> Column {
         let record = |sensor: usize| self.records.get(sensor).copied().flatten();
         let corrected = |(sensor, raw): (usize, &Column)| {

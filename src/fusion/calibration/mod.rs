@@ -23,7 +23,7 @@ pub struct Record {
     pub scatter: Option<f64>,
     /// The standard uncertainty that corrected values have in common.
     pub shared_sigma: Option<f64>,
-    /// The least and the greatest raw value that it was made with.
+    /// The least and the greatest raw value that the record was fitted to.
     pub range: Option<[f64; 2]>,
 }
 
@@ -45,7 +45,7 @@ impl Record {
         self.gain * raw + self.offset
     }
 
-    /// The same for a sensor in another unit. `forward` converts to that unit, and `back` from it.
+    /// This record for a sensor in another unit. `forward` converts to that unit, and `back` from it.
     #[must_use]
     pub fn converted(&self, forward: Conversion, back: Conversion) -> Self {
         Self {
@@ -62,7 +62,7 @@ impl Record {
         self.range.is_some_and(|[low, high]| (raw - (low + high) / 2.0).abs() > DOUBLES_AT * (high - low))
     }
 
-    /// A member with the corrected `value`, and the uncertainties of that.
+    /// The member with the corrected `value` and the uncertainties of that value.
     pub(super) fn apply(&self, member: Member, value: Option<f64>, edition: Edition) -> Member {
         let keeps_stated = self.scatter.is_some() && edition >= Edition::DATED_RECORDS;
         let scale = |sigma: f64| self.gain.abs() * sigma;
@@ -77,7 +77,7 @@ impl Record {
         }
     }
 
-    /// An uncertainty at a raw value: that of a fitted line grows with the distance from the middle of its data.
+    /// Scales `sigma` for this raw value. A fitted line is less certain the farther it is from the middle of its data.
     fn sigma_at(&self, sigma: f64, raw: f64, edition: Edition) -> f64 {
         let Some([low, high]) = self.range else { return sigma };
         let is_offset = self.gain == 1.0 && edition >= Edition::DATED_RECORDS;

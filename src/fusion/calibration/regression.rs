@@ -19,7 +19,7 @@ const CORRELATION_MIN: f64 = 0.3;
 /// Number of consecutive pairs that indicate a lasting change.
 const SUSTAINED_PAIRS: usize = 3;
 
-/// A raw value, and what would have to be added to it.
+/// A raw value, and the correction that would make it equal its target.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pair {
     pub row: usize,
@@ -51,15 +51,16 @@ pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
 pub(super) fn has_range(pairs: &[Pair], least_range: f64) -> bool {
     let raw = || pairs.iter().map(|pair| pair.raw);
     let line = moments(pairs.iter().map(|pair| (pair.target(), pair.raw)));
-    // The noise estimate of the raw values includes fast real changes, and that of the residuals the target's noise.
+    // Both noise estimates are too high, so take the smaller. The raw values include fast real changes, and the
+    // residuals include the target's noise.
     let noise = noise(raw()).min(noise(pairs.iter().map(|pair| pair.raw - line.at(pair.target()))));
     let steps = pairs.windows(2).map(|two| (two[1].raw - two[0].raw).abs()).filter(|step| *step > 0.0);
     let step = steps.fold(f64::INFINITY, f64::min);
     range(raw()) > RANGE_TO_NOISE * noise.max(step / 2.0) && range(pairs.iter().map(Pair::target)) > least_range
 }
 
-/// Whether the sensor or its targets vary by more than `least_range` and their noise, and the other does not follow; or
-/// the sensor holds one value, far from its targets.
+/// Whether the sensor does not track its targets. They are uncorrelated, and either one of them varies by more than
+/// `least_range` and its noise, or the sensor is stuck at a value far from the targets.
 pub(super) fn is_unrelated(pairs: &[Pair], least_range: f64) -> bool {
     let varies = |of: fn(&Pair) -> f64| {
         range(pairs.iter().map(of)) > least_range.max(RANGE_TO_NOISE * noise(pairs.iter().map(of)))
@@ -73,8 +74,9 @@ pub(super) fn is_correlated(pairs: &[Pair]) -> bool {
     moments(pairs.iter().map(|pair| (pair.raw, pair.target()))).correlation() >= CORRELATION_MIN
 }
 
-/// How many of the newest pairs contradict a record, if those are enough for a lasting change. They are outliers, or far
-/// from the others and better without the record. `retained` are those of `all` that it was fitted to.
+/// The number of newest pairs that contradict `record`, if there are enough to indicate a lasting change. A pair
+/// contradicts it if it is an outlier, or if its residual is unusual and the raw value is closer to the target than the
+/// corrected one. `retained` are the pairs of `all` that the record was fitted to.
 pub(super) fn changed_for(all: &[Pair], retained: &[Pair], record: &Record) -> Option<usize> {
     let residual = |pair: &Pair| record.correct(pair.raw) - pair.target();
     let middle = median_of(retained.iter().map(residual))?;

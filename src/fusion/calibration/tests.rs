@@ -62,7 +62,7 @@ fn a_record_that_is_invalid_is_refused() {
     assert!(rules(vec![dated]).unwrap_err().ends_with("add offset or gain"));
 }
 
-/// Two days of a value that rises and falls, as `of` shows it, with some noise.
+/// Two days of a value that rises and falls, transformed by `of`, with some noise.
 fn column(seed: u64, of: impl Fn(f64) -> f64) -> Vec<Option<f64>> {
     let mut rng = Rng::new(seed);
     (0..96).map(|row| Some(of(20.0 + 4.0 * (f64::from(row) / 7.6).sin()) + 0.02 * (rng.unit() - 0.5))).collect()

@@ -19,7 +19,7 @@ fn rules(operation: Operation, of: &[&str]) -> Result<Rules, String> {
         .map_err(|e| e.to_string())
 }
 
-/// Of readings with channel, value, sigma and unit. One whose value is not a number has failed.
+/// The derived value of these readings, each given as (channel, value, sigma, unit). NaN marks a failed reading.
 fn derived(operation: Operation, of: &[&str], readings: &[(&str, f64, f64, &str)]) -> Estimate {
     let (mut groups, now) = (Groups::new(rules(operation, of).unwrap()), Wall::from_millis(1));
     let (region, node) = (RegionId::new("eu").unwrap(), NodeId::new("gw").unwrap());
@@ -84,7 +84,7 @@ fn an_extreme_is_no_more_certain_than_an_input_that_may_be_beyond_it() {
 #[test]
 fn a_dew_point_has_the_uncertainty_of_both_inputs() {
     let of = |temperature, humidity| derived(Operation::DewPoint, &["temp", "hum"], &[temperature, humidity]);
-    // It moves by 0.92 K for each kelvin, and by 0.30 K for each percent.
+    // The dew point changes by 0.92 K per kelvin of temperature, and by 0.30 K per percent of humidity.
     assert_near(&of(("temp", 20.0, 0.3, "°C"), ("hum", 50.0, 2.0, "%")), 9.255, 0.655);
     assert_near(&of(("temp", 68.0, 0.54, "°F"), ("hum", 50.0, 2.0, "%RH")), 48.66, 1.18);
     assert!((of(("temp", 5.0, 0.3, "°C"), ("hum", 102.0, 2.0, "%")).value.unwrap() - 5.0).abs() < 1e-6);

@@ -26,7 +26,7 @@ const FLAT: f64 = 0.3;
 /// A sensor tracks its peers if its distance varies by less than this fraction of the variation in their level.
 const TRACKING_RATIO: f64 = 0.5;
 
-/// What is known of a sensor beforehand.
+/// What is known of a sensor before anything is learned from its readings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tolerance {
     /// Its standard uncertainty; 0 if unknown.
@@ -37,7 +37,8 @@ pub(super) struct Tolerance {
     pub spread: f64,
     /// `drift_after`, in milliseconds.
     pub drift_after_ms: u64,
-    /// False for a reference, for one of a pair, and for quantities that differ for days without a fault.
+    /// False for a reference instrument, for a sensor with a single peer, and for quantities in which healthy sensors
+    /// differ for days.
     pub can_drift: bool,
     /// A full turn, if the values are angles.
     pub turn: Option<f64>,
@@ -48,9 +49,10 @@ pub(super) struct Tolerance {
 pub(super) struct Tracker {
     /// The averages of the peers' level and of the distance that make the baseline.
     learned: Moments,
-    /// While the baseline is incomplete: the averages since the sensor left it. They are learned if the sensor returns.
+    /// While the baseline is incomplete: the averages since the sensor deviated from it. They are added to the baseline
+    /// if the sensor returns.
     pending: Moments,
-    /// The average that is being made, with the sum of the peers' scatter, and when it began.
+    /// The average being accumulated. The next two fields are the sum of the peers' scatter and the start time.
     current: Moments,
     scatters: f64,
     began: Option<Wall>,
@@ -77,12 +79,12 @@ pub struct Baseline {
     pub is_complete: bool,
     /// The scatter of the distance, if the sensor is known to follow its peers.
     pub(super) following: Option<f64>,
-    /// Since when it is beyond the limit, if that is a drift.
+    /// Since when the sensor has been beyond the limit, if it counts as drifting.
     pub(super) drifts_since: Option<Wall>,
 }
 
 impl Tracker {
-    /// From the half-hourly values and distances that earlier versions have stored.
+    /// Builds a tracker from the half-hourly values and distances that earlier versions stored.
     pub(crate) fn migrated(line: &Moments, drifts_since: Option<Wall>) -> Self {
         let beyond = if drifts_since.is_some() { f64::from(AVERAGES) / 2.0 } else { 0.0 };
         let learned = line.shifted(-line.means().1);
@@ -103,7 +105,7 @@ impl Tracker {
         self.drifts_since.is_some()
     }
 
-    /// What it has learned and found. Of angles, `turn` is a full turn.
+    /// The learned baseline and the sensor's current state. For angles, `turn` is a full turn.
     pub(super) fn baseline(&self, turn: Option<f64>) -> Baseline {
         let Self { distance, limit, drifts_since, .. } = *self;
         let level_varies = turn.map_or(self.learned.deviations().0, |turn| turn / 8.0);
@@ -121,7 +123,7 @@ impl Tracker {
 
     /// Records a distance from the peers.
     pub(super) fn next(&mut self, at: Wall, distance: f64, peers: Peers, tolerance: &Tolerance) {
-        // The distance of an angle does not depend on where it points.
+        // For angles, ignore the level: the distance from the peers does not depend on the direction.
         self.current.add(if tolerance.turn.is_some() { 0.0 } else { peers.value }, distance);
         self.scatters += peers.sigma;
         // A clock that was set back must not stop the averages.
@@ -143,7 +145,7 @@ impl Tracker {
         }
         self.distance = distance;
         self.limit = self.limit_at(Peers { value: level, sigma }, tolerance);
-        // One reading after a long silence is not enough.
+        // Cap the elapsed time, so that one reading after a long silence cannot establish a drift.
         self.count_beyond(passed.min(u64::from(AVERAGES) / 4) as f64, level, tolerance);
         if self.beyond == 0.0 && self.drifts_since.take().is_some() {
             self.pending = Moments::default();
@@ -161,7 +163,7 @@ impl Tracker {
         self.learned.count() >= 4 * AVERAGES
     }
 
-    /// The range of evenly spread levels with the mean and the deviation of the learned ones.
+    /// The range of a uniform distribution with the mean and the standard deviation of the learned levels.
     fn levels(&self) -> [f64; 2] {
         [-1.0, 1.0].map(|side| self.learned.means().0 + side * 3f64.sqrt() * self.learned.deviations().0)
     }
@@ -172,8 +174,8 @@ impl Tracker {
         (low - level).max(level - high).max(0.0)
     }
 
-    /// Outside the learned levels the offset is not known. The limit grows there as fast as the distance has varied with
-    /// the level, and at most as fast as the level.
+    /// The drift limit at the peers' current level. Outside the learned levels the offset is unknown, so the limit
+    /// widens with the distance from them. The slope is the distance's scatter divided by the level's, and at most 1.
     fn limit_at(&self, peers: Peers, tolerance: &Tolerance) -> f64 {
         let growth = (self.scatter() / self.learned.deviations().0).min(1.0);
         tolerance.least().max(SCATTERS * self.scatter()).max(SIGMAS * peers.sigma) + growth * self.outside(peers.value)
@@ -182,7 +184,7 @@ impl Tracker {
     fn count_beyond(&mut self, passed: f64, level: f64, tolerance: &Tolerance) {
         let off = self.distance - self.offset();
         let limit = if off * self.beyond > 0.0 { RECOVERY_RATIO * self.limit } else { self.limit };
-        // Differences between places, and errors of gain, may vanish in another season.
+        // An offset caused by location or by a gain error may vanish in another season, which is not a drift.
         let may_vanish = tolerance.spread > 0.0 || self.outside(level) > self.learned.deviations().0;
         let has_passed_them = self.distance * self.offset().signum() < -limit;
         let is_nearer = may_vanish && self.distance.abs() < self.offset().abs() && !has_passed_them;
@@ -196,8 +198,8 @@ impl Tracker {
         };
     }
 
-    /// Withholds the averages in which the sensor is on one side of the baseline, so that an early fault does not
-    /// become part of it.
+    /// Adds the latest average to the baseline. Averages are held back while the sensor stays on one side of the
+    /// baseline, so that an early fault does not become part of it.
     fn learn(&mut self, level: f64, tolerance: &Tolerance) {
         let off = self.distance - self.offset();
         let has_crossed = self.pending.count() > 0 && off * (self.pending.means().1 - self.offset()) < 0.0;
@@ -223,7 +225,7 @@ impl Tracker {
 }
 
 impl Baseline {
-    /// The same in another unit, to which `convert` takes a value.
+    /// This baseline in another unit. `convert` converts a value to that unit.
     pub(super) fn converted(self, convert: impl Fn(f64) -> f64) -> Self {
         let scale = convert(1.0) - convert(0.0);
         Self {

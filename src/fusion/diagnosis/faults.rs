@@ -31,7 +31,7 @@ impl Fault {
     pub const ALL: [Self; 7] =
         [Self::Range, Self::Stuck, Self::Spike, Self::Noise, Self::Drift, Self::Silent, Self::Battery];
 
-    /// Whether readings with this mark keep their value.
+    /// Whether this fault is only a statistical suspicion. Readings marked with such a fault keep their value.
     pub(super) fn is_statistical(self) -> bool {
         is_statistical_mark(self.as_str())
     }
@@ -72,7 +72,8 @@ impl Scores {
         f64::from(self.scores[fault as usize])
     }
 
-    /// The wanted active fault, with its score and start. A statistical fault never hides another.
+    /// The active fault with the highest score among those that `is_wanted` accepts, with its score and start time.
+    /// Statistical faults rank below all others.
     pub(super) fn active(&self, is_wanted: impl Fn(Fault) -> bool) -> Option<(Fault, f64, Wall)> {
         let stands = Fault::ALL.into_iter().filter(|fault| self.stands(*fault) && is_wanted(*fault));
         let fault = stands

@@ -1,6 +1,7 @@
 //! Values that no sensor can have measured: physically impossible ones, and devices' sentinels for "nothing measured".
 //!
-//! A number such as 85 °C or 32767 can be a true value too. It is one if the sensor was near it before.
+//! A sentinel such as 85 °C or 32767 can also be a real value. It counts as real if the sensor's last value was near
+//! it.
 
 use crate::diagnosis::nature::Nature;
 
@@ -49,7 +50,7 @@ fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static
         Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
             .or(register(value))
             .or(missing(value).filter(|_| outside(value, -99.0))),
-        // 99.9 is the end of the scale of a DHT22, and 99 that of many displays.
+        // Not sentinels here: 99.9 is the maximum of a DHT22, and 99 is the maximum of many displays.
         Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is not.
         Nature::Steady => register(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),

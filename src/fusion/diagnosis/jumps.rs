@@ -14,7 +14,7 @@ const LONG_SILENCE: f64 = 20.0;
 pub(super) struct Jumps {
     /// The last accepted value.
     level: f64,
-    /// By how much it had changed from the one before.
+    /// The difference between the last two accepted values.
     slope: f64,
     /// The level before the last accepted jump.
     other: f64,
@@ -31,7 +31,7 @@ pub(super) struct Jumps {
 /// How a reading relates to the previous ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// As was to be expected.
+    /// Within the predicted range.
     Usual,
     /// A plausible jump: to a known level, or to the level of the previous reading.
     Switched,
@@ -112,7 +112,7 @@ impl Jumps {
             self.suspect_value = value;
             return (Step::Suspect, 0);
         }
-        // Back from a level that lasted only one or two readings.
+        // Detect a return from a level that lasted only one or two readings.
         let back = if known && self.since_jump < CONFIRMED { self.since_jump } else { 0 };
         if back > 0 {
             self.learn(true);

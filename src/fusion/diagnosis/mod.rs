@@ -55,14 +55,14 @@ pub struct Limits {
     pub max: Option<f64>,
     /// The window for drift detection, in milliseconds. A day is twice that.
     pub drift_after_ms: u64,
-    /// It is silent after this long, in milliseconds.
+    /// The sensor counts as silent after this long without a reading, in milliseconds.
     pub silent_after_ms: u64,
 }
 
 /// A reading as input to the diagnosis.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Observation<'a> {
-    /// Name of its channel. The last part says what is measured where the unit does not.
+    /// Name of the channel. If the unit does not identify the quantity, the last part of the name is used.
     pub channel: &'a str,
     /// What kind of quantity it is.
     pub kind: Kind,
@@ -125,8 +125,8 @@ const CONFIRMED: u8 = 3;
 const JUMP_NOISE: f64 = 10.0;
 /// Minimum size of a jump, as a multiple of the sensor's stated uncertainty.
 const JUMP_CLAIMED: f64 = 5.0;
-/// A spike moves its score by this fraction of the way to 1. Three in a short time are a fault, or one in seven
-/// readings.
+/// Each spike moves the spike score this fraction of the way to 1. The fault becomes active after three spikes in a
+/// short time, or at a rate of one in seven readings.
 const SPIKE_COUNTS: f64 = 0.25;
 /// The score decays by this fraction with each reading without a spike.
 const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
@@ -140,7 +140,7 @@ pub struct Diagnosis {
     nature: Nature,
     /// Number of readings with a possible value.
     seen: u32,
-    /// When it last reported, and when that was last checked.
+    /// When the sensor last reported. The next field is when it was last checked for silence.
     last_seen: Wall,
     checked_at: Wall,
     last: f64,
@@ -154,9 +154,9 @@ pub struct Diagnosis {
     jumps: Jumps,
     scatter: Scatter,
     runs: Runs,
-    /// As of the last comparison.
+    /// The baseline as of the last comparison with the peers.
     baseline: Option<Baseline>,
-    /// Learns the baseline from the `peers` of [`Diagnosis::observe`]. In a gateway [`Levels`] does that.
+    /// Learns the baseline from the `peers` of [`Diagnosis::observe`]. Gateways use [`Levels`] for that instead.
     tracker: Option<Box<Tracker>>,
     /// What the baseline was learned on: see [`Comparison::basis`].
     basis: u64,
@@ -241,11 +241,12 @@ impl Diagnosis {
         [Fault::Stuck, Fault::Drift, Fault::Noise].into_iter().find(|fault| self.scores.stands(*fault))
     }
 
-    /// Evaluates the sensor against its peers, instead of the `peers` of [`Diagnosis::observe`]. Those predate the
-    /// reading, by a whole interval for a slow sensor.
+    /// Evaluates the sensor against its peers' values at the same moment. Replaces the `peers` of
+    /// [`Diagnosis::observe`], which predate the reading, by a whole interval for a slow sensor.
     #[doc(hidden)]
     pub fn compare(&mut self, comparison: &Comparison, limits: &Limits) {
-        // One peer does not prove that a set point or a full battery should move.
+        // The value may rightly be constant, like a set point or a full battery. A single peer that moves does not
+        // prove that it is stuck.
         let may_be_constant = comparison.group.1 == 2 && self.nature == Nature::Steady && !self.steps.has_varied();
         if std::mem::replace(&mut self.basis, comparison.basis) != comparison.basis || may_be_constant {
             self.runs.forget_peers();
@@ -492,8 +493,9 @@ impl Diagnosis {
         jump == Step::Suspect
     }
 
-    /// Whether the held value is a fault: soon if the sensor follows its peers and has left them, else once they have moved
-    /// by more than its uncertainty and its steps explain.
+    /// Whether an unchanging value is a fault. For a sensor that is known to track its peers, it is one soon after the
+    /// sensor deviates from them. Otherwise the peers must have moved by more than the sensor's uncertainty and
+    /// resolution explain.
     fn is_stuck(&self, peers: Peers, step: f64, limits: &Limits) -> bool {
         let at_end = [limits.min.zip(limits.max), self.nature.scale()].into_iter().flatten().any(|(min, max)| {
             let is_at =
@@ -509,7 +511,7 @@ impl Diagnosis {
             // The quantity is unknown, so changes that are small relative to its range are ignored.
             enough = enough.max(f64::from(self.greatest - self.least) / 10.0);
         }
-        // A sheltered place may be calm or dark for all of a day.
+        // A sheltered sensor may see no wind or no light for a whole day.
         let is_long = averages >= if self.nature.is_smooth() { 1.0 } else { f64::from(2 * AVERAGES) };
         let is_left_behind = is_long && self.runs.is_longer(12.0, 3.0) && self.runs.moved().abs() > enough;
         (has_left || is_left_behind) && !at_end
@@ -534,7 +536,7 @@ impl Diagnosis {
     }
 }
 
-/// Whether two units are one, in two spellings.
+/// Whether two spellings mean the same unit.
 fn is_same_unit(a: Option<&str>, b: Option<&str>) -> bool {
     a.zip(b).is_some_and(|(a, b)| Conversion::between(Some(a), b).is_ok_and(|change| change == Conversion::IDENTITY))
 }

@@ -20,10 +20,10 @@ pub(super) enum Nature {
     Ambient,
     /// Values may jump freely or stay constant for days without a fault: power, states, counters, alarms.
     Jumps {
-        /// Whether it may be far below 0, as a power that is fed in.
+        /// Whether the value may be far below 0, like power that is fed into the grid.
         signed: bool,
     },
-    /// Nothing is known but that it changes little from one reading to the next, as most quantities do.
+    /// Any other quantity. It is assumed to change little from one reading to the next, as most do.
     Steady,
 }
 
@@ -75,7 +75,7 @@ impl Nature {
     /// Minimum size of a jump, however steady the sensor was: open doors and breath cause real changes.
     pub(crate) fn smallest_jump(self, value: f64) -> f64 {
         match self {
-            // Ovens are faster than rooms.
+            // Allow larger jumps at high temperatures: an oven changes faster than a room.
             Self::Temperature(to_celsius) => (2.5 + 0.01 * to_celsius.value(value).abs()) / to_celsius.sigma(1.0),
             Self::Humidity => 5.0,
             Self::Direction { .. } | Self::Ambient | Self::Jumps { .. } | Self::Steady => 0.0,

@@ -1,8 +1,8 @@
 //! The peer reference for a sensor: a level per group that stays stable when one of its sensors leaves or fails.
 //!
-//! An estimate cannot serve for that. It moves with a faulty sensor until that is an outlier, and jumps by a part of a
-//! sensor's offset whenever one comes or goes. The level is the median of the values, each less the offset of its
-//! [`Baseline`]. These offsets are used for finding faults only, and never in estimates.
+//! The fused estimate is unsuitable as a reference. It follows a faulty sensor until that sensor becomes an outlier,
+//! and it jumps by part of a sensor's offset whenever a sensor joins or leaves. The level is the median of the values,
+//! each minus the offset of its [`Baseline`]. These offsets are used only to find faults, never in estimates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -72,12 +72,12 @@ struct Level {
 struct Tracked {
     /// Identifies the calibration record that it was learned with.
     record: u64,
-    /// The time of the last reading that was taken.
+    /// The time of the last reading that was processed.
     time: Option<Wall>,
     /// Whether that reading is from before a reset, and says nothing about the sensor as it is now.
     is_reset: bool,
     tracker: Tracker,
-    /// What earlier versions have stored in place of `tracker`, until the sensor's next reading.
+    /// The state that earlier versions stored instead of `tracker`. It is migrated at the sensor's next reading.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<Moments>,
 }
@@ -88,7 +88,7 @@ struct Snapshot {
     unit: Option<String>,
     since: Wall,
     voters: BTreeMap<Sensor, Voter>,
-    /// By the name of each own voter.
+    /// The peers' level and the baseline for each sensor of this gateway, by sensor name.
     compared: BTreeMap<String, (Peers, Baseline)>,
 }
 
@@ -102,7 +102,7 @@ struct Voter {
     correction: (f64, f64),
     mark: Option<Fault>,
     tolerance: Tolerance,
-    /// Whether this gateway has it.
+    /// Whether the sensor belongs to this gateway.
     is_own: bool,
     /// Whether another voter is the same device. A device has one vote, and each gateway that receives it diagnoses it.
     is_copy: bool,
@@ -221,7 +221,8 @@ impl Level {
         self.sensors.keys().filter(|name| !is_of(name, own)).count()
     }
 
-    /// The level of these values, and how much they scatter around it: usually, or now if that is more.
+    /// The level of these sensors and their scatter around it. The scatter is the larger of the usual and the current
+    /// one.
     fn peers(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<Peers> {
         let voting = || voters.iter().filter(|voter| !voter.is_copy);
         let mut known: Vec<(&Voter, &Tracker)> =
@@ -246,7 +247,8 @@ impl Level {
         Some(Peers { value, sigma: typical.map_or(0.0, |typical| typical.max(now)) })
     }
 
-    /// Gives each new reading to its sensor's tracker. Returns the peers and the baseline of each own sensor.
+    /// Passes each new reading to its sensor's tracker. Returns the peers' level and the baseline for each sensor of
+    /// this gateway.
     fn compare(&mut self, voters: &[&Voter], scope: &Scope<'_>) -> Option<BTreeMap<String, (Peers, Baseline)>> {
         let peers = self.peers(voters, scope)?;
         self.learned_at = scope.at;
@@ -270,7 +272,7 @@ impl Level {
                 tracker.next(scope.at, tracker.offset() + off(tracker), peers, &tolerance);
             }
             if voter.is_own {
-                // The level of two is halfway between them, and each is compared with the other.
+                // With two sensors the level lies halfway between them, so compare each with the other instead.
                 let is_pair = sound == 2 && voter.mark.is_none();
                 let value = if is_pair { peers.value - off(tracker) } else { peers.value };
                 compared.insert(voter.name.clone(), (Peers { value, ..peers }, tracker.baseline(turn)));
@@ -300,7 +302,7 @@ impl Snapshot {
 }
 
 impl Voter {
-    /// Nothing for a member whose value is old or says nothing about the sensor's level.
+    /// The voter for a member; `None` if its value is stale or says nothing about the sensor's level.
     fn of(member: &Member, scope: &Scope<'_>) -> Option<Self> {
         let Scope { rules, region, nature, drift_after_ms, at, .. } = *scope;
         let lasting = [Fault::Drift, Fault::Stuck, Fault::Noise, Fault::Battery];
@@ -315,7 +317,8 @@ impl Voter {
         let text = |record| serde_json::to_vec(&record).expect("numbers and texts are JSON");
         let (offset, gain) = rule.map(Record::of).map_or((0.0, 1.0), |record| (record.offset, record.gain));
         let sigma = member.own_sigma().unwrap_or(gain.abs() * nature.ordinary_sigma().unwrap_or(0.0));
-        // The peers of a reference may drift together. Wind and light differ with their direction, for days.
+        // A reference never counts as drifting, since its peers may drift together. Nor do wind and light sensors,
+        // which can differ for days because of their orientation.
         let can_drift = !member.reference && nature.is_smooth();
         let step = member.step.unwrap_or(0.0);
         Some(Self {

@@ -70,7 +70,7 @@ pub(super) struct Runs {
     longest: f32,
     /// The peers' level when the run began.
     peers: Option<f32>,
-    /// The farthest that they have moved since.
+    /// The farthest that the peers' level has moved since the run began.
     moved: f32,
     /// Whether the sensor has been away from its baseline during the run.
     #[serde(rename = "was_away")]
@@ -90,7 +90,7 @@ impl Runs {
         self.since
     }
 
-    /// The farthest that the peers have moved since.
+    /// The farthest that the peers' level has moved since the run began.
     pub(super) fn moved(&self) -> f64 {
         f64::from(self.moved)
     }
@@ -100,7 +100,8 @@ impl Runs {
         self.length = self.length.saturating_add(1);
     }
 
-    /// The value has changed. A normal run updates the expected run length; a faulty one only doubles it.
+    /// Ends the run because the value has changed, and updates the longest run length. A stuck run can at most double
+    /// it.
     pub(super) fn end(&mut self, at: Wall) {
         let length = if self.is_stuck { (self.length as f32).min(2.0 * self.longest) } else { self.length as f32 };
         *self = Self { longest: length.max(self.longest + (length - self.longest) / MEMORY), ..Self::new(at) };
@@ -125,7 +126,7 @@ impl Runs {
 
 /// Rounds a step to three digits. Printing and parsing is exact but slow, so it is used only near a tie and for extreme steps.
 pub(crate) fn three_digits(step: f64) -> Option<f64> {
-    // Powers of ten are exact this far.
+    // Within this range, powers of ten are exact in floating point.
     let mut scale = 1.0;
     while step * scale < 100.0 && scale < 1e22 {
         scale *= 10.0;

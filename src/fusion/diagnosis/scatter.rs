@@ -53,7 +53,7 @@ impl Scatter {
         let rough = limit.map_or(rough, |limit| rough.min(CAP * limit));
         self.now += (rough - self.now) / f64::from(RECENT);
         let noisy = limit.is_some_and(|limit| self.now > limit);
-        // A load that is off, or a dark room, teaches nothing about noise.
+        // Do not learn from constant values, as of a load that is off or a dark room: they show no noise.
         if !noisy && rough > 0.0 {
             self.sample_count = self.sample_count.saturating_add(1);
             self.usual +=

@@ -14,7 +14,7 @@ fn at(second: u64) -> Wall {
     Wall::from_millis(BEGAN_MS + second * 1000)
 }
 
-/// A sensor that speaks once a second.
+/// A sensor that reports once a second.
 struct TestSensor {
     channel: &'static str,
     kind: Kind,
@@ -37,7 +37,7 @@ impl TestSensor {
         sensor
     }
 
-    /// What is wrong with this reading, by name.
+    /// Feeds in a reading and returns the name of its fault, if any.
     fn measures(&mut self, value: f64) -> Option<Fault> {
         Some(self.judged(value, None)?.fault)
     }
@@ -187,7 +187,7 @@ fn an_impossible_time_does_not_disable_detection() {
         sensor.second += 1;
         assert_eq!(sensor.judged_at(20.0, wrong, None), None);
         assert_eq!([999.0, 45.0].map(|value| sensor.measures(value)), [Some(Fault::Range), Some(Fault::Spike)]);
-        // A clock that was never set: everything is judged by when it arrives.
+        // The sensor's clock was never set, so arrival times are used instead.
         let mut sensor = TestSensor::new("room/temp", "°C");
         let mut signal = |value: f64, peers: f64| {
             sensor.second += 60;

@@ -1,7 +1,7 @@
-//! Estimates of edition 1, to the bit.
+//! Reproduces the estimates of edition 1 bit for bit.
 //!
-//! A group's scatter stands for the uncertainty of those who state none, whatever their number; the interval may exclude
-//! the value; and angles, states and counters are averaged as amounts are.
+//! In that edition, sensors that state no uncertainty get the group's scatter, however few sensors there are. The
+//! interval may exclude the value. Angles, states and counters are averaged like amounts.
 
 use crate::estimate::{Estimate, OUTLIER, Part, Status, Subject, blank, budget, data_of, span};
 use crate::interval::Interval;
@@ -63,7 +63,8 @@ pub(crate) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Est
         })
         .collect();
     let once = |ends: &[f64]| ends.iter().map(|end| (*end, 1)).collect::<Vec<_>>();
-    // The ends that are kept are exact; beyond them cells, rounded outward, are safe.
+    // Use the sketch's exact interval endpoints if it has enough. Otherwise use the cells, which are rounded outward
+    // and so still contain the true value.
     let agreed = if (budget as usize) < sketch.lowers.len() {
         interval::between(&once(&sketch.lowers), &once(&sketch.uppers), budget)
     } else {
@@ -72,8 +73,8 @@ pub(crate) fn of_sketch(subject: Subject, sketch: &Sketch, terms: &Terms) -> Est
     fill(&mut estimate, location, &intervals, agreed, budget);
     estimate.used = data.iter().zip(&parts).filter(|(_, part)| **part).map(|(d, _)| d.count).sum();
     estimate.unnamed = (estimate.n - estimate.used).saturating_sub(estimate.rejected.len() as u64);
-    // Every value moves by half a cell at most, and so do medians; the deviations that make the gate and the weights
-    // by twice that.
+    // The grid moves each value, and so each median, by at most half a cell. The deviations that determine the outlier
+    // gate and the weights move by at most twice that.
     estimate.approximate = Some(2.0 * sketch.grid.error());
     estimate
 }
@@ -208,8 +209,9 @@ mod tests {
         assert!(found.value < 20.1, "{found:?}");
     }
 
-    /// Five values about 20 that scatter by more than they claim, and none beyond the gate: the weighted mean, and the
-    /// claim times the Birge ratio; with two faulty ones that may be hidden, what those may have moved it as well.
+    /// Five values near 20 scatter by more than their stated sigma, but none is an outlier. The result is their
+    /// weighted mean, with its uncertainty multiplied by the Birge ratio. If two sensors may be faulty unnoticed, the
+    /// uncertainty also includes the bias that they could cause.
     #[test]
     fn the_uncertainty_is_the_claim_inflated_and_what_may_hide() {
         let values = data(&[19.5, 20.5, 20.4, 19.6, 20.0], 0.1);

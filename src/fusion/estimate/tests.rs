@@ -63,7 +63,7 @@ fn fuse_unstated(values: &[f64]) -> Estimate {
     estimate(subject(), &of(members), &terms(), NOW)
 }
 
-/// The same in any unit, by any terms.
+/// Like `fuse_unstated`, with the given unit and terms.
 fn fuse_unstated_in(unit: Option<&str>, terms: Terms, values: &[f64]) -> Estimate {
     let members = values.iter().enumerate().map(|(i, value)| Member { sigma: None, ..member(i, *value) }).collect();
     let subject = Subject { unit: unit.map(str::to_owned), ..subject() };
@@ -115,7 +115,7 @@ fn few_sensors_that_contradict_each_other_are_inconsistent() {
     }
 }
 
-/// Stored checkpoints are verified by computing them again.
+/// Edition 2 must not change, since stored checkpoints are verified by recomputing them.
 #[test]
 fn edition_two_has_no_rules_for_small_groups() {
     let second = Terms { edition: serde_json::from_str("2").unwrap(), ..terms() };
@@ -124,7 +124,7 @@ fn edition_two_has_no_rules_for_small_groups() {
     assert_eq!(fuse_unstated_in(Some("°C"), second, &[21.0]).status, Status::Insufficient);
 }
 
-/// What the cheapest thermometers say: steps of 1/16 °C, and of half a degree.
+/// The cheapest thermometers report in steps of 1/16 °C or of half a degree.
 #[test]
 fn coarse_steps_are_no_fault_and_no_certainty() {
     let found = fuse_unstated(&[21.0625, 21.0625, 21.0625, 21.0625, 21.125]);
@@ -135,7 +135,7 @@ fn coarse_steps_are_no_fault_and_no_certainty() {
     assert_eq!(fuse_unstated(&[21.5, 21.5, 21.5, 21.5, 25.0]).rejected.len(), 1);
 }
 
-/// A step that its gateway has seen counts even where the reading states less.
+/// The resolution that the gateway has observed applies even if the reading states a smaller sigma.
 #[test]
 fn a_sensor_is_no_more_certain_than_its_step() {
     let coarse = vec![Member { step: Some(3.0), ..member(0, 20.0) }];
@@ -162,7 +162,7 @@ fn no_sensor_is_insufficient_and_one_gives_its_value() {
     assert!((sure.sigma.unwrap() - 0.1).abs() < 1e-6);
 }
 
-/// At the default walk of 0.1 per root second a reading of 100 s has twice the variance it had.
+/// With the default `walk` of 0.1, the variance of a reading doubles in 100 s.
 #[test]
 fn staleness_widens_and_ends() {
     let aged = |seconds: u64| {
@@ -222,7 +222,7 @@ fn any_shares() -> impl Strategy<Value = Vec<Share>> {
 }
 
 proptest! {
-    /// Shares of two lives of three regions, merged in any order and as often as one likes.
+    /// Merges shares of three regions, one of them in two versions, in different orders and with repeats.
     #[test]
     fn merging_partials_commutes_associates_and_repeats_harmlessly(shares in any_shares()) {
         let p: Vec<Partial> = shares.into_iter().enumerate().map(|(i, share)| Partial::of(region(i % 3), share)).collect();
@@ -235,7 +235,7 @@ proptest! {
         prop_assert_eq!(&left, &all);
     }
 
-    /// A heap of sensors cut into regions any way gives the same estimate to the bit, while they are few.
+    /// For a small group, any split of the sensors into regions gives a bit-identical estimate.
     #[test]
     fn fused_through_regions_is_fused_flat_exactly(
         values in prop::collection::vec((15.0..25.0f64, 0usize..5), 1..120),
@@ -250,7 +250,8 @@ proptest! {
     }
 }
 
-/// Beyond the bound regions and heap give the same sketch, and that is within its stated error of all single values.
+/// Above the limit for exact values, a split into regions gives the same sketch as no split. The estimate is within its
+/// stated error of the exact one.
 #[test]
 fn beyond_the_bound_it_is_approximate_within_the_stated_error() {
     let mut rng = Rng::new(5);
@@ -287,12 +288,13 @@ fn gauss(rng: &mut Rng) -> f64 {
     (0..12).map(|_| rng.unit()).sum::<f64>() - 6.0
 }
 
-/// What came of many groups of sensors around a truth of 20.
+/// Counts of outcomes over many groups of sensors whose true value is 20.
 #[derive(Debug, Default)]
 struct Tally {
     groups: u32,
     ok: u32,
-    /// Of those that are ok: the truth is within two sigma, and in the interval; and somebody was rejected.
+    /// Among the estimates that are OK: how often the true value is within two sigma, how often it is in the interval,
+    /// and how often a sensor was rejected.
     within: u32,
     held: u32,
     rejected: u32,
@@ -327,7 +329,7 @@ fn draw(groups: u32, n: usize, stated: bool, offset: impl Fn(usize) -> f64) -> T
     seen
 }
 
-/// Two sigma hold 95%; 800 draws tell that to 0.8%.
+/// Two sigma should cover 95%. With 800 draws, the standard error of that share is 0.8%.
 #[test]
 fn two_sigma_hold_the_truth_of_healthy_sensors_in_93_to_97_percent_whether_they_state_one_or_not() {
     for stated in [true, false] {
@@ -350,7 +352,7 @@ fn an_interval_holds_the_truth_although_one_of_them_is_a_little_off() {
     }
 }
 
-/// The cases of a confident lie: the truth is 21.
+/// Sensors that are wrong but state a small uncertainty. The true value is 21.
 #[test]
 fn an_interval_never_excludes_the_value_and_more_rejected_than_tolerated_is_inconsistent() {
     let stated = |values: &[f64]| {
@@ -389,7 +391,7 @@ fn tiny_values_keep_their_stated_uncertainty() {
     assert!(found.status == Status::Ok && found.sigma.unwrap() < 1e-14, "{found:?}");
 }
 
-/// Terms of another kind of quantity, whose sensors state nothing.
+/// Fuses values of the given kind and unit, from sensors that state no uncertainty.
 fn fuse_kind(kind: Option<Kind>, unit: Option<&str>, values: &[f64]) -> Estimate {
     let members = values.iter().enumerate().map(|(i, value)| Member { sigma: None, ..member(i, *value) }).collect();
     estimate(subject(), &of(members), &Rules::default().terms(None).of(kind, unit), NOW)
@@ -434,7 +436,7 @@ fn a_suspect_alarm_reading_still_counts() {
     assert_eq!(estimate(subject(), &of(members), &terms, NOW).value, Some(0.0));
 }
 
-/// From 513 sensors on a sketch takes their place, and the liar is still known by name.
+/// From 513 sensors on, a sketch replaces the individual values. The outlier is still reported by name.
 #[test]
 fn outliers_among_very_many_are_named() {
     let mut members: Vec<Member> = (0..513).map(|i| member(i, 20.0 + (i % 7) as f64 * 0.05)).collect();
@@ -448,7 +450,7 @@ fn outliers_among_very_many_are_named() {
     assert!(2.0 * found.sigma.unwrap() >= found.approximate.unwrap());
 }
 
-/// What is promised with a third of the sensors wrong, over windows of every kind of malice at once.
+/// Checks the guarantees for a third of faulty sensors, over windows that mix all kinds of faults.
 #[test]
 fn with_a_third_arbitrarily_faulty_the_estimate_and_the_interval_hold() {
     let mut rng = Rng::new(11);

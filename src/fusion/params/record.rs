@@ -29,7 +29,7 @@ impl Record {
         Self { offset: rule.offset.unwrap_or(0.0), gain: rule.gain.unwrap_or(1.0), scatter, shared_sigma, range }
     }
 
-    /// The rule that gives it to `sensors`.
+    /// A rule that applies this record to `sensors`.
     pub fn to_rule(&self, sensors: String) -> SensorRule {
         let Self { offset, gain, scatter, shared_sigma, range } = *self;
         SensorRule {

@@ -13,7 +13,7 @@ const UNSIGNED: [&str; 7] =
 /// `max` do not apply.
 const SAME_SCALE: RangeInclusive<f64> = 0.5..=1.5;
 
-/// A raw value, corrected. It gets no farther beyond an end of the scale than it was.
+/// Corrects a raw value. The correction never moves it out of the scale, or farther out than it already was.
 pub(super) fn correct(record: &Record, raw: f64, unit: Option<&str>, known: Option<&SensorRule>) -> f64 {
     let mut value = record.correct(raw);
     let unit = unit.and_then(units::find);

@@ -132,7 +132,7 @@ impl From<StoredParams> for FusionParams {
     }
 }
 
-/// Takes something out of each rule that has it.
+/// Removes a setting from each rule that has it, and returns the removed values by rule index.
 fn take<R, T>(rules: &mut [R], take: impl Fn(&mut R) -> Option<T>) -> BTreeMap<usize, T> {
     rules.iter_mut().enumerate().filter_map(|(at, rule)| Some((at, take(rule)?))).collect()
 }

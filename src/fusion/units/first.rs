@@ -1,7 +1,7 @@
-//! Conversions of edition 1, to the bit: its table of units, and the few other spellings that it knew.
+//! Reproduces the conversions of edition 1 bit for bit: its table of units, and the few other spellings that it knew.
 //!
-//! A text without letters is the unit 1 here, so a reading without a unit becomes a hundred times as much in a group
-//! of `%`. Ledgers were written so.
+//! A text without letters counts as the unit 1 here, so a reading without a unit is multiplied by 100 in a group whose
+//! unit is `%`. Existing ledgers depend on this.
 
 use std::sync::LazyLock;
 

@@ -313,7 +313,7 @@ pub(super) fn kept(history: &History) -> Vec<String> {
     broken
 }
 
-/// The largest acknowledged value of each key that must have survived all faults.
+/// For each key, the largest acknowledged value whose ack level covers all faults that occurred.
 fn promised(history: &History) -> BTreeMap<Key, u64> {
     let mut promised: BTreeMap<Key, u64> = BTreeMap::new();
     for (node, channel, value) in must_survive(history) {

@@ -250,7 +250,7 @@ async fn load(cx: &Context, args: LoadArgs) -> Result<(), CliError> {
     check_thresholds(&args, &report)
 }
 
-/// Forgets the channels that the run has written. The measurement counts even if that is refused.
+/// Forgets the channels that the run has written. The measurement stays valid even if the gateway refuses.
 async fn remove_channels(cx: &Context, args: &LoadArgs) -> Result<(), CliError> {
     let pattern = format!("{}/**", drive::CHANNELS);
     let patterns = if args.targets.is_empty() {

@@ -220,7 +220,7 @@ mod tests {
     fn a_reading_has_arrived_when_the_last_watcher_saw_it_or_a_newer_one() {
         let acked = [put(0, 0), put(1, 100), put(2, 200)];
         let seen = [vec![(0, 50), (1, 150), (2, 250)], vec![(1, 400)]];
-        // 0 and 1 are of one channel, 2 of another.
+        // Readings 0 and 1 belong to one channel, and reading 2 to another.
         let (c, _) = convergence(&acked, &seen, 0, |_, number| number / 2);
         assert_eq!((c.seen_by_all, c.unseen, c.to_all.max_us, c.to_first.max_us), (2, 1, 400, 50));
     }

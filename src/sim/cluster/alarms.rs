@@ -30,11 +30,11 @@ const HALF_PERIOD_US: u64 = 8_000_000;
 const SENDING_US: f64 = 100_000.0;
 /// Every region has a leader again after this time, in microseconds.
 const LED_WITHIN_US: u64 = 30_000_000;
-/// How likely the operator changes the rules after a message.
+/// Probability that the operator changes the rules after a notification.
 const CHANGE_CHANCE: f64 = 0.3;
 
-/// The first gateway has the rules, and three have a receiver, two of them the same one. All are in the first region,
-/// if there are several.
+/// A gateway's alarm settings. The first gateway has the rules. Three gateways have a receiver, and two of them share
+/// the same one. With several regions, all these gateways are in the first.
 pub(super) fn params(id: &NodeId) -> AlarmParams {
     let rule = Rule {
         name: "warm".into(),
@@ -179,7 +179,7 @@ impl Cluster {
             .find_map(|member| truth.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.life))
     }
 
-    /// A gateway that does not use the newest rules.
+    /// Describes a gateway that does not use the newest rules, if there is one.
     fn behind(&self) -> Option<String> {
         let newest = self.oracles.alarms.rules.newest();
         let mut running = self.members.iter().filter_map(|member| member.node.as_ref());

@@ -176,7 +176,7 @@ impl Cluster {
         }
     }
 
-    /// An origin has written an entry, which others need not hold at once.
+    /// Records that an origin has written an entry. Other gateways get some time to receive it.
     pub(super) fn note_written(&mut self, key: &Key, stamp: Hlc) {
         if self.phase == Phase::Healed {
             self.goal.written.note(self.queue.now(), key, stamp);

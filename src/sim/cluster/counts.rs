@@ -73,8 +73,8 @@ impl Cluster {
         }
     }
 
-    /// A process starts again: gateways that have not noticed its death, and still had time to, need not notice it any
-    /// more.
+    /// Handles a restart. Gateways that have not yet detected the death, and are still within the deadline, no longer
+    /// have to.
     pub(super) fn excuse_short_death(&mut self, m: usize) {
         if self.may_yet_be_seen(m) {
             self.excuse_death(m, None);

@@ -15,13 +15,14 @@ use sensorctl_core::series::{Dated, Series, Source};
 use sensorctl_core::system::{ChainProgress, OutputSettings};
 use sensorctl_core::time::Wall;
 
-/// Readings per request, and requests per lane and plan. Both are small, so that backlogs outlast seals and faults.
+/// Readings per request; `REQUESTS` is the number of requests per lane in each plan. Both are small, so that a backlog
+/// persists while blocks are sealed and faults occur.
 const REQUEST_SIZE: usize = 4;
 const WEEK_REQUEST_SIZE: usize = 400;
 const REQUESTS: usize = 5;
 /// Readings up to this age overtake a backlog, in milliseconds.
 const LIVE_AGE_MS: u64 = 2_000;
-/// A gateway tries a database that is down again after this time.
+/// Retry interval while the database is down.
 const RETRY: Duration = Duration::from_secs(3);
 
 /// The output database, and the gateways' deliveries to it.
@@ -59,7 +60,7 @@ impl Cluster {
 
     /// A gateway stops gracefully and publishes its final progress.
     pub(super) fn stop_delivery(&mut self, m: usize) {
-        // An output that works is at most a second behind.
+        // Deliver what is pending first: a working output lags by at most a second.
         self.deliver(m);
         if let Some(delivery) = self.target.deliveries.get_mut(&m) {
             delivery.stop();
@@ -96,9 +97,11 @@ impl Cluster {
                 delivery.on_down(now.mono + RETRY);
                 break;
             }
-            // A hub may repeat the last hour of a metered site.
+            // Check only readings of the sender's region for duplicates: a hub may resend the last hour of a metered
+            // site.
             let is_local = |node: &NodeId| self.members[self.by_name[node]].params.region == member.params.region;
-            // After a fault, the last readings of a lost gateway are also in the chain of a replica. A backlog may delay both.
+            // After a fault, the last readings of a lost gateway are also in a replica's chain, so they may arrive
+            // twice. A backlog may delay both copies.
             let disturbed = truth(self.week.disturbed);
             let is_adopted = |origin: &NodeId, time| *origin != task.progress.node && time <= disturbed;
             for reading in sent.iter().filter(|((origin, _), time)| is_local(origin) && !is_adopted(origin, *time)) {
@@ -107,7 +110,8 @@ impl Cluster {
             has.extend(sent);
             delivery.on_progress(&task.progress);
         }
-        // Other scenarios end when all entries are equal, and the progress of estimates changes with every checkpoint.
+        // Only `week` sends estimates. Other scenarios end when all replicas are equal, and the entry with the progress
+        // of estimates changes with every checkpoint.
         if let Some(after) = plan.estimates_after
             && self.plan.scenario.week
             && !is_down

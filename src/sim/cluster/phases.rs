@@ -143,8 +143,8 @@ impl Cluster {
         let at = self.queue.now();
         (0..self.members.len()).for_each(|m| self.set_up(m));
         for m in 0..self.members.len() {
-            // The next start would find the damage and replace the store, and with it the vote: do it before the quorum
-            // is drawn.
+            // Replace a damaged store before the quorum is drawn. Otherwise the next start would replace it, and the
+            // gateway would lose its vote.
             if self.members[m].disk.is_damaged() && self.members[m].node.is_none() {
                 self.lose_disk(m);
             }

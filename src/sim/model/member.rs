@@ -68,7 +68,7 @@ pub(super) enum Claim {
     Leads(Term),
     /// This document is committed.
     Committed { position: Position, term: Term },
-    /// A voter had refused its proposal. The leader has accepted the newer document that this voter holds.
+    /// A voter refused the leader's proposal, and the leader has accepted that voter's newer document instead.
     Raised,
 }
 

@@ -81,7 +81,7 @@ impl AlarmTruth {
             return Ok(());
         }
         let known = alarms.get_mut(&alarm.rang);
-        // A minority may not know what the majority has sent since.
+        // An unconfirmed notification comes from a minority, which may not know what the majority has sent since.
         let evidence = if notification.unconfirmed { None } else { known.as_ref().and_then(|known| known.evidence) };
         if reported.is_none_or(|it| it.is_beyond_limit || Some(it.time) < evidence) {
             return Err(format!("{sensor} was beyond its limit at {evidence:?}, and is cleared by {reported:?}"));

@@ -12,7 +12,7 @@ use sensorctl_core::id::RegionId;
 
 const COLD: f64 = 20.0;
 const WARM: f64 = 30.0;
-/// A value rises by one in this many microseconds.
+/// Measured values encode their time: they rise by 1 per this many microseconds.
 const VALUE_SCALE: f64 = 1e13;
 
 /// Consecutive readings of one process, either all too warm or all normal. Times are virtual microseconds.
@@ -66,14 +66,14 @@ impl Measured {
         uploads.filter(|(uploaded, _)| after < *uploaded).for_each(|(_, spell)| spell.is_due = false);
     }
 
-    /// A silence applies to what a sensor has measured last.
+    /// Excuses a missing notification for the sensor's latest excursion, because a silence applies to it.
     pub(crate) fn excuse_last(&mut self, member: usize) {
         // A restart splits an excursion into several spells, which have one alarm.
         let spells = self.spells.get_mut(&member).into_iter().flatten();
         spells.rev().take_while(|spell| spell.is_warm).for_each(|spell| spell.is_due = false);
     }
 
-    /// A gateway has lost its disk, and with it what it had not sent.
+    /// Excuses missing notifications of a gateway that has lost its disk, and with it everything that it had not sent.
     pub(crate) fn excuse(&mut self, member: usize) {
         self.spells.remove(&member);
         self.uploads.remove(&member);

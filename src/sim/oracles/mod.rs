@@ -225,8 +225,8 @@ impl Oracles {
             Notice::Forked { group, ours, theirs } => {
                 by_oracle("C9 ledger", Err(format!("{group} has lost {ours:?}, and {theirs:?} does not follow it")))
             }
-            // At the top this holds for regions only: a region joins with all its voters, of which a majority holds
-            // what is committed.
+            // Check regions only. The top group adds a whole region with all its voters, and only a majority of them
+            // must hold the committed state.
             Notice::VotersChanging { group: group @ GroupId::Region(_), added: Some(added), .. } => {
                 let committed = actor.store.hard(group).and_then(|hard| hard.committed);
                 by_oracle("C7 voters", self.voters.adds(group, added, committed))

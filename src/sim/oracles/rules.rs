@@ -22,7 +22,7 @@ pub struct AgreedRules {
 }
 
 impl AgreedRules {
-    /// A document is committed. No gateway has fusion rules of its own.
+    /// Checks a committed document. Assumes that no gateway has local fusion rules.
     ///
     /// # Errors
     /// If the document's rule set number identifies another set elsewhere or has decreased, or its estimates used other

@@ -16,7 +16,7 @@ pub struct Stamps {
     used: BTreeMap<NodeId, BTreeMap<Hlc, u64>>,
     /// Newest stamp acknowledged by each origin.
     acked: BTreeMap<NodeId, Hlc>,
-    /// Writes without an answer yet, each with a stamp that its own must exceed.
+    /// Unanswered writes, each with the stamp that the write's own stamp must exceed.
     open: BTreeMap<u64, (NodeId, Hlc)>,
     /// Origins that may use a stamp twice.
     excused: BTreeSet<NodeId>,

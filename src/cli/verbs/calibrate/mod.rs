@@ -164,7 +164,7 @@ fn print_tables(cx: &Context, tables: &[SensorRule]) -> Result<(), CliError> {
     Ok(())
 }
 
-/// All keys of a record, null for those that it lacks, so that nothing of an earlier record stays.
+/// All keys of a calibration record. Absent keys are null, so that they clear the values of an earlier record.
 fn record_keys(sensor: &str, record: &Value) -> Map<String, Value> {
     let keys = KEYS.into_iter().map(|key| (key.to_owned(), record[key].clone()));
     keys.chain([("sensors".to_owned(), sensor.into())]).collect()

@@ -41,7 +41,8 @@ impl Period {
         let mut spans = Spans::default();
         let is_complete = !is_angle && self.each(client, pattern, true, |row| spans.take(self, row, false)).await?;
         if !is_complete {
-            // A sensor that is marked as drifting is the one that needs a new record, and means may leave its readings out.
+            // Means may exclude the readings of a sensor that is marked as drifting. That sensor needs a new record
+            // most, so fetch the individual readings.
             let mut single = Spans::default();
             self.each(client, pattern, false, |row| single.take(self, row, is_angle)).await?;
             spans.0.extend(single.0);
@@ -116,7 +117,7 @@ impl Spans {
 }
 
 impl Series {
-    /// Its values in these spans, converted.
+    /// The sensor's value in each of these spans, after the unit conversion.
     pub(super) fn column(&self, spans: &BTreeSet<i64>, conversion: Conversion) -> Vec<Option<f64>> {
         spans.iter().map(|span| self.values.get(span).map(|value| conversion.value(*value))).collect()
     }

@@ -25,7 +25,7 @@ use sensorctl_shell::api::{hash_or_index, rfc3339};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const LATEST: &str = "latest";
-/// A recovered gateway gets a new store, so no chain of the history is its own.
+/// A placeholder store id. A recovered gateway gets a new store, so it owns none of the history's existing chains.
 const NO_STORE: StoreId = StoreId(0);
 
 #[derive(Args)]

@@ -186,8 +186,8 @@ async fn remove_with_retries(client: &Client, region: &str) -> Result<(), CliErr
     Ok(response.map(|_| ())?)
 }
 
-/// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer without
-/// its key.
+/// A region's gateways, including unresponsive ones. The queried gateway comes last, since it can reach no peer once
+/// its key is revoked.
 async fn gateways_of(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let status: Status = client.get("/v1/status", COMMIT_TIMEOUT).await?;
     let is_listed = |id: &str| status.nodes.iter().any(|node| node.id == id && node.region == region && node.voter);

@@ -119,7 +119,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
     let is_local = region == region_of(&status.answered_by);
     let has_majority = region.is_some_and(|region| 2 * region.voters_alive > region.voters);
     let is_alive = status.nodes.iter().any(|node| node.id == id && node.is_alive());
-    // The others may need its ack to commit its removal from the voters.
+    // Remove the vote before revoking the key: the other voters may need this gateway's ack to commit the change.
     if let Some(region) = region
         && has_majority
         && is_alive
@@ -128,7 +128,7 @@ async fn remove_member(client: &Client, status: &Status, id: &str) -> Result<(),
         let region_client = if is_local { client.clone() } else { client.of_region(status, &region.id) };
         let vote_removal = remove_voter(&region_client, id).await;
 
-        // A stolen gateway of a site may refuse.
+        // Ignore a failure in another region: a stolen gateway there may refuse the request.
         if is_local {
             vote_removal?;
         }

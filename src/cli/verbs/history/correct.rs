@@ -108,7 +108,7 @@ impl Selection<'_> {
         let past = PastArgs { begin: None, until: self.until, every: None };
         let mut pages = Pages::new(client, self.pattern, &past, self.since);
         while let Some(mut page) = pages.next().await? {
-            // A lost disk will never answer.
+            // Do not fail because of a lost disk: it will never answer.
             if page.silent.iter().any(|name| !name.starts_with(LOST_DISK_OF)) {
                 return Err(CliError::unreachable(format!(
                     "no history replica returns the readings of {}",

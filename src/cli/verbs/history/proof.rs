@@ -94,7 +94,7 @@ pub(super) fn prove(
                 &header,
                 format!("its header is not the one that {who} names"),
             ));
-            // Its parent hash proves nothing about earlier blocks.
+            // The parent hash in an altered block proves nothing about earlier blocks.
             above = Some((number, None));
             since = None;
             continue;

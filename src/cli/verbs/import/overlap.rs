@@ -1,6 +1,7 @@
 //! Remembers which readings of a table were stored before it was imported, so that `--undo` leaves them.
 //!
-//! A history cannot tell, since writing the same value again changes nothing. The record is in the client's home folder.
+//! The history itself cannot show this, since writing the same value again changes nothing. So the list is saved in the
+//! client's home folder.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

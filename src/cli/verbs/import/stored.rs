@@ -35,8 +35,8 @@ pub(super) async fn channels(
     Ok(channels)
 }
 
-/// Reports how many readings would change, and prompts on a terminal unless `is_wanted`. Returns the readings that are
-/// already stored and also were at an `earlier` import of this table.
+/// Reports how many readings would change, and prompts on a terminal unless `is_wanted`. Returns the table's readings
+/// that are already stored. If the table was imported before, returns only those that are also in `earlier`.
 ///
 /// # Errors
 /// If the gateway does not answer, or the user says no.

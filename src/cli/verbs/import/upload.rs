@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(150);
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 const IN_FLIGHT_MAX: usize = 8;
 
-/// False for a released version, which takes only lines.
+/// Whether the gateway accepts import batches. Released versions accept only lines.
 pub(crate) async fn is_supported(client: &Client) -> bool {
     attempt(client, &ImportBatch::default().take_json()).await.is_ok()
 }

@@ -50,7 +50,7 @@ struct Gateway {
 }
 
 impl Gateway {
-    /// Writes its files, starts it in the background and waits until it answers.
+    /// Writes the gateway's files, starts it in the background and waits until it answers.
     async fn start(self, cx: &Context) -> Result<LocalNode, CliError> {
         let name = &self.welcome.cluster;
         let known = cx.home.clusters().contains(name).then(|| cx.home.cluster(name)).transpose()?;

@@ -93,7 +93,8 @@ pub async fn run(cx: &Context, args: PutArgs) -> Result<(), CliError> {
     let reply = client.try_command::<PutReply>(Method::POST, &path, Some(&reading), answer_timeout).await;
     let again = "it is safe to write it again; `sensorctl status` shows what is wrong";
     let reply = reply.map_err(|error| match error {
-        // Gateways of e12b3b7 do not say what is missing, and only their text tells them apart.
+        // Gateways built from commit e12b3b7 do not report what the write still waits for. Only the text of their error
+        // identifies them.
         RequestError::Refused(error) if error.kind == "timeout" && error.message.starts_with("no answer") => {
             CliError::unreachable(format!(
                 "not confirmed after {} s: the gateway has the reading, but it is not yet as \

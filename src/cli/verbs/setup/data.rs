@@ -177,7 +177,8 @@ impl DataDir {
         if !self.is_image {
             return self.account.act(write).map_err(|error| failed(&self.path, &error))?;
         }
-        // The user may lack access to an image's folder, which nothing else is using.
+        // The gateway's user may lack access to an image's folder, so write first and change the owner afterwards. That
+        // is safe, since nothing else is using the folder.
         let done = write()?;
         let own = |dir: &Path| -> io::Result<()> {
             fs::read_dir(dir)?.try_for_each(|entry| self.account.own(&entry?.path(), false))

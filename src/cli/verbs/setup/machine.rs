@@ -16,7 +16,7 @@ pub(super) struct Machine {
     root: PathBuf,
     /// Whether the target is an image rather than the running machine.
     pub is_image: bool,
-    /// Whether its gateway is started, too.
+    /// Whether `setup` also starts the gateway.
     pub is_started: bool,
 }
 

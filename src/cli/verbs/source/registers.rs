@@ -102,7 +102,7 @@ mod tests {
             unit: "°C".into(),
             ..Default::default()
         };
-        // 21.5, the last register first, and nothing behind it.
+        // The `f32` 21.5 with its low word first. No further registers follow.
         let seen = RegisterDump { register: described, table: Table::Holding, words: vec![0x0000, 0x41AC] };
         let table = register(seen).table("plant");
         let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();

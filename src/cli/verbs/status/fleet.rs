@@ -72,7 +72,7 @@ pub(super) fn grouped(status: &Status) -> Vec<String> {
 }
 
 fn group(reasons: &[String], names: &BTreeSet<&str>) -> Vec<String> {
-    // For each cause: its words, its first reason, and the subjects of the others.
+    // For each cause: the words that its reasons share, its first reason, and the names in its other reasons.
     let mut causes: Vec<(Vec<&str>, &String, Vec<&str>)> = Vec::new();
     for reason in reasons {
         let is_common = |word: &&str| {

@@ -86,7 +86,7 @@ async fn show(
             event = next(&mut events) => match event {
                 Ok(WatchEvent::Reading(row)) if selection.includes_reading(&row) => top.on_reading(*row),
                 Ok(WatchEvent::Reading(_)) => {}
-                // The status on the same screen names the region.
+                // Nothing to do: the status on the same screen already shows the unreachable region.
                 Ok(WatchEvent::Unreachable(_)) => {}
                 Ok(WatchEvent::Missed(missed)) => top.arrived += missed,
                 Err(_) => events = None,

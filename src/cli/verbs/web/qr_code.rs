@@ -42,7 +42,7 @@ mod tests {
         let width = (code.size() + 2 * MARGIN) as usize;
         assert!(lines.iter().all(|line| line.chars().count() == width));
         assert_eq!(lines[0], "█".repeat(width));
-        // The upper edge of the mark in the corner: seven dark squares, and two below its ends.
+        // The top two rows of the finder pattern: seven dark modules, and a dark one below each end.
         assert!(lines[2].starts_with("████ ▄▄▄▄▄ █"), "{}", lines[2]);
     }
 }

@@ -1,4 +1,4 @@
-//! Three days of healthy sensors of every sort, none of which may be condemned, and of faults, which must be found.
+//! Simulates three days. Healthy sensors of every kind must not be marked as faulty, and real faults must be found.
 
 use std::f64::consts::TAU;
 
@@ -24,7 +24,8 @@ struct Marks {
     stood: Option<(f64, Verdict)>,
 }
 
-/// Lets a group speak once a minute. The peers are the median of all, as sure as they agree.
+/// Diagnoses one reading per minute from each sensor of a group. The peers' value is the median of all sensors, and its
+/// uncertainty follows from their scatter.
 fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Marks> {
     let mut rng = Rng::new(seed);
     let limits = Limits { sigma: group.sigma, ..LIMITS };
@@ -76,17 +77,17 @@ fn round(value: f64, step: f64) -> f64 {
     ((value / step).round() * step * 1e6).round() / 1e6
 }
 
-/// Warmest at three in the afternoon.
+/// A daily temperature cycle that peaks at three in the afternoon.
 fn day(hour: f64, amplitude: f64) -> f64 {
     amplitude * ((hour - 15.0) / 24.0 * TAU).cos()
 }
 
-/// A bump around an hour of every day.
+/// Daily heating by the sun: a parabola of this `height` that reaches `half` hours to either side of `noon`.
 fn sun(hour: f64, noon: f64, half: f64, height: f64) -> f64 {
     height * (1.0 - ((hour % 24.0 - noon) / half).powi(2)).max(0.0)
 }
 
-/// A load that is on and off for about so many minutes.
+/// A load that switches on and off. `minutes` are the approximate lengths of the two states.
 fn switched(on: f64, off: f64, minutes: [f64; 2], scatter: f64, step: f64) -> Says {
     let (mut is_on, mut until) = (false, 0.0);
     Box::new(move |hour, rng| {
@@ -99,12 +100,12 @@ fn switched(on: f64, off: f64, minutes: [f64; 2], scatter: f64, step: f64) -> Sa
     })
 }
 
-/// A room at 21 °C with a day of its own, to a hundredth.
+/// A room sensor near 21 °C with its own daily cycle and a resolution of 0.01.
 fn room(offset: f64) -> Says {
     Box::new(move |hour, rng| round(21.0 + offset + day(hour, 1.2 + offset) + 0.03 * noise(rng), 0.01))
 }
 
-/// Four sensors of which the first is another one.
+/// Four sensors: `first`, and three ordinary room sensors.
 fn beside_rooms(first: Says) -> Vec<Says> {
     vec![first, room(0.3), room(-0.2), room(0.1)]
 }

@@ -1,4 +1,5 @@
-//! Weeks of a group as a gateway sees them: readings are judged, filed, and compared with the group's level.
+//! Simulates weeks of a group as a gateway handles it: each reading is diagnosed, stored, and compared with the group's
+//! level.
 
 use std::f64::consts::TAU;
 
@@ -53,8 +54,8 @@ impl Place {
         Self::new("temp", "°C", |hour| 21.0 + 1.5 * (hour / 24.0 * TAU).sin())
     }
 
-    /// The marks of the first sensor's readings, which `wrong` makes of the right value and the hours so far. The others
-    /// must get none.
+    /// Runs for `hours` and returns the fault marks of the first sensor's readings. `wrong` computes that sensor's
+    /// value from the true value and the elapsed hours. The other sensors must get no marks.
     fn play(&mut self, hours: u64, wrong: impl Fn(f64, f64) -> f64) -> Vec<Option<Fault>> {
         let region = RegionId::new("main").unwrap();
         let round = |since: u64| {
@@ -101,7 +102,7 @@ impl Place {
         self
     }
 
-    /// Keeps only what is written down.
+    /// Simulates a restart: only the persisted state survives.
     fn restart(&mut self) {
         let learned = std::mem::take(&mut self.diagnoses).map(|diagnosis| diagnosis.unwrap().learned());
         (self.stored, self.levels) =
@@ -109,7 +110,7 @@ impl Place {
     }
 }
 
-/// The hour from which all marks are this one.
+/// The hour from which every mark equals `mark`.
 fn from(marks: &[Option<Fault>], mark: Option<Fault>) -> u64 {
     marks.iter().rposition(|other| *other != mark).map_or(0, |last| last as u64 + 1).div_ceil(READINGS_AN_HOUR)
 }

@@ -47,8 +47,8 @@ const RAW_FRAMES_MAX: u64 = 20_000;
 const WARM_UP: u64 = 100;
 /// Maximum updates per second that may arrive during the warm-up, summed over all gateways.
 const WARM_UP_DELIVERIES: f64 = 30_000.0;
-/// Above this many deliveries a second, gateways on one machine keep up only on their shared tree. They then learn no
-/// trees, so the warm-up begins at once and may be faster.
+/// Above this many deliveries per second, gateways on one machine keep up only by using one shared broadcast tree. They
+/// then build no per-origin trees, so the warm-up begins at once and may run faster.
 const SHARED_DELIVERIES: f64 = 60_000.0;
 /// Maximum updates per second that may arrive during such a warm-up.
 const SHARED_WARM_UP_DELIVERIES: f64 = 100_000.0;

@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn two_regions_that_campaign_at_once_do_not_split_the_top() {
-        // Three tenths of a second for a round trip: seeds at which both leaders that were left voted for themselves.
+        // With a round trip of 300 ms, these seeds made both surviving region leaders vote for themselves.
         for seed in [16, 23, 28, 32] {
             let plan = three_regions(150_000, 0.1, 2_000, seed);
             let over = failovers(&plan, Victim::Region, 1, &ProgressBar::hidden()).unwrap();

@@ -107,7 +107,7 @@ mod tests {
         let mut many = vec![0.0; 20];
         many.push(100.0);
         assert_eq!(equal(&many).clipped, 0.0);
-        // Q is 9 with one degree of freedom; 1.25 less 0.85 is 0.4; so 20 is added to either variance.
+        // Cochran's Q is 9, with one degree of freedom. The between-sensor variance is (9 - 1) / (1.25 - 0.85) = 20.
         let far = 45f64.sqrt();
         let found = Baselines::of(&[(0.0, 1.0), (far, 2.0)]).unwrap();
         assert!((found.dersimonian_laird - far * 21.0 / 45.0).abs() < 1e-9, "{found:?}");

@@ -204,7 +204,8 @@ mod tests {
             for faulty in 0..=faults_tolerated(10) {
                 let point = of(name, faulty);
                 assert!(point.coverage >= 0.99, "{point:?}");
-                // The claims agree within the widest healthy one; to hold the value give or take two sigma may add a quarter.
+                // The fused interval is no wider than the widest healthy sensor's. Widening it to contain the value ± 2
+                // sigma may add a quarter.
                 assert!(point.sigma_ratio <= 2.0 && point.width_ratio <= 1.25, "{point:?}");
                 assert!(name == "sly collusion" || point.within_2_sigma >= 0.93, "{point:?}");
             }

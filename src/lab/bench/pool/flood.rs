@@ -1,4 +1,4 @@
-//! Writes as fast as a gateway accepts it: many keys once each, or one key again and again.
+//! Writes as fast as a gateway accepts: many keys once each (a flood), or one key again and again (the hot key).
 
 use std::sync::Arc;
 use std::time::Duration;

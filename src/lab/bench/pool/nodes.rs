@@ -49,7 +49,7 @@ impl Nodes {
 /// What a gateway has received. Recorded on the task of the gateway.
 #[derive(Default)]
 pub(crate) struct Received {
-    /// What it has received of floods.
+    /// The flood and hot-key updates that the gateway has received.
     pub flooded: Flooded,
     /// For each update: its number, the number of the gateway that wrote it, and the time of arrival.
     pub notes: Vec<(u64, usize, u64)>,
@@ -75,10 +75,10 @@ impl Received {
 /// The record, shared with the observer of the gateway.
 pub(crate) type SharedReceived = Arc<Mutex<Received>>;
 
-/// What a gateway has received of floods and of the hot key. Recorded on the task of the gateway.
+/// Counts the flood and hot-key updates that a gateway has received. Recorded on the gateway's task.
 #[derive(Default)]
 pub(crate) struct Flooded {
-    /// Number of changes in channels of floods, and the time of the last one.
+    /// Number of changes to flood channels, and the time of the last one.
     pub keys: u64,
     pub keys_us: u64,
     /// Gateways that had introduced themselves before the first of these changes.
@@ -137,7 +137,7 @@ pub(crate) fn update_of(update: u64, payload: usize, time: Wall) -> Reading {
     Reading { note, ..reading }
 }
 
-/// The channel of a key of a flood.
+/// The channel for the flood key with this number.
 pub(crate) fn flooded(key: u64) -> Channel {
     Channel::new(&format!("{FLOODED}{key}")).expect("a good name")
 }

@@ -128,7 +128,7 @@ pub(crate) struct HotKeyState {
     pub at_us: u64,
 }
 
-/// Settings of a flood, the same for every worker.
+/// Settings of a flood: a burst that writes many keys once each. They are the same for every worker.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Flood {
     /// Number of the gateway to write to.

@@ -1,4 +1,5 @@
-//! The guarantees about alarms: compares what receivers know with who is dead and what is too warm.
+//! Checks the alarm guarantees: compares the notifications received with the actual dead gateways and overheated
+//! sensors.
 
 use super::load::{PROBE, ProbeRun, SENSOR};
 use super::operator::{ACKNOWLEDGED_FOR, ESCALATE_AFTER, REPEAT, SILENT_FOR};
@@ -13,7 +14,7 @@ use sensorctl_core::alarm::about::About;
 const EXCURSION_MIN: u64 = 60 * MINUTE;
 
 impl Cluster {
-    /// Nothing has changed for a while.
+    /// Checks all alarm guarantees. Called when no fault has begun or ended for a while.
     pub(super) fn check_alarms(&mut self) {
         for m in 0..self.members.len() {
             self.check("notified", self.check_sensor(m));
@@ -41,7 +42,7 @@ impl Cluster {
         if self.is_warm(m) == Some(true) {
             return Err(format!("{subject} is too warm, and the receiver has no open alarm"));
         }
-        // A minority may lack the document that has an excursion.
+        // Check only gateways in a majority: a minority may lack the checkpoint that records the excursion.
         match self.week.measured.missed(m, EXCURSION_MIN) {
             Some(from) if self.has_majority(m) => {
                 Err(format!("{subject} was too warm from {} s on, and the receiver has not heard of it", from / SECOND))
@@ -63,7 +64,7 @@ impl Cluster {
         }
     }
 
-    /// The office gets what still fires when its hours begin.
+    /// Checks that the office receiver is notified of alarms that are still firing when its hours begin.
     fn check_office(&self, m: usize) -> OracleResult {
         let subject = self.sensor_subject(m);
         let is_due = office_open_for(self.queue.now()) >= Some(SETTLED_AFTER) && self.must_fire_for(m, 0);
@@ -108,7 +109,7 @@ impl Cluster {
             && self.week.acknowledged.get(&m).is_none_or(|at| at + ACKNOWLEDGED_FOR < since)
     }
 
-    /// By how much a timer of a gateway's region may be late.
+    /// The maximum delay of a timer in this gateway's region.
     fn delay_max(&self, m: usize) -> u64 {
         SETTLED_AFTER + if self.has_had_wrong_clock(m) { CLOCK_ERROR_MAX } else { 0 }
     }
@@ -132,7 +133,7 @@ impl Cluster {
         let is_site_lost = hub_reports && region.iter().all(|other| self.is_dead(*other));
         // A replacement that has never reached its cluster is not reported as missing.
         let has_joined = self.members[m].disk.store().cluster.is_some();
-        // The hub reports the voters of a lost site, and a replacement may have no vote yet.
+        // When a site is lost, the hub reports only its voters. A replacement gateway may have no vote yet.
         let is_founder = self.lost.iter().all(|voter| voter.node != self.members[m].id);
         let is_lost = (is_site_lost && is_founder)
             || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
@@ -146,7 +147,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if a receiver waits in vain for the end of an alarm.
+    /// Fails if a receiver was not notified that an alarm has resolved.
     fn check_resolved(&self, m: usize) -> OracleResult {
         let is_whole = |m: usize| {
             self.region_of(m).into_iter().all(|other| self.can_notify(other, DUTY) && self.reaches(other, 0))
@@ -174,7 +175,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The heartbeat of a hub gateway stops while an alarm or a database is not served, and runs while all is well.
+    /// Checks that a hub gateway's heartbeat stops while notifications or database writes cannot be delivered, and
+    /// continues otherwise.
     fn check_heartbeat(&mut self, m: usize) -> OracleResult {
         let now = self.queue.now();
         let member = &self.members[m];
@@ -194,7 +196,7 @@ impl Cluster {
                 member.id, self.members[other].id
             ));
         }
-        // With stretched timers, a notification that is on its way takes longer than the heartbeat allows.
+        // This scenario lengthens the timers, so a notification in flight may take longer than the heartbeat allows.
         if beats
             || failing.is_some()
             || !self.is_connected()
@@ -211,7 +213,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// When the office opens, it gets one by one what could not be sent to it in its hours.
+    /// Whether the office has opened recently, and may still be receiving its backlog of notifications one by one.
     fn is_office_catching_up(&self) -> bool {
         office_open_for(self.queue.now()).is_some_and(|time| time < 2 * SETTLED_AFTER)
     }

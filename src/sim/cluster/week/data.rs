@@ -1,4 +1,4 @@
-//! The guarantees about answers, outputs and keys.
+//! Checks the guarantees about history queries, outputs and keys.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use sensorctl_core::message::Message;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::time::Wall;
 
-/// Each query reads whole histories.
+/// Time between history queries. It is long, since each query reads whole histories.
 const QUERY_INTERVAL: u64 = 3 * HOUR;
-/// The newest readings of a gateway may not have left it, in a round or in a crash.
+/// Readings newer than this may not be replicated yet: they wait for the next round, or were lost in a crash.
 const COPIED_WITHIN: u64 = 7 * MINUTE;
 
 impl Cluster {
@@ -65,7 +65,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// The gateways whose copies make up the answer about `origin`, and until when that claims to be complete.
+    /// Runs a history query for `origin`. Returns the gateways whose copies were used, and the time up to which the
+    /// answer claims to be complete.
     fn inquire(&self, m: usize, origin: usize, source: &Source) -> (BTreeSet<usize>, Wall) {
         let now = truth(self.queue.now());
         let mut inquiry = Inquiry::new(source, &self.members[m].id, Wall::default()..now, false);
@@ -89,7 +90,7 @@ impl Cluster {
         (requested, complete_until)
     }
 
-    /// Nothing is sent to a removed gateway once its removal has had the time to spread.
+    /// Checks that nothing is sent to a removed gateway once its removal has had time to spread.
     pub(in crate::cluster) fn check_recipient(&mut self, m: usize, link: LinkId, message: &Message) {
         if !self.week.removed.is_empty()
             && let Some(peer) = self.net.peer(m, link)
@@ -101,12 +102,12 @@ impl Cluster {
         }
     }
 
-    /// Whether a fault explains that the database gets again what it got at this time.
+    /// Whether a fault excuses a duplicate of data that the database first received at time `first`.
     pub(in crate::cluster) fn may_repeat(&self, first: u64) -> bool {
         !self.plan.scenario.week || first < self.week.disturbed + SETTLED_AFTER
     }
 
-    /// All has been well for hours.
+    /// The final checks, after hours without faults.
     pub(super) fn check_end(&mut self) {
         let access = || self.unlike_rosters().map(|why| ("access", why));
         let estimates =

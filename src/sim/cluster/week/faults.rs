@@ -13,7 +13,7 @@ const OUTAGE_MAX: u64 = 72 * HOUR;
 const RESTART_TAKES: u64 = 2 * SECOND;
 
 impl Cluster {
-    /// Does the damage of a fault. Returns false if this is no time for it.
+    /// Injects a fault. Returns false if it is not allowed at this time.
     pub(in crate::cluster) fn strike_for_days(&mut self, fault: Fault, rng: &mut Rng) -> bool {
         let Some(span) = self.draw_outage(rng) else { return false };
         let now = self.queue.now();
@@ -37,7 +37,7 @@ impl Cluster {
             Fault::Leave => self.stop_for(m, span),
             Fault::Restart => self.stop_for(m, RESTART_TAKES),
             Fault::RegionLoss => region.into_iter().for_each(|m| self.kill_for(m, false, span)),
-            // A minority is left, and restarts meanwhile.
+            // Kill all gateways of the region but one, and restart that one halfway through the outage.
             Fault::RegionSplit => {
                 region.into_iter().filter(|other| *other != m).for_each(|m| self.kill_for(m, false, span));
                 self.queue.after(span / 2, SimEvent::Leave { member: m, life: self.members[m].life });
@@ -71,7 +71,7 @@ impl Cluster {
         true
     }
 
-    /// A length whose logarithm is evenly distributed. `None` in the calm hours.
+    /// Draws the length of an outage from a log-uniform distribution. `None` in the fault-free first and last hours.
     pub(super) fn draw_outage(&self, rng: &mut Rng) -> Option<u64> {
         let span = OUTAGE_MIN as f64 * ((OUTAGE_MAX / OUTAGE_MIN) as f64).powf(rng.unit());
         let now = self.queue.now();
@@ -79,7 +79,7 @@ impl Cluster {
         (now >= CALM_MARGIN).then(|| left.min(span as u64))
     }
 
-    /// False where the guarantees have a condition that the fault would break.
+    /// Whether this fault is allowed now. It is not if it would violate a precondition of the guarantees.
     fn may_strike(&self, fault: Fault, m: usize) -> bool {
         let now = self.queue.now();
         let region = self.region_of(m);

@@ -12,7 +12,7 @@ use sensorctl_core::rng::Rng;
 
 /// Each gateway has a sensor that is too warm at times.
 pub(super) const SENSOR: &str = "temp";
-/// The mean times for which it is too warm, and is not.
+/// The mean durations of the sensor's too-warm periods and of its normal periods.
 const WARM_MEAN: u64 = 4 * HOUR;
 const COLD_MEAN: u64 = 10 * HOUR;
 /// These gateways have a second sensor, which works and fails for about a day each.
@@ -43,7 +43,7 @@ impl Alternating {
 }
 
 impl Cluster {
-    /// Each sensor whose time has come writes a value that no other reading has.
+    /// Each sensor that is due writes a reading with a unique value.
     pub(super) fn measure(&mut self) {
         let now = self.queue.now();
         let period = (self.plan.scenario.load.period_ms * 1000).next_multiple_of(ROUND);
@@ -87,7 +87,7 @@ impl Cluster {
         self.ask(m, request, Command::Put { readings, ack: Ack::Disk });
     }
 
-    /// Some gateway gets a recording of the last month, which no rule watches.
+    /// Imports a recording of the last month into a random gateway. No alarm rule applies to it.
     pub(super) fn import(&mut self, rng: &mut Rng) {
         let end = truth(self.queue.now()) - Duration::from_millis(rng.below(30 * 86_400_000) as u64);
         let readings = (0..IMPORT_READINGS).rev().map(|age| Reading::new(1.0, end - Duration::from_secs(60 * age)));
@@ -104,7 +104,7 @@ impl Cluster {
     }
 }
 
-/// The last readings of a probe that came in a row.
+/// The start and end times of a probe's latest uninterrupted run of readings.
 #[derive(Debug, Default)]
 pub(super) struct ProbeRun {
     pub first: u64,

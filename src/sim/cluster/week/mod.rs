@@ -33,15 +33,15 @@ use receivers::RECEIVERS;
 const SECOND: u64 = 1_000_000;
 const MINUTE: u64 = 60 * SECOND;
 const HOUR: u64 = 60 * MINUTE;
-/// Shorter than a link's idle timeout.
+/// Length of a round. It is shorter than a link's idle timeout.
 const ROUND: u64 = 200 * SECOND;
 /// Timers are on time for this long in each round, and for this long after a fault.
 const ROUND_AWAKE: u64 = 800_000;
 const FAULT_AWAKE: u64 = 5 * SECOND;
-/// What has been true for this long must be known, with all the stretched timers.
+/// Time within which gateways must have reacted to a change, allowing for this scenario's lengthened timers.
 const SETTLED_AFTER: u64 = 80 * MINUTE;
 const CHECK_INTERVAL: u64 = 20 * MINUTE;
-/// No fault lasts into the first and the last hours.
+/// Length of the fault-free periods at the start and at the end of a run.
 const CALM_MARGIN: u64 = 3 * HOUR;
 
 /// A wrong clock is off by up to three hours, and a second fault can double that.
@@ -61,7 +61,7 @@ pub(super) struct Week {
     stopped: BTreeMap<usize, u64>,
     /// The gateways that have announced their stop, and have not reached their whole region since.
     announced: BTreeSet<usize>,
-    /// When each gateway was removed that still runs with its old key.
+    /// The removal time of each removed gateway that still runs with its old key.
     removed: BTreeMap<usize, u64>,
     /// The database state last reported to each gateway's process.
     degraded: BTreeMap<usize, (u32, bool)>,
@@ -79,12 +79,12 @@ pub(super) struct Week {
     /// When an alarm about each gateway's temperature may last have been acknowledged.
     acknowledged: BTreeMap<usize, u64>,
     inboxes: BTreeMap<&'static str, Inbox>,
-    /// When a notification about each subject last arrived that had waited for a long time.
+    /// For each subject, when a long-delayed notification about it last arrived.
     backlog: BTreeMap<About, u64>,
 }
 
 impl Week {
-    /// A gateway has lost its disk, and with it what only that had.
+    /// Records that a gateway has lost its disk, including data that was stored nowhere else.
     fn on_disk_lost(&mut self, member: usize) {
         self.measured.excuse(member);
         self.probes.remove(&member);
@@ -121,7 +121,7 @@ impl Cluster {
         self.queue.at(ROUND, SimEvent::Look);
     }
 
-    /// When a timer fires that is due at this time.
+    /// The time at which a timer that is due at `due` actually fires.
     pub(super) fn coalesced(&self, due: u64) -> u64 {
         if !self.plan.scenario.week || due < self.week.changed + FAULT_AWAKE || due % ROUND < ROUND_AWAKE {
             return due;
@@ -129,7 +129,7 @@ impl Cluster {
         due.checked_next_multiple_of(ROUND).unwrap_or(due)
     }
 
-    /// When an output looks for work, if it is due at this time.
+    /// The time at which an output that is due at `due` actually looks for work.
     pub(super) fn next_plan(&self, due: u64) -> u64 {
         if self.plan.scenario.week && due > self.week.changed + FAULT_AWAKE {
             due.next_multiple_of(3 * ROUND)
@@ -207,7 +207,7 @@ impl Cluster {
         let group = self.group_of(m);
         let newest = self.oracles.quorums.documents_from(&group, self.newest_index(&group).unwrap_or_default()).next();
         let voters = newest.and_then(|document| document.voters_in(&group));
-        // The replacement for a lost disk has no vote until a majority gives it one. A site of one needs nobody for that.
+        // A gateway with a replaced disk has no vote until a majority grants it one, unless it is alone in its site.
         let votes = |other: usize| {
             region.len() == 1 || voters.as_ref().is_none_or(|all| all.contains(&self.members[other].voter))
         };

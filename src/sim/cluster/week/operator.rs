@@ -14,7 +14,7 @@ use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::Command;
 use sensorctl_core::ledger::rules::{ALARM, RuleSet, Table};
 
-/// The times of the rule on temperatures.
+/// The timing settings of the temperature alarm rule.
 const WARM_FOR: u64 = 5 * MINUTE;
 pub(super) const REPEAT: u64 = 4 * HOUR;
 pub(super) const ESCALATE_AFTER: u64 = 3 * HOUR;
@@ -70,7 +70,8 @@ impl Cluster {
         if rng.chance(10.0 * CHANCE) {
             self.acknowledge(m);
         }
-        // Only the hub's clocks are always right, and without that nobody can say which readings are late.
+        // Upload only at the hub: deciding which readings are late needs correct clocks, and only the hub always has
+        // them.
         if rng.chance(3.0 * CHANCE) && self.region_of(0).contains(&m) && self.is_settled() && !self.was_silenced(m) {
             self.upload_excursion(m);
         }
@@ -119,7 +120,7 @@ impl Cluster {
         let Some(node) = &self.members[0].node else { return };
         let newest = node.newest_rules();
         let mut set = newest.next(newest.tables.clone(), truth(self.queue.now()), "operator".to_owned(), String::new());
-        // Every document would carry it.
+        // Drop the change history, which every document would otherwise carry.
         set.history.clear();
         change(&mut set);
         self.queue.after(0, SimEvent::Operate { at: Some(0), command: Command::ApplyRules { set: set.into() } });

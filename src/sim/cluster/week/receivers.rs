@@ -14,12 +14,12 @@ use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::event::{Command, Event};
 
-/// Gets all alarms, and is down at times.
+/// The receiver of all alarms. It is down at times.
 pub(super) const DUTY: &str = "duty";
-/// Gets those about temperatures, during its hours.
+/// The receiver of temperature alarms, during office hours only.
 pub(super) const OFFICE: &str = "office";
 const OFFICE_HOURS: Range<u64> = 8 * HOUR..18 * HOUR;
-/// Gets those that escalate.
+/// The receiver of escalated alarms.
 pub(super) const MANAGER: &str = "manager";
 /// Each receiver, and the gateways of the hub that send to it.
 pub(super) const RECEIVERS: [(&str, Range<usize>); 3] = [(DUTY, 0..2), (OFFICE, 0..2), (MANAGER, 1..3)];
@@ -100,7 +100,8 @@ impl Cluster {
         self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter: notification });
     }
 
-    /// Fails if the office is woken outside its hours. What was under way when it closed may still arrive.
+    /// Fails if the office is notified outside its hours. Notifications that were in flight at closing time are
+    /// allowed.
     fn check_hours(&self, receiver: &str, alarm: &Alarm) -> OracleResult {
         let now = self.queue.now();
         let is_closed = [now, now - ROUND].into_iter().all(|time| office_open_for(time).is_none());
@@ -110,7 +111,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if an alarm that has fired during a silence is sent before that ends, although its region must know it.
+    /// Fails if an alarm that fired during a silence is sent before the silence ends, although the region must know of
+    /// the silence.
     fn check_silence(&self, m: usize, alarm: &Alarm) -> OracleResult {
         let now = self.queue.now();
         let mut silences = self.week.silences.iter().filter(|it| it.member == m && now < it.times.end);
@@ -124,7 +126,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Fails if an alarm ends as if something had been removed, or about a probe that has not measured since.
+    /// Fails if an alarm ends because of a removal although nothing was removed, or if a probe's alarm ends without a
+    /// new reading.
     fn check_ending(&self, alarm: &Alarm) -> OracleResult {
         let Alarm { about, ended, .. } = alarm;
         let owner = (0..self.members.len()).find(|m| [self.sensor_subject(*m), self.probe_subject(*m)].contains(about));

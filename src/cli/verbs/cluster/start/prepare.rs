@@ -89,7 +89,7 @@ fn ports_are_free(cluster: &LocalCluster) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Without its recording, a gateway that replays one would never have a reading.
+/// Checks that the files of replay sources exist. Without its file, such a source would never deliver a reading.
 fn recordings_exist(config: &ClusterConfig) -> Result<(), CliError> {
     for node in &config.nodes {
         for source in node.sources.iter().map(|source| source.settled(&config.folder)) {

@@ -16,8 +16,8 @@ use sensorctl_shell::api::model::Status;
 /// How long killed processes may take to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy.
-/// `ready` is called when it is healthy. Gateways of a fleet keep running whatever the rest of it does.
+/// Starts the gateways, and shows the cluster until Ctrl-C stops it; with `detach`, returns once it is healthy. `ready`
+/// is called when it is healthy. Gateways that belong to a fleet keep running even if the fleet is unhealthy.
 pub(super) async fn run(
     cluster: &LocalCluster,
     detach: bool,

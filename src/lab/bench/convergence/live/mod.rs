@@ -24,7 +24,7 @@ pub(super) use tally::tests::example;
 const PATH: &str = "/v1/probes";
 /// Timeout for listing the gateways, and extra time for a response after a probe's timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Both maximums are below the limits of a gateway, since requests do not arrive evenly.
+/// Both maximums stay below a gateway's own limits, since requests do not arrive evenly.
 const RATE_MAX: f64 = 20.0;
 const OPEN_MAX: u64 = 200;
 const PROBES_MAX: u64 = 10_000;
