@@ -20,7 +20,7 @@ impl LiveRules {
         Self { rules: Arc::new(RwLock::new(rules)), intervals: Arc::default() }
     }
 
-    /// The rules as of now. They have changed if [`Arc::ptr_eq`] says so.
+    /// The current rules. Compare two results with [`Arc::ptr_eq`] to detect a change.
     pub fn get(&self) -> Arc<Rules> {
         self.rules.read().unwrap_or_else(PoisonError::into_inner).clone()
     }

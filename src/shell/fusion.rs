@@ -179,7 +179,8 @@ impl Fuser {
             let is_derived = |key: &GroupKey| key.rule.as_deref().is_some_and(|name| groups.rules().is_derived(name));
             memberships.iter().rev().filter(|(key, _)| !is_derived(key)).find_map(|(key, region)| {
                 let estimate = estimated.entry(key).or_insert_with(|| groups.estimate(key, Some(region), now));
-                // The faulty one of three is compared with the two that agree.
+                // Two accepted sensors suffice, so that a faulty sensor in a group of three is compared with the other
+                // two.
                 let is_enough = estimate.status == Status::Ok && estimate.n >= PEERS_MIN && estimate.used >= 2;
                 if is_enough { Peers::of(estimate, unit.as_deref()) } else { None }
             })

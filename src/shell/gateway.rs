@@ -161,7 +161,7 @@ impl Gateway {
         let depth = process.map_or(Depth::Disk, |all| all.depth);
         // Readings of sources are written to both the store and the history.
         let interval = config.params.store_interval.max(config.params.history.keep_interval);
-        // Before the store is opened: the time of its last write tells how long no source has been read.
+        // Do this before opening the store, whose modification time shows since when the sources have not been read.
         let positions = config.data_dir.as_deref().map(|dir| Positions::open(dir, interval)).unwrap_or_default();
         let mut opened = match &config.data_dir {
             Some(dir) => Storage::open_to(dir, depth)?,

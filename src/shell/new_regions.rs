@@ -16,7 +16,7 @@ use sensorctl_core::time::Now;
 use sensorctl_core::view::{Liveness, MemberView, RegionView};
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-/// Interval for polling for such gateways.
+/// Interval for checking the roster for regions to add, recover or clean up.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a change may take to be committed.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -26,7 +26,7 @@ async fn poll_on_other_threads<T: Send + 'static>(mut work: BoxFuture<'static, T
             Ok((Poll::Ready(output), _)) => return output,
             Ok((Poll::Pending, work)) => work,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
-            // The runtime ends, and drops this task as well.
+            // The runtime is shutting down, and will drop this task too.
             Err(Err(_)) => std::future::pending().await,
         };
         woken.0.notified().await;

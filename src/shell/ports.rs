@@ -56,8 +56,8 @@ pub fn hand_over(mut command: Command, port: Option<BorrowedFd<'_>>) -> io::Erro
     if let Some(port) = port.map(|port| port.as_raw_fd()) {
         command.env(PID, process::id().to_string()).env(COUNT, "1");
         let move_fd = move || {
-            // SAFETY: plain system calls on an open descriptor. The one that they replace belongs to this process, of which
-            // nothing runs any more.
+            // SAFETY: these are plain system calls on an open descriptor. The descriptor that `dup2` replaces belongs
+            // to this process, whose code stops running at the `exec` that follows.
             let is_moved = unsafe { libc::dup2(port, FIRST) != -1 && libc::fcntl(FIRST, libc::F_SETFD, 0) != -1 };
             if is_moved { Ok(()) } else { Err(io::Error::last_os_error()) }
         };

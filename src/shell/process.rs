@@ -68,8 +68,8 @@ pub fn forget_earlier_children() {
 
 /// Allows or disables transparent huge pages (2 MiB) for this process.
 ///
-/// The allocator asks for them, and an idle gateway would use a fraction of each. A process with many gateways is quicker with
-/// them. What this process starts goes by the same rule (prctl(2), `PR_SET_THP_DISABLE`).
+/// The allocator requests them, but an idle gateway would use only a fraction of each. A process with many gateways is
+/// faster with them. Child processes inherit the setting (prctl(2), `PR_SET_THP_DISABLE`).
 pub fn allow_large_pages(allowed: bool) {
     // A kernel that does not know the call refuses it, which does no harm.
     let _ = rustix::thread::disable_transparent_huge_pages(!allowed);

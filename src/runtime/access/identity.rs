@@ -157,7 +157,7 @@ impl Identity {
         self.key
     }
 
-    /// Its SubjectPublicKeyInfo.
+    /// The key's SubjectPublicKeyInfo.
     pub fn public(&self) -> &[u8] {
         &self.public
     }

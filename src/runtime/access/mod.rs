@@ -60,7 +60,7 @@ impl Keyring {
         self.set(Arc::new(roster));
     }
 
-    /// True if only those on the roster belong to the cluster.
+    /// True if only gateways on the roster belong to the cluster.
     pub fn is_closed(&self) -> bool {
         self.roster.read().expect("the lock is not poisoned").is_closed()
     }

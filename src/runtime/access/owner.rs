@@ -52,7 +52,7 @@ fn message(addr: SocketAddr) -> String {
 fn read(dir: &Path) -> Option<hmac::Key> {
     let path = dir.join(FILE);
     let mut secret = [0; SECRET_BYTES];
-    // A server names the directory, and a pipe there would block the client.
+    // The directory's path comes from the server. Accept only a regular file: reading a pipe would block the client.
     fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
     File::open(path).ok()?.read_exact(&mut secret).ok()?;
     // Some file systems leave zeros after a power cut.

@@ -65,7 +65,7 @@ pub struct Token {
 pub struct Secret([u8; 16]);
 
 impl Secret {
-    /// Its id in the roster.
+    /// The id of the secret's token in the roster.
     pub fn id(&self) -> Hash {
         Hash::of(&self.0)
     }

@@ -46,7 +46,7 @@ impl History {
         self.index().damage.values().cloned().collect()
     }
 
-    /// The blocks that were found damaged since the last call: other gateways have them.
+    /// The blocks found damaged since the last call, so that they can be fetched from other gateways.
     pub fn take_damaged(&self) -> Vec<(Voter, u64, Hash)> {
         let mut index = self.index();
         let new = index.damage.values_mut().filter(|damage| !damage.is_reported);
@@ -57,7 +57,8 @@ impl History {
         new.map(report).collect()
     }
 
-    /// Reads and checks the block after this one, or the first. Returns its key and its bytes; `None` after the last.
+    /// Reads and verifies the block that follows `after`, or the first block. Returns its key and its payload size in
+    /// bytes; `None` after the last block.
     pub(crate) fn check_next(&self, after: Option<(u32, u64)>) -> Option<((u32, u64), u64)> {
         let entry = self.index().next_after(after)?;
         Some((entry.key, self.load(entry).and_then(|block| block.payload).map_or(0, |payload| payload.len() as u64)))

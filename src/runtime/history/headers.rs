@@ -41,7 +41,7 @@ impl Line {
         format!("{:0SUM_DIGITS$x} {json}\n", xxh3_64(json.as_bytes())).into_bytes()
     }
 
-    /// What [`write`](Self::write) wrote, unless it is damaged.
+    /// Parses a line produced by [`write`](Self::write); `None` if it is damaged.
     pub(super) fn read(line: &[u8]) -> Option<Self> {
         let (sum, json) = line.strip_suffix(b"\n")?.split_at_checked(SUM_DIGITS + 1)?;
         let sum = u64::from_str_radix(std::str::from_utf8(sum).ok()?.trim_end(), 16).ok()?;

@@ -25,7 +25,7 @@ pub(super) struct Entry {
     pub from: Wall,
     pub to: Wall,
     pub kind: Kind,
-    /// False for rows that a released version has made.
+    /// False for rollups that an earlier release computed.
     pub is_current: bool,
     count: u64,
 }
@@ -147,7 +147,7 @@ impl Index {
         self.blocks.values().filter(|entry| lacks(&entry.key)).copied().collect()
     }
 
-    /// The block after this one, or the first.
+    /// The block that follows `key`, or the first block if `key` is `None`.
     pub(crate) fn next_after(&self, key: Option<(u32, u64)>) -> Option<Entry> {
         let first = key.map_or((0, 0), |(chain, number)| (chain, number + 1));
         self.blocks.range(first..).next().map(|(_, entry)| *entry)
@@ -261,7 +261,8 @@ impl Index {
             .collect()
     }
 
-    /// The end of a prefix of `from..to` whose blocks have at most `samples_max` samples, or one block more.
+    /// The end of a prefix of `from..to` that holds about `samples_max` samples. The prefix ends at a block's start, so
+    /// its last block may exceed the limit.
     pub(super) fn part(&self, from: Wall, to: Wall, samples_max: u64) -> Wall {
         let mut found = self.between(from, to, None);
         found.sort_by_key(|entry| entry.from);

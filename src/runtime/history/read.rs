@@ -24,7 +24,7 @@ const PART_SAMPLES: u64 = 200_000;
 /// The location of samples, ordered as written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
-    /// The latest incarnation of its chain, and its number.
+    /// In a block: the latest incarnation of the block's chain, and the block number.
     Block(Hlc, u64),
     Segment(usize),
 }
@@ -51,7 +51,7 @@ impl Found {
         }
     }
 
-    /// Drops what is later than the first `count` samples.
+    /// Keeps the earliest `count` samples and drops later ones.
     fn cut(&mut self) {
         let mut times: Vec<Wall> = self.parts.iter().flat_map(|(.., all)| all).map(|sample| sample.time).collect();
         self.to = Wall::from_millis(times.select_nth_unstable(self.count).1.as_millis().saturating_add(1));

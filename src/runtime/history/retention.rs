@@ -23,7 +23,7 @@ impl History {
             let Some(file) = self.next_to_delete()? else { break };
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
-            // A file that is not deleted is found at the next start.
+            // If the deletion fails, the next start finds the file again.
             if let Err(error) = damage::record_pruned(&self.0.folder, [file]).and(self.0.folder.remove(&payloads(file)))
             {
                 warn!(file = payloads(file), err = %error, "cannot be deleted");

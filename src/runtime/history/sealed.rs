@@ -18,7 +18,7 @@ impl History {
         numbers.filter_map(header).collect()
     }
 
-    /// The payload of a block, whether or not it is what was sealed; `None` if it is gone.
+    /// A block's payload as stored, without verifying its hash; `None` if it is gone.
     pub fn payload(&self, chain: &Voter, number: u64) -> Option<Vec<u8>> {
         let (segment, extent) = self.index().get(chain, number)?.payload?;
         self.0.folder.read_at(&payloads(segment), extent.at, extent.length as usize).ok()

@@ -161,7 +161,7 @@ impl History {
         }
     }
 
-    /// Rows from the recent samples, and those of the blocks that `counts` chooses.
+    /// Computes rollups from the unsealed samples and from the samples of the blocks that `counts` accepts.
     fn of_samples(
         &self,
         time: Due,
@@ -262,7 +262,7 @@ fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
     parts.filter(|(_, samples)| !samples.is_empty()).collect()
 }
 
-/// What is known of a slot from one chain.
+/// One chain's rollup block for an hour or day, and the blocks that it does not cover.
 #[derive(Default)]
 struct Known {
     sums: Option<Entry>,
@@ -287,7 +287,7 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
                     known.newer.clear();
                     known.sums = Some(entry);
                 } else if entry.kind < time.kind {
-                    // Hour rollups lack newer samples and minute rollups; minute rollups lack newer samples.
+                    // A rollup block does not cover blocks of finer resolution that were written after it.
                     known.newer.push(entry)
                 }
             } else {
@@ -305,7 +305,7 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
         let is_pruned = known.values().any(|known| known.is_pruned);
-        // Two stores of one gateway may each have a part of a channel, or one a correction of the other.
+        // Two stores of one gateway may each hold part of a channel, or one may hold corrections to the other.
         let is_split = known.keys().map(|chain| index.node_of(*chain)).collect::<BTreeSet<_>>().len() < known.len();
         let are_exact = !is_split && sums.iter().all(|entry| entry.is_current);
         let is_summed_up = (are_exact || is_pruned)

@@ -103,7 +103,7 @@ impl<O: Owner> Tail<O> {
     /// Loads all readable segments. For the local tail this includes those already covered by a block.
     pub(super) fn open(folder: &Folder) -> Self {
         let mut tail = Self::default();
-        // Other gateways have replicas of unreadable data.
+        // An unreadable file counts as empty: other gateways have replicas of its data.
         let files = O::FILES.map(|name| folder.read(name).unwrap_or_default());
         tail.lengths = files.each_ref().map(Vec::len);
         let mut records = Vec::new();

@@ -124,7 +124,7 @@ fn a_record_of_the_tail_that_is_torn_or_damaged_costs_only_itself() {
     fs::write(&path, damaged).unwrap();
     let (history, found) = open(&dir, LARGE);
     assert_eq!(numbers(&found), [1, 3]);
-    // Should the power fail in the next record, the other file has all that was there.
+    // If the power fails while the next record is written, the other file still has all earlier segments.
     keep_tail(&history, 4..=4);
     flip(&file(&dir, "tail-0"), 0);
     assert_eq!(numbers(&open(&dir, LARGE).1), [1, 3]);
@@ -369,7 +369,7 @@ fn a_busy_sensor_does_not_push_out_retained_readings() {
     let keep = Some("100y".to_owned().try_into().unwrap());
     let sensors = vec![SensorRule { sensors: "fridge:**".into(), keep, ..SensorRule::default() }];
     let rules = LiveRules::new(Rules::new(FusionParams { sensors, ..FusionParams::default() }).unwrap().into());
-    // The rule comes after the first readings, and the gateway restarts.
+    // The rule is added after the first readings, and the gateway restarts.
     for (hours, rules) in [(0..10, LiveRules::default()), (10..70, rules.clone()), (70..140, rules)] {
         let (history, _) = open(&dir, size_max);
         history.follow(rules, RegionId::new("main").unwrap());

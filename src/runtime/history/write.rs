@@ -13,7 +13,7 @@ const SEGMENTS: u64 = 64;
 const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 impl History {
-    /// Writes all payloads, and then all headers at once: a header promises that its payload is there.
+    /// Writes all payloads first, and then all headers at once, so that no header refers to an unwritten payload.
     pub(super) fn write_blocks(&self, blocks: &[&Block]) -> io::Result<()> {
         if blocks.is_empty() {
             return Ok(());

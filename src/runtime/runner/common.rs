@@ -14,7 +14,8 @@ use sensorctl_core::work::{Done, Work};
 
 /// Minimum nodes for sharing. With fewer, it costs more than it saves.
 const NODES_MIN: usize = 10;
-/// Number of results that are kept. Nodes that have missed a checkpoint begin with another body than the rest.
+/// Number of cached results. More than one is needed: a node that missed a checkpoint starts from a different body than
+/// the other nodes.
 const RESULTS_CACHED: usize = 8;
 /// Number of value cache slots. A value evicts an earlier one that hashes to the same slot.
 const VALUES_CACHED: usize = 16 * 1024;

@@ -35,7 +35,7 @@ const EFFECTS_IDLE_CAPACITY: usize = 16;
 
 /// A node with everything that it needs to handle an input.
 pub(super) struct Driver {
-    /// The rules that other tasks see, and the same without a lock.
+    /// The rules shared with other tasks, and a copy that can be read without locking.
     pub(super) rules: (LiveRules, Arc<Rules>),
     node: Node,
     executor: Executor,

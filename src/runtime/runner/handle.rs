@@ -51,7 +51,7 @@ pub struct NodeHandle {
     pub(super) leaving: Arc<AtomicBool>,
 }
 
-/// The node's answer to an [order](NodeHandle::order).
+/// Waits for the reply to a command that was queued with [`NodeHandle::order`].
 ///
 /// # Errors
 /// [`AskError`] if it has stopped or takes longer than `timeout`.

@@ -59,7 +59,7 @@ impl HistoryWorker {
             });
         }
         let task = async move {
-            // Without a history the node asks for nothing.
+            // A node without a history sends no jobs.
             let Some(history) = history else { return };
             let _storage = storage;
             let mut jobs = Vec::new();

@@ -107,7 +107,7 @@ pub type Observer = Box<dyn FnMut(Activity<'_>) + Send>;
 /// Inspects the node between two events, with the node's current time.
 type Inspector = Box<dyn FnOnce(&Node, Now) + Send>;
 
-/// One thing in the node's queue.
+/// An item in the node's input queues.
 enum Input {
     Event(Event),
     LinkUp { handle: LinkHandle, dialed: Option<Addr>, key: Option<Hash> },
@@ -152,7 +152,7 @@ impl Sink for Shared {
     }
 
     fn reject(&self, link: LinkId, why: String, _unknown: bool) {
-        // A flood of garbage must not fill the queue: what does not fit is only counted.
+        // A flood of invalid frames must not fill the queue: notices that do not fit are only counted.
         let notice = Notice::Rejected { link, why };
         if let Err(error) = self.inputs.try_send(Input::Notice(notice))
             && let Input::Notice(notice) = error.into_inner()
@@ -190,7 +190,7 @@ impl Sink for Shared {
             Ok(Reply::Refused { why: RefusedCommand::NotAdmitted(why) }) => Err(why),
             // In an open cluster there are no tokens.
             Ok(_) => Err(NotAdmitted::Unknown),
-            // The node has stopped, which says nothing about the token.
+            // The node has stopped. Send no refusal, since the token may be valid.
             Err(_) => std::future::pending().await,
         }
     }

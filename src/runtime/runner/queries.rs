@@ -114,7 +114,7 @@ impl NodeHandle {
         }
     }
 
-    /// The queries of other gateways from now on. Each needs a call of [`NodeHandle::answer_query`].
+    /// Subscribes to queries from other gateways. Each must be answered with [`NodeHandle::answer_query`].
     pub fn incoming_queries(&self) -> mpsc::Receiver<Query> {
         let (sender, incoming) = mpsc::channel(INCOMING_MAX);
         self.queries.state().incoming = Some(sender);

@@ -1,4 +1,4 @@
-//! What records change in the tables: one list for both the store and its journal.
+//! Translates records into table changes. The store and its journal use the same list of changes.
 //!
 //! Invariant: applying a list of changes is idempotent.
 
@@ -101,7 +101,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Does the changes, in order.
+/// Applies the changes in order.
 pub(super) fn apply(write: &WriteTransaction, changes: &[Change<'_>]) -> Result<(), redb::Error> {
     // Most changes are entries of our own, thousands in a row: their table is opened once for all of them.
     for row in changes.chunk_by(|a, b| a.table == b.table) {
@@ -164,7 +164,7 @@ pub(super) fn encode(changes: &[Change<'_>]) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] wrote; `None` if it is something else.
+/// Decodes the output of [`encode`]; `None` if the bytes are malformed.
 pub(super) fn decode(mut bytes: &[u8]) -> Option<Vec<Change<'_>>> {
     let mut changes = Vec::new();
     while let Some((table, rest)) = bytes.split_first() {

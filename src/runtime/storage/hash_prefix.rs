@@ -1,4 +1,4 @@
-//! Checkpoints by the beginning of their hash, as tables print it.
+//! Looks up checkpoints by a prefix of their hash, as printed in command output.
 
 use crate::storage::{ReadError, Storage};
 use sensorctl_core::hard_state::Position;
@@ -13,7 +13,8 @@ const PAGE: u64 = 10_000;
 /// How many of the newest checkpoints are searched: two months at the default interval.
 const SEARCHED_MAX: u64 = 1_000_000;
 
-/// Finds the checkpoint of a ledger whose hash begins with `text`. The inner error says why it names none.
+/// Finds the checkpoint of a ledger whose hash begins with `text`. The inner error says why `text` identifies no
+/// checkpoint.
 ///
 /// # Errors
 /// [`ReadError`] if the disk fails.

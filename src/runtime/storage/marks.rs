@@ -103,7 +103,7 @@ impl Marks {
         self.take_at(Moment::now(), mark, changes);
     }
 
-    /// The same at a given moment. Returns true if something has to be written.
+    /// Like `take`, at the moment `now`. Returns true if something has to be written.
     fn take_at(&mut self, now: Option<Moment>, mark: Hlc, changes: &mut Vec<Change<'_>>) -> bool {
         self.newest = mark;
         if self.is_each_written {

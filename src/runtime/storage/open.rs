@@ -222,7 +222,8 @@ impl Storage {
             let (_, stored) = item.map_err(|error| open_failure(dir, error))?;
             recovered.bodies_held.push(unseal::<HeldBody>("held body", stored.value())?);
         }
-        // The top may reference the document of its founding region, and does not need that body.
+        // The top-level group may reference the document of its founding region, but does not need that document's
+        // body.
         let regions = || recovered.hard.iter().filter(|(group, _)| *group != GroupId::Top);
         let is_of_region = |hash| {
             regions().any(|(_, hard)| hard.accepted.hash == hash || hard.committed.is_some_and(|at| at.hash == hash))
@@ -231,14 +232,15 @@ impl Storage {
         let referenced: Vec<Hash> = of_regions.filter_map(|document| document.header().body).collect();
         let mut bodies: Vec<Body> = Vec::new();
         for hash in referenced {
-            // The body of an accepted document was promised by an ACK (C4): without it the promise is broken.
+            // By acknowledging a document, this node promised to store its body (C4). A missing body breaks that
+            // promise.
             match self.body(&hash) {
                 Ok(Some(body)) => bodies.push(body),
                 Ok(None) => return Err(OpenFailure::Corrupt(format!("body {} of a checkpoint is gone", hash.short()))),
                 Err(error) => return Err(OpenFailure::Corrupt(error.to_string())),
             }
         }
-        // The newest stored body replaces what this node had learned from the others.
+        // Also load the newest stored body, to restore the entries that this node had received from other nodes.
         let newest = recovered.bodies_held.iter().max_by_key(|stored| stored.taken_at).map(|stored| stored.hash);
         if let Some(hash) = newest.filter(|hash| bodies.iter().all(|body| body.hash() != *hash)) {
             bodies.extend(self.body(&hash).ok().flatten());

@@ -16,7 +16,8 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::state::entry::KeyedEntry;
 
 const WHAT: &str = "own reading";
-/// A write replaces the snapshot if it has at least this many entries, and a quarter as many as the snapshot.
+/// A write replaces the snapshot if it has at least this many entries, and at least a quarter as many entries as the
+/// snapshot has.
 const SNAPSHOT_MIN: usize = 64;
 
 impl Storage {

@@ -1,4 +1,4 @@
-//! Making a new cluster from what is left of an old one, offline.
+//! Creates a new cluster, offline, from the surviving store of an old one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -70,8 +70,8 @@ impl Storage {
         if path.exists() { open::set_aside(dir, &path, "old").map(Some) } else { Ok(None) }
     }
 
-    /// Replaces this store by one of a new cluster whose genesis names `from` as its parent and whose only
-    /// voter is this node, under a new store id. `own` are the readings of this node that go on.
+    /// Replaces this store by that of a new cluster, whose genesis names `from` as its parent and whose only voter is
+    /// this node, under a new store id. `own` are this node's readings to carry over.
     ///
     /// # Errors
     /// [`RecoverError`]; the old store is never deleted.

@@ -64,7 +64,7 @@ pub(super) fn seal<T: Serialize>(value: &T) -> Vec<u8> {
     sealed
 }
 
-/// What [`seal`] wrote.
+/// Verifies and parses a value produced by [`seal`].
 ///
 /// # Errors
 /// [`Corrupt`] if the checksum does not fit or the JSON is another type's.

@@ -170,7 +170,7 @@ mod tests {
         ledger
     }
 
-    /// The indices that are left of a ledger once the journal has been full often enough.
+    /// The indices of a ledger that remain after the journal has filled often enough to complete pruning.
     fn left(ledger: &[Document], kept_hours: u64) -> Vec<u64> {
         let dir = tempfile::tempdir().unwrap();
         let opened = Storage::open(dir.path()).unwrap();

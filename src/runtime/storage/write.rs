@@ -1,4 +1,4 @@
-//! Writing: batches in order, as many as are waiting in one commit.
+//! Writes batches in order. All waiting batches share one commit.
 
 use std::io;
 use std::time::Duration;
@@ -119,7 +119,7 @@ impl Storage {
                 self.apply(&changes, Durability::None)
             }
             Some(journal) => {
-                // The store's own file is written in any case.
+                // Prune now, since the store's main file has to be written anyway.
                 let thinning = documents_kept.map_or(Ok(Vec::new()), |retention| self.thinning(retention));
                 changes.extend(thinning.unwrap_or_else(|error| {
                     warn!(err = %error, "cannot prune old checkpoints");

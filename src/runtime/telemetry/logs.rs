@@ -93,7 +93,7 @@ impl<'a> MakeWriter<'a> for Log {
 
 impl Write for Line<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // The library would complain of an error on this same stderr, and panic if that fails too.
+        // Ignore write errors: the library would report them on this same stderr, and panic if that failed too.
         let _ = match std::str::from_utf8(line) {
             Ok(text) if !self.is_detail => {
                 let mut repeats = self.log.0.lock().expect("the lock is not poisoned");

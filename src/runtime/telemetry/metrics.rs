@@ -115,7 +115,7 @@ impl Metrics {
         r.register("converged_ratio", "Share of peers with whom the last repair found no difference", converged);
     }
 
-    /// A frame came (`in`) or went (`out`).
+    /// Counts a received (`in`) or sent (`out`) frame.
     #[inline]
     pub fn count_frame(&self, direction: &'static str, kind: &'static str, bytes: usize) {
         self.counted.add(direction, kind, bytes);
@@ -126,7 +126,7 @@ impl Metrics {
         self.counted.get(direction, kind)
     }
 
-    /// A message of a repair carried entries in (`in`) or out (`out`).
+    /// Counts the entries that a repair message received (`in`) or sent (`out`).
     pub fn count_repaired(&self, direction: &'static str, message: &Message) {
         if let Message::Gossip(GossipMessage::StateUpdate(update)) = message {
             self.repaired.get_or_create(&[("direction", direction)]).inc_by(update.entries.len() as u64);
@@ -138,7 +138,7 @@ impl Metrics {
         self.fsync.observe(took.as_secs_f64());
     }
 
-    /// A foreign entry arrived this long after its stamp.
+    /// Records the delay between the stamp of another node's entry and its arrival here.
     pub fn observe_lag(&self, lag_ms: u64) {
         self.lags.add(lag_ms);
     }

@@ -23,7 +23,7 @@ static LONG_BYTES: Semaphore = Semaphore::const_new(LONG_BYTES_MAX);
 pub(super) struct Frames<R> {
     read: R,
     buffer: Vec<u8>,
-    /// Bytes at the start of the buffer that were handed out.
+    /// Bytes at the start of the buffer that were already returned as frames.
     taken: usize,
     budget: &'static Semaphore,
     /// The part of the budget that the buffer takes.

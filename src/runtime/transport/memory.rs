@@ -51,7 +51,7 @@ impl MemoryNet {
         self.listen_as(addr, None)
     }
 
-    /// The same for a gateway with this key.
+    /// Like `listen`, for a gateway with this key.
     pub fn listen_as(&self, addr: Addr, key: Option<Hash>) -> MemoryListener {
         let (port, accepted) = mpsc::unbounded_channel();
         self.ports.lock().expect("the lock is not poisoned").insert(addr, Port { key, accepted: port });

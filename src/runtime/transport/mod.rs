@@ -109,7 +109,7 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
     task::spawn(dialing);
 }
 
-/// Runs the link that was dialed: by TLS if the cluster is closed.
+/// Runs an outbound link, over TLS if the cluster is closed.
 async fn greet<S: Sink>(stream: TcpStream, addr: Addr, sink: Arc<S>) {
     let Some(keyring) = sink.keyring().filter(|keyring| keyring.is_closed()).cloned() else {
         return link::run_tcp(stream, Some(addr), sink).await;

@@ -100,8 +100,8 @@ impl<S: Sink> PeerPort<S> {
             match timeout(HELLO_TIMEOUT, speaks_tls(&stream)).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => {
-                    // If the cluster has been closed, this neighbour reconnects with its key. Many neighbours may share
-                    // an address.
+                    // Remember the address: once the cluster is closed, this neighbour reconnects with its key and
+                    // needs the higher handshake limits, since many neighbours may share an address.
                     let _known = LinkGuard::new(&keys.known, Origin::from(from.ip()));
                     return link::run_tcp(stream, None, self.sink.clone()).await;
                 }

@@ -181,7 +181,7 @@ impl Gateway {
     }
 }
 
-/// A frame that may be the first, with a text of this length.
+/// A message that is valid as a link's first frame, with a text of this length.
 fn message(len: usize) -> Message {
     SessionMessage::Error(ErrorMessage { code: ErrorCode::UnknownType, message: "a".repeat(len) }).into()
 }
@@ -200,7 +200,7 @@ async fn gateways_of_a_closed_cluster_prove_their_keys_and_frames_of_any_length_
     a.dial(&b);
     let ((to_b, key_b), (to_a, key_a)) = (a.up().await, b.up().await);
     assert_eq!((key_a, key_b), (Some(keys.0), Some(keys.1)));
-    // The last is more than the network holds, so that part of it waits on either side.
+    // The last length exceeds the socket buffers, so both sides have to buffer part of the frame.
     for len in [0, 10, 20_000, 12 * 1024 * 1024] {
         let sent = message(len);
         let at_once = [&to_a, &to_b].map(|link| link.send(&framed(&sent), true));

@@ -1,4 +1,4 @@
-//! Gives a message to a program.
+//! Delivers an alarm message by running a program.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Requests to an outside watcher, which raises an alarm of its own when they stop.
+//! Heartbeat requests to an external monitor, which raises its own alarm when they stop.
 //!
 //! They are sent only while the node reports that all guarantees hold.
 

@@ -12,7 +12,8 @@ use sensorctl_runtime::access::Identity;
 /// Bytes of a signature: half of HMAC-SHA256 (RFC 2104, section 5).
 const SIGNATURE_BYTES: usize = 16;
 
-/// The alarm that a link is for. A recovered cluster may use its number again, but not its time.
+/// The alarm that a link acknowledges. A recovered cluster may reuse the alarm's number, so the firing time is part of
+/// its identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LinkedAlarm {
     pub region: RegionId,
@@ -43,7 +44,7 @@ impl LinkSigner {
         format!("{claim}.{:032x}", u128::from_be_bytes(signature))
     }
 
-    /// The alarm of the last part of a link, if this gateway has signed it.
+    /// The alarm that `token`, the last path segment of a link, refers to; `None` unless this gateway signed it.
     pub(crate) fn verify(&self, token: &str) -> Option<LinkedAlarm> {
         let alarm = LinkedAlarm::claimed_by(token)?;
         // Hashes are compared, so that the time this takes says nothing about the signature.

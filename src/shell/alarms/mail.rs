@@ -176,7 +176,7 @@ impl Mailer {
 
 #[cfg(test)]
 impl Mailer {
-    /// As if [`DEFERRED_MAX`] had passed.
+    /// Simulates that [`DEFERRED_MAX`] has passed.
     pub(super) async fn outlast_greylisting(&self) {
         self.progress.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
     }

@@ -221,7 +221,7 @@ impl Message {
         format!("{} {} {}", self.key, self.fields["rang"], self.fields["message"])
     }
 
-    /// What its link is for.
+    /// The display text of the message's link.
     pub(crate) fn link_label(&self) -> &'static str {
         if self.fields["acknowledge"].is_string() { "Acknowledge" } else { "Page" }
     }

@@ -47,7 +47,7 @@ pub use names::Names;
 /// Prefixes of the names in a notifier's reports.
 const WATCHER: &str = "the heartbeat watcher";
 const RECEIVER: &str = "the receiver";
-/// The name of a report about single mail addresses ends with this.
+/// Suffix of the names under which refusals of individual mail addresses are reported.
 const ADDRESS: &str = "has an address that";
 /// The name of the report about a damaged file of deferred mail.
 const BACKLOG: &str = "an address with deferred mail";
@@ -80,7 +80,7 @@ struct Shared {
     /// The rules in effect, for the labels of groups.
     rules: OnceLock<LiveRules>,
     page: Option<String>,
-    /// The public address of the page, and who signs links to it.
+    /// The web page's public URL, and the signer of links to it.
     public: Option<(String, LinkSigner)>,
     backlog: Backlog,
     report: OnceLock<Box<Report>>,
@@ -90,7 +90,7 @@ struct Shared {
 type Report = dyn Fn(&str, Result<(), String>) + Send + Sync;
 
 impl Notifier {
-    /// For a gateway whose page people find at `page`. Deferred mail waits in memory.
+    /// A notifier for a gateway whose web page is at the URL `page`. Deferred mail is kept in memory only.
     pub fn new(receivers: Vec<SendConfig>, names: Names, page: Option<String>) -> Self {
         Self::from_shared(Shared { names, page, ..Shared::default() }, receivers)
     }
@@ -189,7 +189,8 @@ impl Notifier {
         let sends: Vec<&SendConfig> = self.mail_receivers().map(|receiver| &receiver.send).collect();
         mail::adopt_backlog(&self.0.backlog, &sends).await;
         self.report_damaged_backlog();
-        // A server that does not answer must not delay the report of what a start or reload has found.
+        // Report the known backlog before sending, so that an unresponsive mail server cannot delay the report after a
+        // start or reload.
         for receiver in self.mail_receivers() {
             self.report_addresses(receiver).await;
         }
@@ -234,7 +235,7 @@ impl Notifier {
         Some(receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string()))
     }
 
-    /// A receiver has taken a message, though perhaps not for all its addresses.
+    /// Reports that a receiver accepted a message, though perhaps not for all its addresses.
     async fn report_reached(&self, receiver: &Receiver) {
         self.report(&format!("{RECEIVER} {:?}", receiver.send.name), Ok(()));
         self.report_addresses(receiver).await;

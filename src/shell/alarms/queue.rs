@@ -17,7 +17,7 @@ use crate::alarms::{Refusal, bundle, command, services};
 use crate::config::SendConfig;
 use crate::config::receivers::Service;
 
-/// Messages that become due together arrive within this time.
+/// How long to collect messages before a request, so that those that become due together are sent together.
 const BATCH_WINDOW: Duration = Duration::from_millis(100);
 /// Time between requests to a chat service or a rate-limited receiver.
 const PACE: Duration = Duration::from_secs(1);

@@ -30,7 +30,8 @@ struct Request {
 type Requests = Arc<Mutex<Vec<Request>>>;
 type Answer = (u16, &'static str, String);
 
-/// A mock that gives `answer` a request and its number. An answer is a status, `Retry-After` and a body.
+/// Starts a mock server that calls `answer` with each request and its sequence number. `answer` returns the status,
+/// `Retry-After` and the body.
 async fn mock(answer: fn(&Request, usize) -> Answer) -> (String, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, requests) = (format!("http://{}", listener.local_addr().unwrap()), Requests::default());
@@ -65,7 +66,7 @@ fn notification(number: usize, rule: &str) -> Notification {
     Notification { by, region: None, id: number.to_string(), to: "duty".into(), unconfirmed: false, alarm }
 }
 
-/// What a receiver with these settings is sent. `TOKEN` in them is a file with a token.
+/// The request that a receiver with these settings gets. `TOKEN` in the settings stands for the path of a token file.
 async fn sent(settings: &str) -> (Request, Value) {
     let ((url, requests), dir) = (mock(ok).await, tempfile::tempdir().unwrap());
     let file = dir.path().join("token");

@@ -34,7 +34,7 @@ pub struct Corrected {
     pub id: u64,
 }
 
-/// What the history holds of a correction, as the note of a sample.
+/// The record of a correction, stored in the history as the note of a sample.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CorrectionRecord {
     pub by: String,

@@ -20,7 +20,7 @@ pub struct EffectiveRules {
 /// An alarm or a group.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct EffectiveRule {
-    /// As in a file.
+    /// The rule's keys, as written in a configuration file.
     pub keys: Map<String, Value>,
     /// Whether it is an agreed rule. Only those can be removed through the API.
     pub agreed: bool,

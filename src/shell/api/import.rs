@@ -1,4 +1,4 @@
-//! Many readings of the past in a compact form.
+//! A compact format for importing many historical readings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

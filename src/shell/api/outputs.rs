@@ -37,7 +37,7 @@ pub struct OutputStatus {
     pub sent: u64,
     /// Values that the target has refused for good, or that were deleted before they could be sent.
     pub skipped: u64,
-    /// The last error, also if it is over.
+    /// The last error, even if the output has recovered since.
     pub last_error: Option<String>,
     /// Its time, in RFC 3339.
     pub last_error_at: Option<String>,
@@ -80,7 +80,7 @@ pub struct ResendRequest {
     /// Send no readings, and only the estimates after this checkpoint: the `after` of a gap.
     #[serde(default)]
     pub after: Option<u64>,
-    /// Skip derived and calibrated values that cannot be computed only up to this checkpoint, and end at a later gap.
+    /// Up to this checkpoint, skip derived and calibrated values that cannot be computed. A later gap ends the resend.
     #[serde(default)]
     pub skip_until: Option<u64>,
 }

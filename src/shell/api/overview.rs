@@ -44,7 +44,7 @@ pub struct Overview {
     pub events: Vec<Event>,
 }
 
-/// A region in short.
+/// A summary of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionRow {
     /// Its name.
@@ -65,7 +65,7 @@ pub struct RegionRow {
     pub state: String,
 }
 
-/// A gateway in short.
+/// A summary of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GatewayRow {
     /// Its name.

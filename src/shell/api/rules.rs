@@ -70,8 +70,8 @@ pub enum ReplaceMode {
 pub struct EditRule {
     /// `fusion.group`, `fusion.sensor` or `alarm`.
     pub table: String,
-    /// As in a file. `name`, or `sensors`, and `regions` say which rule is meant; it is made if there is none. Null removes a
-    /// key, and other keys stay.
+    /// The keys, as in a file. `name` or `sensors`, together with `regions`, identify the rule, which is created if it
+    /// does not exist. A null value removes a key; keys that are not listed are unchanged.
     pub keys: Map<String, Value>,
     /// The keys of further rules of this kind, which are set in the same change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

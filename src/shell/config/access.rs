@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::token::{RawToken, TokenSource};
 use sensorctl_core::roster::Role;
 
-/// The section as a file has it.
+/// The `[access]` section before validation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawAccess {
@@ -39,7 +39,7 @@ pub struct AccessConfig {
     pub local: Vec<Role>,
     /// Roles of remote clients.
     pub anyone: Vec<Role>,
-    /// A file with a certificate and its key, instead of what the gateway makes itself.
+    /// A file with a certificate and its key, used instead of the gateway's self-signed certificate.
     pub certificate: Option<PathBuf>,
     /// Origins of other sites that may show the page in a frame.
     #[doc(hidden)]

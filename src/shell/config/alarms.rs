@@ -17,7 +17,7 @@ pub use crate::config::receivers::SendConfig;
 /// Maximum number of rules in a file, since they are gossiped in one message.
 const RULES_MAX: usize = 64;
 
-/// An alarm, as files have it.
+/// An `[[alarm]]` table before validation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawAlarm {

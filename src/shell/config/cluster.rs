@@ -336,7 +336,7 @@ impl ClusterConfig {
     }
 }
 
-/// What a node of a generated cluster reads: this machine, and a temperature of its own.
+/// The sources of a node in a generated cluster: the machine's system sensors and a simulated temperature.
 fn own_sources(number: usize) -> Vec<SourceConfig> {
     vec![SourceConfig::System(SystemSource::default()), SourceConfig::Simulated(simulated(number))]
 }

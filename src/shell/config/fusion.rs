@@ -107,14 +107,14 @@ pub(super) fn warnings(raw: &RawNode, rules: &Rules) -> Vec<(Vec<String>, String
     found
 }
 
-/// A letter of a glob that `is_allowed` does not allow in a name.
+/// The first literal character of a glob that `is_allowed` rejects, and that therefore no name can match.
 fn impossible(glob: &str, is_allowed: impl Fn(&str) -> bool) -> Option<char> {
     glob.chars().find(|character| !"*?[]!".contains(*character) && !is_allowed(&character.to_string()))
 }
 
 /// The list that contains a rejected rule, and its index there.
 fn position_of(rule: &str, fusion: &RawFusion) -> (&'static str, usize) {
-    // Of two groups with one name the second is refused.
+    // If two groups have the same name, the second is the rejected one.
     let group = fusion.group.iter().rposition(|group| rule == format!("group {:?}", group.name));
     let sensor = || fusion.sensor.iter().position(|sensor| rule == format!("sensors {:?}", sensor.sensors));
     if let Some(index) = fusion.derived.iter().rposition(|derived| rule == format!("derived {:?}", derived.name)) {

@@ -84,7 +84,7 @@ pub fn write(dir: &Path, welcome: &Welcome) -> io::Result<()> {
     write_with(dir, welcome, false)
 }
 
-/// The same for a gateway whose token may say that its uplink is `metered`.
+/// Like `write`, and also records whether the gateway's token marks its uplink as `metered`.
 ///
 /// # Errors
 /// If the data directory cannot be written.

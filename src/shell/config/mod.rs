@@ -191,7 +191,7 @@ impl NodeConfig {
         self.raw.to_toml()
     }
 
-    /// The same without the secrets of receivers.
+    /// Like `to_toml`, without the secrets of receivers.
     #[doc(hidden)]
     pub fn to_toml_without_secrets(&self) -> String {
         let send = self.raw.send.iter().cloned().map(SendConfig::without_secrets).collect();

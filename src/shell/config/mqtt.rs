@@ -14,7 +14,7 @@ const PORTS: [u16; 2] = [1883, 8883];
 /// Maximum length of the topic prefix.
 const PREFIX_BYTES_MAX: usize = 200;
 
-/// The section as a file has it.
+/// The `[mqtt]` section before validation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawMqtt {
@@ -67,11 +67,11 @@ pub struct MqttConfig {
     pub prefix: String,
     /// Home Assistant's discovery prefix; `None` disables discovery.
     pub discovery: Option<String>,
-    /// The single sensors that are sent too.
+    /// Selects individual sensors whose readings are published besides the estimates.
     pub sensors: Option<Pattern>,
 }
 
-/// How a file names a broker.
+/// The settings that describe a broker, before validation.
 pub(super) struct BrokerSettings<'a> {
     pub server: &'a str,
     pub user: &'a str,
@@ -202,7 +202,7 @@ fn prefix_error(topic: &str) -> Option<&'static str> {
     }
 }
 
-/// A name as part of a topic, where `+` and `#` mean something else.
+/// Escapes a name for use as a topic level, where `+` and `#` are wildcards.
 pub fn topic_part(name: &str) -> String {
     let plain = |c: char| match c {
         '%' | '+' | '#' => format!("%{:02X}", c as u32),

@@ -29,7 +29,7 @@ pub struct OutputConfig {
     /// The file that holds its password. It is read each time, so that it can be replaced.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub password_file: String,
-    /// Or the file that holds a token, which is read each time, too.
+    /// A file that holds a token, instead of a password. It is also read on each use.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token_file: String,
     /// A PEM file of CAs for verifying the target. Default: the system's trust store.
@@ -70,7 +70,7 @@ impl OutputConfig {
         self.url.split(|c| c == ',' && self.kind == OutputKind::Nats).map(str::trim)
     }
 
-    /// The single sensors that are wanted, if any.
+    /// The pattern of the individual sensors whose readings are sent, if any.
     pub fn wanted(&self) -> Option<Pattern> {
         Some(self.pattern()).filter(|text| !text.is_empty()).and_then(|text| Pattern::parse(text).ok())
     }
@@ -100,7 +100,7 @@ pub(crate) fn names(outputs: &[OutputConfig]) -> Vec<String> {
     outputs.iter().map(name).collect()
 }
 
-/// What a target is.
+/// The kind of an output's target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OutputKind {

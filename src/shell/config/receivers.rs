@@ -18,7 +18,7 @@ use sensorctl_core::alarm::rule::NAME_BYTES_MAX;
 
 /// What `config show` prints in place of a secret.
 const HIDDEN: &str = "(hidden)";
-/// With a longer public address, a message and its link would not fit each service.
+/// Maximum length of `node.public_url`. With a longer one, a message and its link would exceed some services' limits.
 const PUBLIC_URL_BYTES_MAX: usize = 128;
 const HEARTBEAT_MIN: Duration = Duration::from_secs(1);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -119,13 +119,13 @@ pub enum Service {
 }
 
 impl SendConfig {
-    /// The times in which it gets new alarms, if they are limited.
+    /// The hours in which the receiver gets new alarms; `None` if it always does.
     pub(crate) fn active_hours(&self) -> Option<Hours> {
         let is_limited = !self.hours.is_empty() || !self.days.is_empty();
         is_limited.then(|| Hours::parse(&self.hours, &self.days, &self.time_zone).ok()).flatten()
     }
 
-    /// The minute in which it gets a test message, if it does.
+    /// The minute in which the receiver gets its test message, if one is configured.
     pub(crate) fn test_minute(&self) -> Option<Hours> {
         Hours::parse("", &self.days, &self.time_zone).ok()?.minute_at(&self.test_at)
     }

@@ -362,7 +362,7 @@ fn picks(picks: &[Pick]) -> Finding {
     picks.iter().find_map(wrong).map(|why| ("pick", why))
 }
 
-/// The channels that picks feed whatever the topic is, with their units.
+/// The channels and units of the picks that have a unit and whose channel does not depend on the topic.
 fn picked_channels(picks: &[Pick]) -> Vec<(String, String)> {
     let picked = picks.iter().filter(|pick| !pick.unit.is_empty() && !pick.channel.contains('{'));
     picked.map(|pick| (pick.channel.clone(), pick.unit.clone())).collect()
@@ -391,7 +391,7 @@ pub(super) fn mistakes(file: &Table) -> Vec<(Path, String)> {
 fn errors_of(path: Path, source: &Value) -> Vec<(Path, String)> {
     let read = |source: Value| source.try_into::<SourceConfig>().err().map(|error| error.message().to_owned());
     let Some(error_text) = read(source.clone()) else { return Vec::new() };
-    // Every setting but the kind may be left out: each is tried alone.
+    // All settings except `kind` are optional, so each can be deserialized alone to find the invalid one.
     let kind = source.get("kind").cloned();
     if let Some(why) = kind.clone().and_then(|kind| read(Table::from_iter([("kind".to_owned(), kind)]).into())) {
         return vec![([path, vec!["kind".to_owned()]].concat(), why)];

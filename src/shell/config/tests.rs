@@ -93,7 +93,7 @@ fn a_misspelt_override_is_refused_wherever_it_comes_from() {
 fn every_field_is_documented_at_its_default() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs/node.toml");
     let text = std::fs::read_to_string(path).unwrap();
-    // Settings that are commented out have no space after the sign.
+    // A commented-out setting has no space after its `#`, unlike a prose comment.
     let in_use = |line: &str| {
         line.strip_prefix('#').filter(|rest| !rest.is_empty() && !rest.starts_with(' ')).unwrap_or(line).to_owned()
     };
@@ -306,7 +306,7 @@ fn the_data_directory_may_lie_in_the_home_directory() {
         "{message}"
     );
 
-    // Data that lies in a folder of that very name stays in use.
+    // An existing folder that is literally named `~` stays in use.
     std::fs::create_dir_all(folder.path().join("~/old")).unwrap();
     let config = load(folder.path(), "~/old").unwrap();
     assert_eq!(config.data_dir, Some(folder.path().join("~/old")));

@@ -1,4 +1,5 @@
-//! `[[units]]`: units for the channels of this gateway whose readings bring none or a wrong one, however they come in.
+//! `[[units]]`: units for this gateway's channels whose readings have no unit or a wrong one, from any source or
+//! client.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use sensorctl_core::id::Channel;
 use sensorctl_core::pattern::Pattern;
 use sensorctl_core::reading::{Reading, UNIT_BYTES_MAX};
 
-/// A rule as a file has it.
+/// A `[[units]]` table before validation.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RawUnitRule {

@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(page.fetch().await.unwrap(), b"1");
     }
 
-    /// Asks for the login that its path names, and repeats the one that it gets.
+    /// A mock device that demands the authentication scheme named in the path, and echoes the `Authorization` header.
     async fn device(Path(kind): Path<String>, headers: HeaderMap) -> axum::response::Response {
         let challenge = match (kind.as_str(), headers.get(AUTHORIZATION)) {
             ("moved", _) => return (StatusCode::FOUND, [(LOCATION, "/new?key=secret")]).into_response(),

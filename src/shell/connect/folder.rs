@@ -1,4 +1,4 @@
-//! A folder that others read, on this machine's disk or on one that it sees over the network.
+//! An output folder that other programs read, on a local or network disk.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

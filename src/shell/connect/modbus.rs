@@ -31,7 +31,8 @@ use rtu_line::{Header, RECEIVED_BYTES_MAX, RtuLine};
 
 /// How long a server may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a second answer is waited for: on a new RTU connection, and on a line that another client has used.
+/// How long to wait for a second response, which would reveal another client. Applies on a new RTU connection, and on a
+/// line that another client has used.
 const SECOND_ANSWER_WAIT: Duration = Duration::from_millis(250);
 /// Minimum time that another client must have been silent. Jitter of up to the same length breaks ties between two
 /// clients.
@@ -225,7 +226,7 @@ impl Server {
             line.used = Some(Instant::now());
             let why = match answer {
                 Ok(Ok(Ok(words))) => return line.keep(link, Ok(words)),
-                // A converter returns these codes for a device behind it.
+                // Exception codes 10 and 11 mean that a Modbus converter cannot reach the device behind it.
                 Ok(Ok(Err(10 | 11))) => {
                     let why = format!("the server gets no answer from device {unit}");
                     return line.keep(link, Err(ReadError::Unanswered(why)));
@@ -285,7 +286,7 @@ impl Endpoint {
 /// A table, the first address and the count.
 type Range = (Table, u16, usize);
 
-/// How the answer to a request begins in RTU.
+/// The expected header of the RTU response to a request.
 fn header(unit: u8, (table, _, count): Range) -> Header {
     let (function, bytes) = match table {
         Table::Coil => (1, count.div_ceil(8)),

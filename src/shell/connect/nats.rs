@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// An acknowledgement within this time makes the stream lookup unnecessary.
 const QUICK_ACK: Duration = Duration::from_millis(250);
-/// Messages that may wait for their answers. The client holds 128 errors of the server, and drops further ones.
+/// Maximum messages awaiting a reply. The client library buffers 128 server errors and drops further ones.
 const IN_FLIGHT: usize = 100;
 /// Bytes of the headers of a message, without its id.
 const HEAD_BYTES: usize = 27;
@@ -293,7 +293,7 @@ impl Link {
         while !round.requests.is_empty() {
             self.receive(round).await?;
         }
-        // Errors come by way of another task.
+        // Server errors are forwarded by another task, so let it run first.
         tokio::task::yield_now().await;
         std::iter::from_fn(|| self.errors.try_recv().ok()).try_for_each(|why| on_error(round, why))
     }
@@ -323,7 +323,7 @@ impl Link {
             Some(Answer { stream: Some(_), .. }) if self.streams != Streams::Ignored => {
                 self.streams = Streams::Expected;
                 if round.unacked.remove(&number).is_none_or(|subject| self.plain.contains(subject)) {
-                    // A stream has been made since.
+                    // A stream has been created since the last lookup, so the cached subjects are outdated.
                     self.plain.clear();
                 }
             }

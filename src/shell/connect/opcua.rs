@@ -1,4 +1,4 @@
-//! Subscribes to values of an OPC UA server. No other file knows the library that does.
+//! Subscribes to values of an OPC UA server. This is the only file that uses the OPC UA library.
 //!
 //! The server samples its values and publishes changes. It queues only the newest of each, so nothing piles up while
 //! the gateway is behind. Channels are not encrypted.
@@ -32,7 +32,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(10);
 pub(crate) const PUBLISHED_EVERY: Duration = Duration::from_secs(1);
 /// Where a variable has its unit.
 const UNIT: &str = "/0:EngineeringUnits";
-/// Where the library may keep certificates. It needs none, and finds no such folder.
+/// The library's certificate folder. No certificates are needed, so this is a path that cannot exist.
 const NOWHERE: &str = "/dev/null/opcua";
 
 /// A value reported by the server.
@@ -122,7 +122,7 @@ impl Link {
         let ids: Vec<NodeId> = nodes.iter().map(|node| node.parse().unwrap_or_default()).collect();
         let news = self.news.clone();
         let note = DataChangeCallback::new(move |value, item| {
-            // Zero means none to the library.
+            // Client handles start at 1, since the library treats 0 as unset.
             let index = item.client_handle() as usize - 1;
             news.values.lock().unwrap_or_else(PoisonError::into_inner).insert(index, value);
             news.has_some.notify_one();
@@ -218,7 +218,7 @@ fn end(ended: Result<StatusCode, JoinError>) -> String {
     }
 }
 
-/// A status as the standard calls it.
+/// An error message with the name that the OPC UA standard gives this status code.
 fn why(status: StatusCode) -> String {
     format!("the server says {}", status.sub_code())
 }

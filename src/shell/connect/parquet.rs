@@ -69,7 +69,7 @@ pub fn write(region: &str, samples: &Series) -> Vec<u8> {
     write_readings(region, samples, &|_, _| Extras::default())
 }
 
-/// The same with all columns.
+/// Like `write`, with all columns.
 pub(crate) fn write_readings(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Vec<u8> {
     readings_file(region, samples, extras).expect("the columns match the schema, and the writer is in memory")
 }

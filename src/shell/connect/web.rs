@@ -105,12 +105,12 @@ async fn classify(mut answer: Response) -> Answer {
     let content: String = String::from_utf8_lossy(&content).trim().chars().take(EXCERPT_MAX).collect();
     let why = format!("it answers {status}: {content}");
     match status {
-        // A wrong password may be corrected, so the data waits.
+        // The operator may correct a wrong password, so keep the data and retry.
         StatusCode::UNAUTHORIZED
         | StatusCode::FORBIDDEN
         | StatusCode::REQUEST_TIMEOUT
         | StatusCode::TOO_MANY_REQUESTS => Answer::Later(why),
-        // A wrong path says nothing about the data either.
+        // A wrong path does not mean that the data is invalid either.
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Answer::Later(why),
         _ if status.is_client_error() => Answer::Refused(status, why),
         _ => Answer::Later(why),

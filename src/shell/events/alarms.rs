@@ -88,7 +88,7 @@ fn firing_event(id: &str, region: &str, alarm: &Alarm, names: &Names) -> Event {
 
 /// Advances to an alarm's next event, which keeps the subject of the previous one.
 fn next(known: &mut Event, kind: &str) -> Event {
-    // It is unknown here how an alarm ended that is no longer listed.
+    // The alarm is no longer listed, so the reason why it ended is unknown.
     let (level, what) = if kind == SEEN { ("info", "was seen") } else { ("good", "is over, and had rung for") };
     let subject = known.text.split_once(": ").map_or("", |(_, subject)| subject);
     let text = format!("alarm {} {what}: {subject}", known.alarm.as_deref().unwrap_or_default());

@@ -33,7 +33,7 @@ struct State {
     done: Option<Arc<Roster>>,
     /// Time and text of logged changes, without the actor.
     noted: BTreeSet<(String, String)>,
-    /// Events from before this time may have been noted, and dropped from the full log since.
+    /// Changes before this time are skipped: they may have been logged already, and then evicted from the full log.
     since: String,
 }
 

@@ -31,7 +31,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// reported.
 const LOST_AFTER: Duration = Duration::from_secs(6);
 const REGION_LOST_AFTER: Duration = Duration::from_secs(2);
-/// Sensors may be wrong for a moment.
+/// Debounce time, since a sensor may be wrong only briefly.
 const SUSPECT_AFTER: Duration = Duration::from_secs(15);
 /// This many or more silent sensors of one gateway are reported as one event.
 const SILENT_TOGETHER: usize = 4;
@@ -183,7 +183,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
             ..Event::default()
         };
         let contradict = room.estimate.status == Status::Inconsistent;
-        // Groups that no rule has made may mix different things.
+        // Automatic groups may mix unrelated sensors, so their inconsistency is not reported.
         if contradict && !is_automatic {
             active.push(Condition {
                 start_event: room_event(
@@ -224,7 +224,7 @@ fn of_sensors(view: &View, rules: &Rules, rooms: &[EstimateView]) -> Vec<Conditi
                 start_event: of(room_event("warn", "sensor_doubted", format!("{name}: {sensor} is rejected, {why}"))),
                 end_event: ("sensor_believed", format!("{name}: {sensor} is accepted again")),
                 delay: SUSPECT_AFTER,
-                // Silence neither begins nor ends a rejection.
+                // A sensor that goes stale neither starts nor ends a rejection event.
                 covered: is_lost || reason == "stale" || (contradict && reason == OUTLIER),
             });
         }

@@ -18,7 +18,7 @@ use sensorctl_core::time::Wall;
 
 /// Where zigbee2mqtt lists its devices, and where ESPHome and others tell Home Assistant of each sensor.
 pub const TOPICS: [&str; 2] = ["zigbee2mqtt/bridge/devices", "homeassistant/sensor/+/+/config"];
-/// Home Assistant's other forms.
+/// The other topic patterns of Home Assistant's discovery.
 pub(crate) const MORE_TOPICS: [&str; 5] = [
     "homeassistant/sensor/+/config",
     "homeassistant/binary_sensor/+/config",
@@ -227,7 +227,8 @@ impl Announced {
         details.unit.take_if(is_unusable);
         // Several entities may show one field, some without its unit.
         details.unit = details.unit.or_else(|| self.sensors.get(&value.channel)?.unit.clone());
-        // A bridge calls a device online only after its first message, and its profile knows the topics.
+        // Ignore the announced availability topics of a bridged device: the bridge reports it online only after its
+        // first message, and the bridge's profile already covers those topics.
         if origin.bridge.is_some() {
             details.availability.clear();
         }
@@ -239,7 +240,8 @@ impl Announced {
     }
 }
 
-/// Whether a channel's last part tells more than its device and its class: water and air both have a temperature.
+/// Whether a channel's last component is more specific than its device and device class. For example, one device may
+/// measure both water and air temperature.
 fn is_more_specific_than(channel: &Channel, class: &str) -> bool {
     let (device, last) = channel.as_str().rsplit_once('/').unwrap_or_default();
     let start = last.strip_suffix(class).and_then(|start| start.strip_suffix('_'));

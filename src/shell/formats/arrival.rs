@@ -66,8 +66,9 @@ impl Arrivals {
             .filter(|last| self.clock < *last)
     }
 
-    /// Replaces the arrival times of a batch by unused timestamps, in order. The last of each channel keeps its time if
-    /// there is room before it. Returns the latest timestamp, for which the caller waits if it is in the future.
+    /// Replaces the arrival times of a batch by unused timestamps, in order. Each channel's last reading keeps its time
+    /// if enough earlier timestamps are free for the others. Returns the latest timestamp; if that is in the future,
+    /// the caller waits for it.
     pub fn assign<'a>(&mut self, batch: impl Iterator<Item = (&'a Channel, &'a mut Wall)>) -> Wall {
         let mut times = Vec::new();
         for (channel, time) in batch {

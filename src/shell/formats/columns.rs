@@ -201,7 +201,7 @@ fn date_parts(header: &[String]) -> Option<Vec<usize>> {
     (parts.len() >= 2).then_some(parts)
 }
 
-/// What a cell in a column `quality` says.
+/// Parses a cell of a `quality` column.
 pub(crate) fn quality(cell: &str) -> Option<Quality> {
     match &*cell.to_lowercase() {
         "good" | "ok" | "valid" => Some(Quality::Good),
@@ -213,7 +213,7 @@ pub(crate) fn quality(cell: &str) -> Option<Quality> {
 
 /// The column of times or those of date and time of day, by their names; none if this row is no header.
 pub(crate) fn find_times(header: &[String], requested: &[String], sample: &[String]) -> Option<Vec<usize>> {
-    // A row with a date in it is no header but a remark above it, or a reading.
+    // A row that contains a date is not the header: it is a remark above the header, or a row of readings.
     if header.len() < 2 || header.iter().any(|field| times::is_date(field) || times::is_time_of_day(field)) {
         return None;
     }
@@ -291,7 +291,7 @@ fn offset_of(header: &str) -> Option<Offset> {
     times::zone(header.trim_end_matches([')', ']'])).1.or_else(|| begins_with_utc().then_some(Offset::UTC))
 }
 
-/// What comes first in dates, if their header has a pattern such as `MM/DD/YYYY`.
+/// The date order given by a pattern in the header, such as `MM/DD/YYYY`.
 pub(crate) fn order_of(header: &str) -> Option<Order> {
     let words = words(header);
     let words: Vec<&str> = words.split(' ').collect();

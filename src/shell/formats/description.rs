@@ -11,7 +11,8 @@ use crate::formats::names::{digest, short};
 use sensorctl_core::reading::{DEVICE_BYTES_MAX, NOTE_BYTES_MAX, Quality, Reading};
 use sensorctl_core::time::Wall;
 
-/// Up to this interval the default `ttl` outlasts a missed report, so readings need not state it.
+/// Readings state their interval only if it is longer than this. For shorter ones, the default `ttl` already tolerates
+/// a missed report.
 const FREQUENT: Duration = Duration::from_secs(120);
 
 /// Why a device's number is not a measurement.
@@ -115,15 +116,15 @@ impl Identity {
         Self(name.to_owned())
     }
 
-    /// A name that means another device on each machine, such as `/dev/ttyUSB0`.
+    /// The identity for a name that is unique only on this machine, such as `/dev/ttyUSB0`.
     pub(crate) fn on_this_machine(name: &str) -> Self {
-        // Machines from one image have the same name, and containers the same boot id, so both count.
+        // Use both host name and boot id: machines cloned from one image share the former, and containers the latter.
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let machine = digest(&format!("{boot}{}", sysinfo::System::host_name().unwrap_or_default()));
         Self(machine).below(name.trim_start_matches('/'))
     }
 
-    /// A name that means another device at each broker.
+    /// The identity for a name that is unique only at this broker.
     pub(crate) fn at_broker(broker: &Self, name: &str) -> Self {
         Self(digest(&broker.0)).below(name)
     }
@@ -137,7 +138,7 @@ impl Identity {
         if is_loopback { Self::on_this_machine(&address) } else { Self(address) }
     }
 
-    /// A page. Its query may hold a key, and becomes a digest.
+    /// The identity of a web page. The URL's query may contain an API key, so it is replaced by a digest.
     pub(crate) fn of_url(url: &str) -> Self {
         let Ok(url) = url.parse::<Url>() else { return Self(digest(url)) };
         let server =

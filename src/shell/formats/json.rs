@@ -82,7 +82,7 @@ impl Serialize for Given {
     }
 }
 
-/// Tells null from a value that is absent.
+/// Distinguishes a null value from an absent field.
 fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Given>, D::Error> {
     deserializer.deserialize_any(GivenVisitor).map(Some)
 }

@@ -278,7 +278,7 @@ fn cut_field(text: &str) -> Result<(&str, &str, &str), LineError> {
     }
 }
 
-/// What a field says; `None` if it is a text that is neither a number nor the state of a switch.
+/// The numeric value of a field; `None` for a string that is neither a number nor a switch state.
 fn number(value: &str) -> Result<Option<f64>, LineError> {
     let wrong = || LineError::InvalidNumber { excerpt: value.chars().take(EXCERPT_MAX).collect() };
     let number = match value {

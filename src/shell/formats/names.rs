@@ -1,4 +1,4 @@
-//! Channels out of names that devices and recordings have.
+//! Converts the names used by devices and recordings into channel names.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use sensorctl_core::spelling::{is_letter, spelled};
 
 /// Longest name of one part, in characters.
 const PART_MAX: usize = 60;
-/// Longest name of one part, spelled in ASCII: two parts are a channel.
+/// Maximum length of one component in its ASCII encoding, so that two components fit into a channel name.
 const PART_BYTES_MAX: usize = 95;
 /// Longest name of a channel, in bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 200;
@@ -36,7 +36,8 @@ pub(crate) fn whole_part(text: &str) -> String {
     if part.is_empty() { "_".to_owned() } else { part }
 }
 
-/// The channel of these parts. If it is too long, a digest replaces what is cut off, and the last part stays for patterns.
+/// Joins these components into a channel name. If that is too long, a digest replaces the truncated text, and the last
+/// component is kept so that patterns still match it.
 pub(crate) fn channel_of<'a>(parts: impl IntoIterator<Item = &'a str>) -> Channel {
     let name = parts.into_iter().map(whole_part).collect::<Vec<_>>().join("/");
     let name = match name.rsplit_once('/') {

@@ -104,7 +104,8 @@ impl Cells<'_> {
         })
     }
 
-    /// Fails if the row has a field too many, which may be a remark, or the decimals of this cell.
+    /// Fails if the row has an extra field and the cell after `column` is all digits. The extra field could then be
+    /// either a remark or this cell's decimals, split off at a decimal comma.
     pub(crate) fn check_decimals(&self, column: usize) -> Result<(), SplitDecimals> {
         if self.record.len() <= self.layout.width {
             return Ok(());

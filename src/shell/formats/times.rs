@@ -127,7 +127,7 @@ fn compact(digits: &str) -> Option<DateTime> {
     if !matches!(digits.len(), 8 | 10 | 12 | 14) || !(digits.starts_with("19") || digits.starts_with("20")) {
         return None;
     }
-    // Ten digits are a date and an hour only as long as they cannot be seconds since 1970.
+    // Read ten digits as date and hour only if, as Unix seconds, they would be in the future.
     if digits.len() == 10 && !Moment::Sure(digits.parse::<i64>().ok()? * 1000).is_future() {
         return None;
     }
@@ -374,7 +374,7 @@ impl Dates {
     /// If more than one order fits, or none.
     pub fn order(&self) -> Result<Option<Order>, String> {
         let mut fits: Vec<usize> = (0..3).filter(|i| self.impossible[*i].is_none()).collect();
-        // Nothing was measured in the future.
+        // Prefer the orders that put no date in the future.
         if fits.iter().any(|i| !self.is_future[*i]) {
             fits.retain(|i| !self.is_future[*i]);
         }
@@ -461,7 +461,7 @@ impl Passes {
         Ok(time)
     }
 
-    /// A row whose time is known.
+    /// Records the resolved time of a row.
     pub fn note(&mut self, time: i64) {
         if let Some(last) = self.last.filter(|last| *last != time) {
             self.step = (time - last).abs();

@@ -160,7 +160,7 @@ fn readings(request: &HistoryRequest, region: &dyn Fn(&NodeId) -> String, reader
         let part;
         (part, at) = reader.finest(from, request.until, lacking.min(PART_RECORDS));
         let samples = part.samples;
-        // Rows take five times the memory of samples, so none is made beyond the page.
+        // Rows take five times the memory of samples, so convert only the samples that the page needs.
         let mut times: Vec<Wall> = samples.values().flatten().map(|sample| sample.time).collect();
         at = if times.len() > lacking + 1 { later(*times.select_nth_unstable(lacking).1, 1) } else { at };
         for (source, samples) in samples {

@@ -60,7 +60,7 @@ impl Record {
         reading.device.clone_from(&newest.device);
         reading.machine = newest.machine;
         reading.quantity.clone_from(&newest.quantity);
-        // A span without a value has no unit either, and would be a group of its own.
+        // A span without a value has no unit. Fill it in, or the record would form a separate group.
         if reading.value.is_none() && reading.unit.is_none() {
             reading.unit.clone_from(&newest.unit);
         }

@@ -17,7 +17,7 @@ pub struct Replay {
     rules: Arc<Rules>,
     /// Records that are not replayed yet, by time.
     pending: VecDeque<Record>,
-    /// The last record of each sensor that counts.
+    /// The last record of each sensor that still takes part in estimates.
     current: BTreeMap<Sensor, Record>,
 }
 
@@ -41,7 +41,7 @@ impl Replay {
         self.pending.front().map(|record| record.reading.time.max(from))
     }
 
-    /// Adds a complete record that is not before the others.
+    /// Appends a record that already has its sensor metadata. It must not be older than the pending records.
     pub fn push(&mut self, record: Record) {
         self.pending.push_back(record);
     }
@@ -72,7 +72,8 @@ impl Replay {
             } else if self.rules.params().derived.is_empty() {
                 return false;
             } else {
-                // A sum has to know of an input that has fallen silent.
+                // Keep the silent sensor as a stale reading, so that a derived value such as a sum notices the missing
+                // input.
                 record.last_at(Wall::default())
             };
             groups.put(&record.region, &sensor.node, &sensor.channel, &reading);

@@ -20,15 +20,15 @@ use sensorctl_runtime::clock::Clock;
 /// Longest refusal, in bytes.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
-/// In place of the API's hints, which are about HTTP headers.
+/// Replaces the API's hints in refusals to devices, since those hints are about HTTP headers.
 const HINT: &str = "a device sends a token as its password over TLS, or needs anyone = true in its source";
 
-/// The admission by the rules of this API.
+/// An `Admission` that applies this API's access rules.
 pub(crate) fn of(api: &Api) -> Arc<dyn Admission> {
     Arc::new(ApiRules { access: api.access.clone(), tls: api.tls.clone(), clock: api.node.clock() })
 }
 
-/// Holds no [`Api`], which holds the sources.
+/// Must not hold an [`Api`]: that holds the sources, which would form a reference cycle.
 struct ApiRules {
     access: Arc<Access>,
     tls: Arc<Tls>,

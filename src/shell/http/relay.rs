@@ -15,7 +15,7 @@ use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
 
 const PREFIX: &str = "/via/";
-/// Maximum gateway names per path: one in another region, and one that is known only there.
+/// Maximum `/via/NAME` prefixes per path: a gateway in another region, then one that only that region knows.
 const NAMES_MAX: usize = 2;
 /// How long another gateway may take. Some commands wait for five minutes, and a client that leaves ends the wait.
 const TIMEOUT: Duration = Duration::from_secs(330);

@@ -20,7 +20,8 @@ use crate::http::stream_limit::StreamLimit;
 use crate::http::{body, error, page, remote, stream_limit};
 use sensorctl_core::roster::Role;
 
-/// The route that acknowledges an alarm. Some sessions may use it without its role.
+/// The route that acknowledges an alarm. Browser sessions with the acknowledge permission may use it without the role
+/// that it otherwise requires.
 pub(super) const ACKNOWLEDGE: &str = "/v1/alarms/{id}/seen";
 
 /// Routes with the roles that they need. Only these become the API's router, and its description.
@@ -46,7 +47,7 @@ struct Guard {
 }
 
 impl Routes {
-    /// A `GET` for everybody, which shows only that the gateway runs, or what a signed link is for.
+    /// A `GET` that needs no role. It may reveal only that the gateway is running, or the alarm of a signed link.
     pub(super) fn open<H: Handler<T, Api> + Signature<T>, T: 'static>(self, path: &'static str, handler: H) -> Self {
         self.add(Method::GET, path, None, Streaming::Neither, handler)
     }

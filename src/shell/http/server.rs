@@ -188,7 +188,7 @@ impl<F: Future> Future for Eager<F> {
             }
         }
         this.flag.running.store(false, Ordering::SeqCst);
-        // Woken after the last check, or too often.
+        // Reschedule if the connection was woken after the last check, or reached the limit of consecutive polls.
         if this.flag.woken.load(Ordering::SeqCst) {
             cx.waker().wake_by_ref();
         }

@@ -27,7 +27,7 @@ use sensorctl_core::roster::Role;
 
 /// The path that bypasses the router.
 const PATH: &str = "/v1/readings";
-/// Longer bodies take a millisecond and more to read.
+/// Largest body that is parsed inline. Longer ones take a millisecond or more.
 const AT_ONCE_BYTES_MAX: usize = 64 * 1024;
 /// The usual sizes of a reply without its stamps, and of a stamp.
 const REPLY_BYTES: usize = 128;

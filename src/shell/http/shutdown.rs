@@ -1,4 +1,4 @@
-//! How the API ends, and who may ask for that: clients can restart the process of a gateway.
+//! Shuts down the API, and lets clients request a restart of the gateway's process.
 
 use std::sync::Arc;
 

@@ -64,7 +64,7 @@ pub struct Parts {
     pub(super) http: reqwest::Client,
 }
 
-/// Who may use the API, and how the API ends.
+/// The API's access control settings and its shutdown handle.
 pub struct AuthConfig {
     /// Rejects cross-site browser requests.
     pub gate: OriginCheck,

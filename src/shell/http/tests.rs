@@ -50,7 +50,7 @@ async fn every_route_requires_its_role() {
             assert_eq!(status, StatusCode::FORBIDDEN, "{method} {path}: {text}");
             assert!(text.contains("this token may read"), "{text}");
         }
-        // Watches never end, and the last commands would end the gateway or take long.
+        // Skip watches, which never end, and admin commands, which could stop the gateway or take long.
         if needs < Role::Admin && !path.ends_with("/watch") {
             let (status, text) = closed.call(&method, &path, Some(&closed.tokens[&needs])).await;
             assert!(![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status), "{method} {path}: {text}");

@@ -37,7 +37,8 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 /// Interval between peer comparisons. It is shortened if too few would fit into `drift_after`.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 const COMPARISONS_MIN: u32 = 24;
-/// After a start, the node may lack the channel of a stored sensor for this long: a crash has lost its last readings.
+/// How long after a start a stored sensor is kept although the node lacks its channel, as happens when a crash has lost
+/// the sensor's last readings.
 const RETURNS_WITHIN: Duration = Duration::from_secs(6 * 3600);
 
 /// Checks the readings of local sensors. Cheap to clone.
@@ -130,7 +131,7 @@ impl Diagnoser {
         }
         let mut jumped = Vec::new();
         for (at, (channel, reading)) in readings.iter_mut().enumerate() {
-            // Without its unit, a failed reading would be in a group of its own.
+            // Fill in a failed reading's unit, or it would form a separate group.
             if reading.value.is_none() && reading.unit.is_none() {
                 reading.unit = sensors.by_channel.get(channel).and_then(|it| it.diagnosis.unit()).map(str::to_owned);
             }
@@ -195,7 +196,7 @@ impl Diagnoser {
 
     /// Drops the sensors whose channels the node has dropped.
     pub async fn drop_gone(&self) {
-        // A stopped node has dropped no channels.
+        // An error only means that the node has stopped, in which case there is nothing to drop.
         let _ = self.0.drop_gone().await;
     }
 

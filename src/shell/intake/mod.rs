@@ -24,7 +24,7 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 /// How long the last intake delay is reported if no more readings arrive.
 const DELAY_REPORTED_FOR: Duration = Duration::from_secs(60);
 
-/// A request gets its timestamps once those of earlier requests reach no further into the future than this.
+/// A request waits for its timestamps while earlier requests have reserved timestamps further ahead than this.
 const RESERVED_MAX: Duration = Duration::from_secs(1);
 
 /// Timeout for the disk write.
@@ -70,7 +70,7 @@ impl Intake {
         Self { node, diagnoser, arrivals: Arc::default(), units: Default::default(), last_sensed: Arc::default() }
     }
 
-    /// The same intake, which gives readings without a unit that of their rule.
+    /// Returns this intake with rules that assign units to readings that have none.
     pub(crate) fn with_units(self, units: crate::config::units::UnitRules) -> Self {
         Self { units, ..self }
     }
@@ -83,7 +83,7 @@ impl Intake {
         self.write(readings, |readings| Command::Put { readings, ack }).await
     }
 
-    /// The same for readings of the past: see [`Command::Import`].
+    /// Like `put`, for historical readings: see [`Command::Import`].
     pub(crate) async fn import(&self, readings: Readings) -> Result<oneshot::Receiver<Reply>, AskError> {
         self.write(readings, |readings| Command::Import { readings }).await
     }
@@ -104,7 +104,7 @@ impl Intake {
         self.units.apply(&mut readings);
         self.diagnoser.mark(&mut readings);
         let answered = self.node.order(command(readings)).await?;
-        // Checked last: a put that was queued before the node left is written to disk.
+        // Check after queueing: if the node is not leaving yet, the put precedes the leave and will be written to disk.
         if self.node.is_leaving() { Err(AskError::Stopped) } else { Ok(answered) }
     }
 

@@ -155,7 +155,7 @@ fn parse(row: &table::Row<'_, 4>, config: &ReplaySource, names: &mut Names) -> R
 /// Milliseconds since 1970 of a date and time as loggers write it. One without a zone is taken for UTC.
 fn millis(text: &str) -> Option<i64> {
     let text = text.trim_end_matches("UTC").trim_end();
-    // The year comes first, and so the month before the day.
+    // A date that starts with the year is read as year/month/day.
     let is_slashed = text.len() >= 10 && text.as_bytes()[4] == b'/' && text.as_bytes()[7] == b'/';
     let text = &*if is_slashed { text.replacen('/', "-", 2) } else { text.to_owned() };
     if let Ok(time) = text.parse::<Timestamp>() {

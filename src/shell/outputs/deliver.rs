@@ -225,7 +225,8 @@ impl Deliverer {
                 return Ok(Next::Repeat);
             }
             _ if part.len() > 1 => return Ok(Next::Bisect),
-            // Checkpoints share a millisecond while the leader's stamps are ahead of its clock. The first stands for all.
+            // Checkpoints share a millisecond while the leader's stamps are ahead of its clock. The target keeps the
+            // first one's estimate, and the others count as duplicates.
             Refusal::Conflict if part[0].what == PointKind::Estimate => attempt.tally.repeated += 1,
             Refusal::TooOld => attempt.tally.skip(1, &why),
             Refusal::OutOfOrder | Refusal::Conflict => drop(attempt.settled.insert(indexes[0], Some(why))),
@@ -321,7 +322,8 @@ impl Deliverer {
 
     /// Makes sure that the target accepts something: the point that it accepted last, or else one of `points`.
     async fn check(&mut self, points: &[Point], why: &str) -> Result<(), Down> {
-        // The first point of the only series may be the invalid one.
+        // Also try a later point: with only one series, the only sample is its first point, which may be the invalid
+        // one.
         let later = if self.output.needs_order() { points.get(1) } else { points.iter().skip(1).next_back() };
         let later = later.filter(|point| !point.is_end_marker()).cloned();
         for sample in self.control.clone().into_iter().chain(samples(points)).chain(later) {
@@ -339,7 +341,7 @@ impl Deliverer {
     }
 }
 
-/// The first points of a few series, so that no sample overtakes another point.
+/// The first point of each of a few series, so that sending them alone keeps every series in order.
 fn samples(points: &[Point]) -> Vec<Point> {
     let mut series = HashSet::new();
     let firsts: Vec<&Point> = points.iter().filter(|it| !it.is_end_marker() && series.insert(&it.labels)).collect();

@@ -21,7 +21,8 @@ use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::storage::ReadError;
 
-/// A batch for requests takes no further checkpoint once it has this many points, or checkpoints.
+/// Limits on the points and checkpoints in a batch, unless it is for a file. No checkpoint is added once either is
+/// reached.
 const POINTS_MAX: usize = 2_000;
 const CHECKPOINTS_MAX: usize = 500;
 /// A file ends at each checkpoint whose index is a multiple of this.

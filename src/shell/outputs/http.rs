@@ -73,7 +73,7 @@ impl Reply {
             413 => Outcome::Refused(Refusal::TooLarge, self.summary()),
             400 | 409 | 415 | 422 => Outcome::Refused(Refusal::Invalid, self.summary()),
             500 => Outcome::Refused(Refusal::ServerError, self.summary()),
-            // A password or a path may be corrected, so the data waits.
+            // The operator may correct the password or path, so keep the data and retry.
             _ => later(false),
         }
     }

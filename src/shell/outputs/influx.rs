@@ -119,7 +119,7 @@ fn classify(reply: &Reply, lines: usize) -> Outcome {
     }
     match dropped(reply) {
         Some(dropped) if (1..lines).contains(&dropped) => Outcome::PartlyAccepted(dropped, reply.summary()),
-        // The upper bound of a retention policy is in the future.
+        // An "Upper Bound" violation means that the point is too far in the future, not too old.
         _ if reply.objects(&TOO_OLD) && !reply.objects(&["Upper Bound"]) => {
             Outcome::Refused(Refusal::TooOld, reply.summary())
         }

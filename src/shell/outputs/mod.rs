@@ -147,7 +147,8 @@ impl OutputHandle {
         OutputStatus { problems: self.monitor.problems(), ..self.monitor.status() }
     }
 
-    /// Tests the address and the credentials, and returns what is wrong. A connection to an MQTT broker tests itself all the time.
+    /// Tests the address and the credentials, and returns the error, if any. For MQTT it reports the state of the
+    /// standing connection instead.
     pub(crate) async fn test(&self) -> Option<String> {
         let status = self.monitor.status();
         match (&self.sender, status.state) {

@@ -83,7 +83,7 @@ impl Monitor {
         });
     }
 
-    /// Counts values, and reports those that the target will lack.
+    /// Counts sent and skipped values, and reports skipped ones as a problem.
     pub(super) fn count(&self, tally: &Tally) {
         let skipped = self.update(|status| {
             status.sent += tally.accepted as u64;
@@ -117,7 +117,7 @@ impl Monitor {
         self.problems.set(&self.key(problem), format!("{} {predicate}", self.title), self.clock.now().mono);
     }
 
-    /// The same without delay.
+    /// Like `report`, without the delay.
     pub(crate) fn report_now(&self, problem: Problem, predicate: &str) {
         self.problems.show_until(&self.key(problem), format!("{} {predicate}", self.title), Mono::NEVER);
     }

@@ -303,7 +303,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// The single sensors that are wanted.
+    /// The topics of the individual sensors that the configuration selects.
     async fn single(&self) -> Result<Vec<Topic>, AskError> {
         let Some(pattern) = self.config.sensors.clone() else { return Ok(Vec::new()) };
         let prefix = self.config.prefix.clone();
@@ -401,7 +401,7 @@ fn device<'a>(config: &'a MqttConfig, node: &'a NodeHandle, discovery: &'a str) 
     Device { prefix: &config.prefix, cluster: &node.params().cluster, discovery }
 }
 
-/// Every estimate that has a value of its own.
+/// The topics of the estimates worth showing, except counters, which have no fused value.
 fn fused(fused: Vec<EstimateView>, prefix: &str, rules: &Rules) -> Vec<Topic> {
     let fused: Vec<EstimateView> =
         worthy(fused, true).into_iter().filter(|fused| fused.estimate.kind != Kind::Counter).collect();

@@ -125,8 +125,9 @@ fn message(point: &Point) -> Option<Message> {
     })
 }
 
-/// `sensorctl.<cluster>.estimate.<region>.<group>.<quantity>` or `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only
-/// the last name may have several parts, so that wildcards find the others where they stand.
+/// `sensorctl.<cluster>.estimate.<region>.<group>.<quantity>` or
+/// `sensorctl.<cluster>.reading.<region>.<gateway>.<channel>`. Only the last name may span several subject tokens, so
+/// the others have fixed positions for wildcards.
 fn subject(point: &Point) -> String {
     let label = |name| point.label(name);
     let (what, of, last) = match point.what {
@@ -138,7 +139,7 @@ fn subject(point: &Point) -> String {
     format!("sensorctl.{cluster}.{what}.{region}.{of}.{}", last.join("."))
 }
 
-/// A name as one part of a subject, where some characters mean something else.
+/// Escapes a name for use as one token of a NATS subject.
 fn token(name: &str) -> String {
     let plain = |c: char| match c {
         '%' | '.' | '*' | '>' => format!("%{:02X}", c as u32),

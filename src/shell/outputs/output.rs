@@ -1,4 +1,4 @@
-//! What a target of points offers, and the outcomes into which it classifies its answers.
+//! The trait that every target of points implements, and the outcomes of a request.
 
 use std::time::Duration;
 

@@ -74,7 +74,8 @@ impl Output for Prometheus {
         true
     }
 
-    /// Writes a stale marker, which no query returns, to a series of its own: a real series would then refuse earlier samples.
+    /// Writes a staleness marker, which no query returns. It goes to a dedicated series, because a real series would
+    /// afterwards refuse earlier samples.
     fn probe_time<'a>(&'a self, point: &'a Point) -> BoxFuture<'a, Outcome> {
         let labels = [("__name__", "sensorctl_retention_probe".to_owned()), ("at", timestamp(point).to_string())];
         let labels = labels.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();

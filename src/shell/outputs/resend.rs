@@ -81,7 +81,7 @@ async fn run(sender: &Sender, times: Range<Wall>, progress: &mut Progress) -> Re
         let owners = owners.clone();
         let tasks = move |node: &Node, _| {
             let Some(history) = node.history() else { return Vec::new() };
-            // Nobody may have claimed the chains of a gateway that is offline yet.
+            // Include the chains of offline gateways, since no sender may have claimed them yet.
             let is_offline = |owner| history.members().all(|member| member != owner);
             let chains =
                 history.held().into_iter().filter(|chain| owners.contains(&chain.node) || is_offline(&chain.node));

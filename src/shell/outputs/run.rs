@@ -19,7 +19,8 @@ use sensorctl_core::time::Mono;
 use sensorctl_runtime::backoff::Backoff;
 use sensorctl_runtime::runner::{AskError, NodeHandle};
 
-/// Time between two plans until the first progress is published: a restart before that would begin anew.
+/// The planning interval until the first progress is published. It is short, since a restart before then would start
+/// over.
 const FIRST_INTERVAL: Duration = Duration::from_millis(10);
 /// Initial and maximum retry delay.
 const RETRY_MIN: Duration = Duration::from_secs(1);

@@ -115,7 +115,7 @@ impl Feed {
         self.send_with_query(readings, refused, None).await;
     }
 
-    /// Does the same with readings of the past, and waits until the node has taken them.
+    /// Like `send_partial`, for historical readings. Waits until the node has accepted them.
     pub(crate) async fn send_past(&self, readings: Readings, refused: Vec<String>) {
         let (answer, taken) = oneshot::channel();
         self.send_with_query(readings, refused, Some(SourceQuery::Past(answer))).await;
@@ -188,8 +188,8 @@ impl Feed {
         self.send_partial(readings, message.refused).await;
     }
 
-    /// Sends the readings of a source that gives all its channels each time. Those that are missing since the last time are
-    /// bad: their sensors have gone, or `refused` says why.
+    /// Sends the readings of a source that reports all its channels on every poll. Channels that are missing since the
+    /// last poll get a bad reading, whose reason is the first of `refused`, or else that the sensor has gone.
     pub async fn send_all(&self, mut readings: Readings, refused: Vec<String>) {
         let given: BTreeSet<Channel> = readings.iter().map(|(channel, _)| channel.clone()).collect();
         let why = refused.first().map_or("its sensor has gone", String::as_str);

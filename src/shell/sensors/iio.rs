@@ -92,7 +92,8 @@ fn read_device(device: &Path) -> Vec<Input> {
     sysfs::entries(device).into_iter().filter_map(input).collect()
 }
 
-/// The offset or the scale of an input: its own, that of its number or its modifier, or that of its type.
+/// The offset or scale of an input, from the most specific file that exists: for the input itself, for its number, for
+/// its modifier, or for its type.
 fn setting(device: &Path, name: &str, kind: &str, what: &str) -> Option<Result<f64, SensorError>> {
     let without_number: String = name.chars().filter(|c| !c.is_ascii_digit()).collect();
     let owners = [name, name.split('_').next().unwrap_or(name), &without_number, kind];

@@ -75,7 +75,8 @@ impl Running {
         Self { sources, last }
     }
 
-    /// Waits until each channel shows this, written as `channel shown`.
+    /// Waits until the channels' last readings match `expected`. Each entry is a channel, a space, and the output of
+    /// `shown`.
     pub(super) async fn expect(&mut self, expected: &[&str]) {
         let shows = |last: &BTreeMap<String, String>, line: &str| {
             last.iter().any(|(name, last_value)| line == format!("{name} {last_value}"))

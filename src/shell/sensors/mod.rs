@@ -119,7 +119,7 @@ async fn run(config: SourceConfig, node: NodeId, feed: Arc<Feed>, positions: Pos
         SourceConfig::Scrape(config) => scrape::run(config, &feed).await,
         #[cfg(feature = "opcua")]
         SourceConfig::Opcua(config) => opcua::run(config, &feed).await,
-        // The configuration was refused.
+        // Validation rejects this source if the `opcua` feature is off.
         #[cfg(not(feature = "opcua"))]
         SourceConfig::Opcua(_) => {}
     }

@@ -36,7 +36,8 @@ const QUEUE_MAX: Duration = Duration::from_secs(30);
 /// A source's identity at the broker, and its subscriptions.
 #[derive(Serialize, Deserialize)]
 struct Session {
-    /// Gateways of other clusters may have the same name, and a broker keeps only one connection of each name.
+    /// A random part of the client id. Gateways of other clusters may have the same name, and a broker allows only one
+    /// connection per client id.
     number: u64,
     topics: Vec<String>,
 }
@@ -46,7 +47,7 @@ pub(super) async fn run(config: MqttSource, node: &NodeId, feed: &Feed, position
     let Some(broker) = config.broker.clone() else { return };
     let file = StateFile::of(positions, &config.name, "session");
     let mut session = file.read().unwrap_or_else(|| Session { number: entropy::seed(), topics: config.topics.clone() });
-    // A session whose name is forgotten would stay at the broker for ever.
+    // Use a persistent session only if its client id is on disk. Otherwise it would be orphaned at the broker forever.
     let is_persistent = file.write(&session).await;
     let id = format!("sensorctl-{node}-{:016x}", session.number);
     let identity = Identity::of_server(&broker.host, broker.port).or_configured(&config.broker_name);

@@ -204,7 +204,8 @@ impl Client {
                 Ok(Some(Ok(packet))) => packet,
                 Ok(None | Some(Err(CodecError::Lost))) => return End::Lost,
                 Ok(Some(Err(error))) => return End::Refused(error.to_string()),
-                // What an earlier connection has sent is read to its end first.
+                // A replaced connection ends only on a read timeout, so that all packets that it has sent are processed
+                // first.
                 Err(_) if replaced.is_cancelled() => return End::Left,
                 Err(_) if last_seen.elapsed() > silence_max => return End::Lost,
                 Err(_) => continue,

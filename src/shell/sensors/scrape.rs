@@ -121,7 +121,7 @@ impl Selection {
                 |channel: &Channel, uses: &BTreeMap<_, usize>| uses[channel] == 1 && !self.channels.contains(channel);
             let short = self.channel(sample, false);
             let long = self.channel(sample, true);
-            // A label `unit` that tells series apart is a name, unless it is a known unit.
+            // If the `unit` label is needed to distinguish series, it counts as a unit only if it is a known one.
             let label = sample.unit_label().filter(|label| columns::unit(label).is_some()).map(str::to_owned);
             let own = match (is_free(&short, &short_uses), is_free(&long, &long_uses)) {
                 (true, _) => (short, sample.unit()),

@@ -49,7 +49,8 @@ impl<T: Send + 'static> Reader<T> {
     }
 }
 
-/// Sends a bus's readings. `none` is the error if it has no sensor, published on `channel` if it never had one.
+/// Sends the readings of one poll of a bus. If the bus has no sensors, the source fails with the message `none`, which
+/// is published on the source's channels, or on `channel` if it has none yet.
 pub(super) async fn send(feed: &Feed, (readings, silent): (Readings, Vec<String>), channel: &str, none: String) {
     if readings.is_empty() && silent.is_empty() {
         feed.fail(channel, none).await

@@ -303,7 +303,7 @@ async fn a_file_is_followed_while_it_grows_and_when_another_takes_its_place() {
 async fn a_file_that_holds_the_latest_reading_is_read_each_time_it_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("latest");
-    // Without the end of the line, and as long as the one before.
+    // The line has no terminator, and each rewrite has the same length.
     fs::write(&path, "{\"channel\":\"a\",\"value\":1}").unwrap();
     let config = FileSource {
         path: path.display().to_string(),
@@ -318,7 +318,8 @@ async fn a_file_that_holds_the_latest_reading_is_read_each_time_it_is_written() 
         assert_eq!(next[0].1.value, Some(f64::from(value)));
         let text = format!("{{\"channel\":\"a\",\"value\":{}}}", value + 1);
         let before = fs::metadata(&path).unwrap().modified().unwrap();
-        // Writing in one step, so that no half of it is read; the clock of the files may tick more slowly than we write.
+        // Write in one call, so that no partial line is read. Repeat until the modification time changes, since its
+        // resolution may be coarse.
         while fs::metadata(&path).unwrap().modified().unwrap() == before {
             fs::OpenOptions::new().write(true).open(&path).unwrap().write_all(text.as_bytes()).unwrap();
         }
@@ -335,7 +336,7 @@ async fn a_named_pipe_is_read_across_writers() {
     let _sources = start(&[SourceConfig::File(config)], &gateway(), Clock::default(), &out);
     for line in ["{\"channel\":\"a\",\"value\":1}\n", "{\"channel\":\"b\",\"value\":2}"] {
         let (path, line) = (path.clone(), line.to_owned());
-        // It waits until the source has opened the pipe.
+        // The write blocks until the source has opened the pipe.
         task::spawn_blocking(move || fs::write(path, line).unwrap()).await.unwrap();
         let next = tokio::time::timeout(TIMEOUT, sensed.recv()).await.unwrap().unwrap().readings;
         assert!(next[0].1.value.is_some(), "{next:?}");
@@ -455,7 +456,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     }
     let names = "timestamp,node,sensor,value\n1709510400,Büro,温度,1\n1709510400,Büro,湿度,2\n".as_bytes();
     assert_eq!(read(names).0, [row("Büro/温度", 1.0), row("Büro/湿度", 2.0)]);
-    // The two dots of an ü may be a character of their own.
+    // An ü may be decomposed into a u and a combining diaeresis.
     let names = "timestamp,node,sensor,value\n1709510400,B\u{fc}ro,t,1\n1709510400,Bu\u{308}ro,t,2\n";
     assert_eq!(read(names.as_bytes()).0, [row("Büro/t", 1.0), row("Büro/t", 2.0)]);
     for key in ["B\u{fc}ro", "Bu\u{308}ro"] {

@@ -22,7 +22,7 @@ use sensorctl_core::time::Wall;
 pub(super) const CHANNELS_MAX: usize = 1000;
 /// A channel that has been silent for this long, and for two of its intervals, may be evicted for a new one.
 const SILENCE_MS: i64 = 3_600_000;
-/// How far readings that arrive together may be moved ahead before the source waits.
+/// Readings that arrive together get successive timestamps. The source waits once those are this far in the future.
 pub(super) const AHEAD_MAX_MS: i64 = 20;
 
 /// What is known of a channel. Sources whose devices name their channels store it.

@@ -82,7 +82,7 @@ fn millidegrees(serial: &str, text: &str) -> Result<f64, ProbeError> {
     let bytes: Vec<&str> = first.split(' ').take(9).collect();
     // A MAX31850 has a fault bit in its first byte, and the kind of the fault in its third.
     let bits = |index: usize| bytes.get(index).and_then(|byte| u8::from_str_radix(byte, 16).ok()).unwrap_or(0);
-    // The DS1825 has the same family code, and not the top bit of the fifth byte.
+    // The DS1825 has the same family code, but the top bit of its fifth byte is clear.
     let has_fault = serial.starts_with("3b-") && bits(4) & 0x80 != 0 && (bits(0) & 1 != 0 || bits(2) & 7 != 0);
     match second.split_once("t=").and_then(|(_, number)| number.trim().parse::<i32>().ok()) {
         None => Err(ProbeError::NoAnswer),

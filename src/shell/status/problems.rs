@@ -18,7 +18,7 @@ pub struct Problems(Arc<Mutex<BTreeMap<String, Problem>>>);
 type Problem = (Range<Mono>, String);
 
 impl Problems {
-    /// An output cannot send.
+    /// Records that an output cannot reach its target.
     pub fn begin(&self, output: &str, why: &str, now: Mono) {
         self.set(output, format!("{output} cannot be reached: {why}"), now);
     }
@@ -49,12 +49,12 @@ impl Problems {
         self.lock().retain(|name, (period, _)| period.end != Mono::NEVER || !is_stopped(name));
     }
 
-    /// A sentence for each output that has not sent for long.
+    /// A sentence for each problem that is currently reported.
     pub fn reasons(&self, now: Mono) -> Vec<String> {
         self.reasons_below("", now)
     }
 
-    /// The same for the problems whose names begin with `prefix`.
+    /// Like `reasons`, for the problems whose names begin with `prefix`.
     pub(crate) fn reasons_below(&self, prefix: &str, now: Mono) -> Vec<String> {
         let problems = self.lock();
         let active = problems.iter().filter(|(name, (period, _))| name.starts_with(prefix) && period.contains(&now));

@@ -209,7 +209,8 @@ fn of_regions(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         }
         let silent = |age| format!("region {id} has committed nothing new for {age}, as far as is known here");
         match &region.checkpoint {
-            // The top-level leader decides that, since it alone receives the region reports.
+            // Only the top-level leader receives the region reports, so rely on its verdict of whether a region is
+            // stale.
             _ if view.quiet && !region.stale => {}
             None => reasons.push(format!("nothing recent has been heard from region {id}")),
             Some(checkpoint) if view.quiet => reasons.push(silent(duration(age_of(checkpoint, now)))),
@@ -327,7 +328,7 @@ pub(crate) fn notes(node: &NodeHandle, view: &View) -> Vec<String> {
         .collect()
 }
 
-/// Whether others than this machine's own programs can change the cluster, and what to do about it.
+/// A warning with a remedy, if programs on other machines can change the cluster without authenticating.
 pub fn openness(closed: Closed, peers: &Addr, api: Option<&Addr>) -> Option<&'static str> {
     if !closed.links && !is_loopback(peers) {
         return Some("whoever reaches this cluster can change it. Close it while it runs: sensorctl secure links");

@@ -74,7 +74,8 @@ fn adds_information(fused: &EstimateView) -> bool {
     has_sigma || !matches!(fused.estimate.kind, Kind::Amount | Kind::Direction)
 }
 
-/// If a rule spans regions, each region with several matching sensors is its own room; otherwise they form one room.
+/// For a rule that spans regions, keeps the per-region estimates if any region has several matching sensors, and
+/// otherwise only the combined estimate.
 fn by_location(fused: Vec<EstimateView>) -> Vec<EstimateView> {
     type Name = (String, String, Option<String>);
     let name = |fused: &EstimateView| -> Name {

@@ -37,7 +37,7 @@ pub(crate) struct Findings {
 impl Reports {
     pub(crate) fn of(view: &View) -> Self {
         let read = |node: &NodeId| view.rules_reports.get(node).and_then(|value| value.read().ok()).unwrap_or_default();
-        // Reports came with the same version as queries.
+        // Rule reports and queries were introduced in the same release, so support for queries implies reports.
         let alive = view.members.iter().filter(|member| member.liveness == Liveness::Alive);
         let gateway = alive.map(|it| Gateway {
             node: it.node.clone(),
@@ -146,7 +146,8 @@ impl Reports {
         for name in names {
             let is_alarm = name.starts_with(ALARM);
             let mut scopes: BTreeMap<Option<&RegionId>, BTreeMap<Option<&String>, Vec<&NodeId>>> = BTreeMap::new();
-            // A gateway that is behind still has rules of its file that the newest ones replace.
+            // Skip gateways with outdated agreed rules: they still report file rules that the newest agreed rules
+            // replace.
             for (gateway, report) in self.reporting().filter(|(_, report)| report.number == self.newest) {
                 let digest = report.file.get(name);
                 if digest.is_some() || !is_alarm {

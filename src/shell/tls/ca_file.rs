@@ -11,7 +11,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore};
 use crate::text::{cause, chain};
 use crate::tls::provider;
 
-/// What helps if no trusted authority has signed a server's certificate.
+/// The hint for a server certificate that no trusted authority has signed.
 pub const UNKNOWN_ISSUER_HINT: &str = "name the authority that has signed its certificate in ca_file";
 
 /// Why a file of certificate authorities is unusable. The message follows the name of the setting.

@@ -36,7 +36,7 @@ pub(in crate::alarms) struct Backlog {
 struct State {
     path: Option<PathBuf>,
     queues: Queues,
-    /// Whether the file is behind `queues`.
+    /// Whether `queues` has changes that are not in the file yet.
     is_dirty: bool,
 }
 
@@ -165,7 +165,7 @@ impl Backlog {
         }
     }
 
-    /// Writes the file if it is behind. After a failure the next call tries again.
+    /// Writes the file if there are unsaved changes. After a failure the next call tries again.
     pub(super) async fn flush(&self) {
         let mut state = self.state.clone().lock_owned().await;
         if !state.is_dirty {
@@ -186,7 +186,7 @@ impl State {
     fn write(&self, queues: &Queues) -> Result<(), WriteError> {
         let Some(path) = &self.path else { return Ok(()) };
         let bytes = serde_json::to_vec(queues).expect("the value serializes to JSON");
-        // The links in a mail acknowledge alarms without a login.
+        // Only the owner may read the file, since the links in a mail acknowledge alarms without a login.
         let options = file::Options { mode: 0o600, ..file::Options::default() };
         file::replace_with(path, &bytes, &options).map_err(|source| WriteError { path: path.clone(), source })
     }

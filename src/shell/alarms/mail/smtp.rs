@@ -130,7 +130,7 @@ fn transport(send: &SendConfig) -> Result<SmtpTransport, SetupError> {
         "smtp+plain" => (25, Tls::None),
         _ => (587, Tls::Required(tls(host, &send.ca_file)?)),
     };
-    // The host is named, and the next step sets TLS.
+    // `builder_dangerous` starts without TLS, which is safe here because `tls` sets it immediately.
     let mut builder = SmtpTransport::builder_dangerous(host).tls(tls).port(url.port().unwrap_or(port));
     if !send.user.is_empty() {
         builder = builder.credentials(Credentials::new(send.user.clone(), read_secret(&send.password_file)?));

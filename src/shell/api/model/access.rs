@@ -121,7 +121,7 @@ pub struct TokenRow {
     pub by: String,
     /// When the token was made.
     pub at: String,
-    /// Who asked that gateway for it: `the owner`, `token NAME`, … Older versions did not note that.
+    /// Who requested the token from that gateway: `the owner`, `token NAME`, … Older versions did not record this.
     #[serde(default)]
     pub actor: Option<String>,
     /// True if the gateway that made it has been removed.

@@ -12,7 +12,7 @@ use crate::api::uplink::UplinkStatus;
 pub struct Status {
     /// `sensorctl/status/v1`.
     pub schema: String,
-    /// True if nothing in `reasons`.
+    /// True if `reasons` is empty.
     pub healthy: bool,
     /// What is wrong, one sentence each.
     pub reasons: Vec<String>,
@@ -87,7 +87,7 @@ pub struct HistoryUse {
     /// The same for per-minute rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minutes_since: Option<String>,
-    /// The same for each hour.
+    /// The same for per-hour rollups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hours_since: Option<String>,
     /// Days until the oldest readings are deleted, at the current growth rate; absent until it stores a day.

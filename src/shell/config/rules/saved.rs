@@ -64,7 +64,7 @@ pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Tabl
     tables.iter().map(|table| Table { saved: saved(table), ..table.clone() }).collect()
 }
 
-/// The saved rules that a file has never had.
+/// The saved rules that the file never contained, and that applying it therefore keeps.
 pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
     let is_kept = |old: &&Table| saved_at(old) > file.complete_at && !file.tables.iter().any(|new| replaces(old, new));
     let mut retained: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
@@ -104,7 +104,7 @@ pub fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<
         let saved = exported.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
         Table { saved, ..table.clone() }
     });
-    // The first rule that names a sensor counts.
+    // Retained sensor tables go first, since the first rule that names a sensor takes effect.
     let (first, last): (Vec<Table>, Vec<Table>) = retained.iter().cloned().partition(|table| table.kind == SENSOR);
     let mut tables: Vec<Table> = first.into_iter().chain(of_file).chain(last).collect();
     tables.sort_by_key(|table| (table.kind == ALARM, table.kind.clone()));

@@ -79,7 +79,7 @@ impl Source for HttpSource {
     }
 }
 
-/// Where a page is, and how to log in. What is empty is not set.
+/// A page's URL and credentials. An empty string means that the setting is unset.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct WebSettings<'a> {
     pub url: &'a str,

@@ -57,7 +57,7 @@ source_settings! {
         pub dropout_rate: f64 = 0.0,
         /// Probability, per reading, that the sensor begins to stick at its value for a minute.
         pub stuck_rate: f64 = 0.0,
-        /// Seed; the node's name and the channel if absent.
+        /// The random seed; derived from the node's name and the channel if absent.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub seed: Option<u64> = None,
         shared sigma,

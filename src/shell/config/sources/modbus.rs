@@ -18,7 +18,7 @@ use sensorctl_core::reading::UNIT_BYTES_MAX;
 const PORT: u16 = 502;
 
 source_settings! {
-    /// A device, and what is read of it.
+    /// A Modbus device and the registers to read from it.
     pub struct ModbusSource(name = "modbus") {
         /// Address of the device, or of the server that it is connected to.
         pub server: String = String::new(),
@@ -249,7 +249,8 @@ impl Source for ModbusSource {
     }
 
     fn doubts(&self, _folder: &Path) -> Vec<Setting> {
-        // Holding registers from 30000 on are the plain addresses of many inverters.
+        // Warn only if the number suggests the same table: many inverters really have holding registers from address
+        // 30000 on.
         let warning = |register: &Register| {
             let (table, first) = register.place()?;
             let meant = meant(table, first).filter(|meant| meant.starts_with(table.as_str()))?;

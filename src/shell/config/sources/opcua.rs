@@ -16,7 +16,7 @@ const SCHEME: &str = "opc.tcp://";
 const PORT: u16 = 4840;
 
 source_settings! {
-    /// A server, and what is read of it.
+    /// An OPC UA server and the variables to read from it.
     pub struct OpcuaSource(name = "opcua") {
         /// Where the server is.
         pub server: String = String::new(),

@@ -8,7 +8,8 @@ use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ProfileFiles, ReadingDefaults, Setting, Source, interval};
 use crate::config::duration::Span;
 
-/// Makes the settings of a bus, which lists its devices in `$folder` once `$advice` is followed.
+/// Declares the settings of a bus source. `$folder` lists the bus's devices in sysfs, and `$advice` tells the user what
+/// to do if there are none.
 macro_rules! bus {
     ($(#[$doc:meta])* $settings:ident, $name:literal, $folder:literal, $advice:literal) => {
         source_settings! {

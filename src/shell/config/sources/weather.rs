@@ -6,7 +6,7 @@ use super::shared::{shared_accessors, source_settings};
 use super::{Finding, ProfileFiles, ReadingDefaults, Source, listen, prefix};
 
 source_settings! {
-    /// A port for their uploads.
+    /// A port on which the gateway accepts uploads from weather stations.
     pub struct WeatherSource(name = "weather") {
         /// Where stations connect.
         pub listen: String = "127.0.0.1:7580".into(),

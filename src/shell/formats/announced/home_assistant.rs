@@ -86,7 +86,7 @@ fn is_topic(text: &str) -> bool {
     (1..=512).contains(&text.len()) && !text.contains(['+', '#']) && !text.contains(char::is_control)
 }
 
-/// A value as a payload has it.
+/// A JSON value as the text of an MQTT payload.
 pub(super) fn word(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

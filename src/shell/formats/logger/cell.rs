@@ -76,7 +76,8 @@ pub(super) fn read(text: &str, marks: DecimalMarks) -> Content {
             }
         },
         (Some(number), _) => number,
-        // `192.168.100.200` is a number only among others in that style.
+        // `192.168.100.200` counts as a number only in a column that uses decimal commas, where dots separate
+        // thousands.
         (None, Some(number)) if marks.comma || digits.contains(',') => number,
         (None, _) => return as_written(text, text, ""),
     };

@@ -13,7 +13,7 @@ use crate::formats::times::{self, Order};
 const RECORDING: [&str; 4] = ["timestamp", "node", "sensor", "value"];
 /// Columns that are no part of a channel's name unless the user says so, and that tell sensors apart if they vary.
 const IDENTIFIERS: &[&str] = &["topic", "statistic id", "register", "obis", "serial", "serial number", "mac"];
-/// What SMA writes between the name of a column and its unit.
+/// Column types that SMA exports list in a header row between the column names and their units.
 const SMA_TYPES: &[&str] = &["", "Counter", "Analog", "Status"];
 /// Numbers below this, the year 2001 in Unix seconds, count as times only if their header says so.
 const SECONDS_MIN: f64 = 1e9;
@@ -69,7 +69,7 @@ struct Head<'a> {
 }
 
 impl Head<'_> {
-    /// The first row that names a column of times; one as wide as the readings, if there is one.
+    /// Finds the header by its names: the first row that names a time column, preferring one as wide as the data rows.
     fn by_names(&self) -> Option<Located<Header>> {
         let requested = &self.options.settings.times;
         let mut narrow = None;
@@ -78,7 +78,7 @@ impl Head<'_> {
                 continue;
             }
             let first = (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| times::is_date(cell)));
-            // A time in parts, or a day number, is no date by itself.
+            // If no cell is a date, as with times split over columns or day numbers, take the first row with a value.
             let first = first
                 .or_else(|| (at + 1..self.rows.len()).find(|i| self.rows[*i].iter().any(|cell| cell::is_value(cell))));
             let sample = first.map_or(&[][..], |first| &self.rows[first]);
@@ -108,7 +108,8 @@ impl Head<'_> {
         narrow
     }
 
-    /// The row above the first readings; numbered columns if that is no header.
+    /// Finds the header as the row above the first readings. If that row is not a header, the columns get numbers as
+    /// names.
     fn by_dates(&self) -> Option<Located<Header>> {
         let rows = self.rows;
         let is_first = |i: &usize| {
@@ -117,7 +118,7 @@ impl Head<'_> {
         };
         let first = (0..rows.len()).find(is_first)?;
         let sample = &rows[first];
-        // Rows of readings that cannot be read are reported, and not taken for a title.
+        // Treat malformed data rows as data, so that they are reported instead of being skipped as a title.
         let is_data = |row: &[String]| {
             filled(row).is_empty()
                 || row.len() > 1

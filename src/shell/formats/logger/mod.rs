@@ -298,7 +298,8 @@ impl Logger {
         let mut dates = Dates::default();
         let mut marks = vec![DecimalMarks::default(); names.len()];
         let is_wide = columns.values.iter().all(|value| !value.name.is_empty());
-        // Under `Time` alone, such numbers may as well be seconds since a start.
+        // Assume spreadsheet day numbers only if the header mentions a date: under `Time`, they could be elapsed
+        // seconds.
         let is_date = |column: &usize| {
             names
                 .get(*column)

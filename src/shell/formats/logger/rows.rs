@@ -13,7 +13,7 @@ use crate::formats::table::Cells;
 use crate::formats::times::{self, Moment, Passes};
 use sensorctl_core::id::{Channel, NameError};
 
-/// More channels than this come from a column that names no sensors.
+/// Maximum channels per table. More indicate that a column was wrongly taken for sensor names.
 pub(super) const CHANNELS_MAX: usize = 10_000;
 
 /// State shared by the rows with the same identifying names.

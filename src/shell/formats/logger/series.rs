@@ -45,7 +45,7 @@ impl Series {
         }
     }
 
-    /// Whether it is only ever on or off. Among numbers or other states, `off` is no 0.
+    /// Whether all values are on/off states. In a column that also has numbers or other states, `off` is not read as 0.
     pub(crate) fn is_switch(&self) -> bool {
         self.switches > 0 && self.numbers + self.words == 0
     }

@@ -83,7 +83,7 @@ impl<'a> Walk<'a> {
                 (Value::Array(entries), None) => at.shape.extend(shape(entries, inner)),
                 _ => at = self.enter(&at, found),
             }
-            // The number in `DS18B20-1` is a position too.
+            // The `1` in `DS18B20-1` is only a position, like a list index, and does not identify the probe.
             let serial = self.origin.profile.probe_id.as_ref().and_then(|id| inner.get(id)?.as_str());
             if let Some(serial) = serial
                 && key.contains(['-', '_'])
@@ -108,7 +108,7 @@ impl<'a> Walk<'a> {
         inside
     }
 
-    /// `id_key` is the field that has named an object.
+    /// Visits a value. `id_key` is the field of this object that supplied its name, if any.
     fn visit(&mut self, at: &Cursor<'a>, found: &'a Value, id_key: Option<&str>) {
         match found {
             Value::Object(_) | Value::Array(_) if at.names.len() >= DEPTH_MAX => {
@@ -137,7 +137,7 @@ impl<'a> Walk<'a> {
             if profile.skip.matches(&inner.path) {
                 self.skip(&inner, "it describes the device or its signal");
             } else if let Some(serial) = probe_id.and_then(|id| found.get(id)?.as_str()) {
-                // Probes are numbered anew when one drops out.
+                // Name the probe by its serial number, since probes are renumbered when one drops out.
                 let is_index = |(_, index): &(&str, &str)| index.bytes().all(|byte| byte.is_ascii_digit());
                 let kind = key.rsplit_once(['-', '_']).filter(is_index).map_or(key.as_str(), |(kind, _)| kind);
                 let probe = at.below(&spelled(&format!("{kind}-{serial}")), serial);
@@ -256,7 +256,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// What must stay the same for a position to mean the same sensor.
+/// A fingerprint of a list entry. If it changes, the entry's position may refer to a different sensor.
 fn shape(entries: &[Value], entry: &Value) -> impl Iterator<Item = u64> {
     let labels = ["type", "sensor", "key", "name", "value_type"].into_iter().filter_map(|key| entry.get(key)?.as_str());
     [entries.len() as u64].into_iter().chain(labels.map(|label| xxh3_64(label.as_bytes())))

@@ -66,7 +66,7 @@ pub(crate) struct Origin<'a> {
     /// Identifies it within the source. Unlike `identity`, this survives a change of address.
     pub key: Identity,
     pub identity: Identity,
-    /// An id that may be that of the message, or of one of several devices on its topic.
+    /// An id that may identify either the message or one of several devices that share the topic.
     pub unclear_id: Option<String>,
     pub interval: Option<Duration>,
     /// Whether keys are written in small letters in channels.
@@ -199,7 +199,7 @@ impl<'a> Match<'a, '_> {
         origin
     }
 
-    /// What tells the device from others on the same topic.
+    /// The value that distinguishes the device from others on the same topic.
     fn device_id(&self) -> Option<&Value> {
         let mut ids = self.rule.devices_by.iter().filter_map(|key| path::find(self.message, key));
         let mut names = self.rule.devices_by_name.iter().filter_map(|key| self.message.get(key));
@@ -208,7 +208,7 @@ impl<'a> Match<'a, '_> {
     }
 }
 
-/// Whether a text names a device. Counters, hexadecimal numbers and texts as long as a UUID may be those of messages.
+/// Whether an id looks like a device name. Counters, hexadecimal numbers and UUID-length texts may be message ids.
 fn is_device_name(text: &str) -> bool {
     let is_of_message = ["msg", "message", "evt", "event", "req"].iter().any(|start| text.starts_with(start));
     if text.bytes().all(|byte| byte.is_ascii_hexdigit()) {

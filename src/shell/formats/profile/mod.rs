@@ -93,7 +93,7 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Profile, ProfileError> {
     Ok(Profile { name: name.to_owned(), ..profile })
 }
 
-/// Own rules for fields stand before those of the base. Other keys replace those of the base.
+/// Merges a profile with its base. The profile's field rules precede the base's; its other keys override the base's.
 fn extend(mut own: Table, base: Table) -> Table {
     for (key, inherited) in base.into_iter().filter(|(key, _)| key != "example") {
         let is_rules = ["field", "list", "invalid"].contains(&key.as_str());

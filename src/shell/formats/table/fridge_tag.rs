@@ -11,7 +11,7 @@ pub(crate) fn is_report(head: &[u8]) -> bool {
     line.starts_with(b"Device:") && String::from_utf8_lossy(line).contains("Fridge-tag")
 }
 
-/// The report as a long table, line for line. A day's mean gets the time of its noon.
+/// Converts the report to a long-format table, preserving line numbers. A day's mean is timestamped at noon.
 pub(crate) fn to_csv(report: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if report.take(BYTES_MAX).read_to_end(&mut bytes)? as u64 == BYTES_MAX {

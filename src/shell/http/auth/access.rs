@@ -85,7 +85,7 @@ pub(crate) struct Caller {
     access: Arc<Access>,
     at: Now,
     peer: Option<IpAddr>,
-    /// The address that was called. Only this machine can call it from there.
+    /// The local address that the client connected to. A client with the same IP address is on this machine.
     own: Option<SocketAddr>,
     is_proxied: bool,
     secured: Option<Secured>,
@@ -230,7 +230,7 @@ impl Caller {
         if needs == Role::Read && key.is_some_and(|key| roster.gateway(&key).is_some()) {
             return Ok(Proof::None);
         }
-        // The thief of an outpost has local access to it.
+        // An outpost may be stolen, so local access to it does not grant the admin role.
         if needs == Role::Admin && roster.is_outpost(&self.access.keyring.key()) {
             return Err(Refusal::NoToken(needs));
         }
@@ -285,7 +285,7 @@ impl Caller {
         self.is_from_here() && !self.is_proxied
     }
 
-    /// Counts a wrong token or link.
+    /// Counts a wrong token or link against the caller's address. Returns false if there were too many.
     pub(crate) fn may_try_again(&self) -> bool {
         let Some(peer) = self.peer else { return true };
         self.access.tries.lock().unwrap_or_else(PoisonError::into_inner).record_failure(peer, self.at.mono)

@@ -47,7 +47,7 @@ const EXCERPT_MAX: usize = 100;
 pub struct OriginCheck {
     /// Names of this machine, in lower case.
     own: Vec<String>,
-    /// Names from the configuration, in lower case. Pages under these names may send requests, too.
+    /// Host names from `node.api_hosts`, in lower case. Web pages served from these hosts may also send requests.
     listed: Vec<Pattern>,
 }
 
@@ -69,7 +69,7 @@ impl OriginCheck {
         &self.own
     }
 
-    /// The answer to a request that a page elsewhere may have sent.
+    /// The error response if this request may come from another site's page; `None` if the request is allowed.
     pub fn refusal(&self, head: &Parts, peer: IpAddr) -> Option<Response> {
         self.validate(head, Some(peer)).err().map(|refused| Failure::from(refused).into_response())
     }

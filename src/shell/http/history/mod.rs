@@ -41,12 +41,12 @@ pub(super) async fn page(api: &Api, requested: HistoryRequest, here: bool) -> Re
     Ok(page)
 }
 
-/// The same, as if each gateway had always been in its present region.
+/// Like `page`, but treats each gateway as if it had always been in its current region.
 async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool) -> Result<HistoryPage, Failure> {
     let _queued = QUEUE
         .try_acquire()
         .map_err(|_| Failure::busy("too many history queries are queued").hint("ask again in a second"))?;
-    // Held while this gateway's own history is read, and not while others are asked: they may wait for this one.
+    // Hold the permit only for the local read, not while querying other gateways: they may be waiting for this one.
     let reading = READERS.acquire().await.expect("the semaphore is never closed");
     let text = request.pattern.clone();
     let (tails, regions, sources) = api
@@ -69,7 +69,7 @@ async fn page_by_present_regions(api: &Api, request: HistoryRequest, here: bool)
         .await
         .map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, "store", error.to_string()))?;
     let damaged = damaged(api, &request);
-    // A damaged block leaves only its minute means, while other gateways have its readings.
+    // Only minute means remain of a damaged block. Drop them, since other gateways have the raw readings.
     rows.retain(|(_, row)| {
         request.every.is_some() || row.count.is_none() || !damaged.iter().any(|it| it.as_str() == row.node)
     });
@@ -119,7 +119,8 @@ fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
         .collect()
 }
 
-/// Names the readings of the answer that were only on a former disk of this gateway, with their earliest time.
+/// If the request covers readings that were lost with this gateway's former disk: the name under which the response
+/// lists them as missing, and their earliest time.
 fn lost_disk(api: &Api, request: &HistoryRequest) -> Option<(String, Wall)> {
     let params = api.node.params();
     let period = lost::period(api.node.storage().dir()?)?;

@@ -1,4 +1,4 @@
-//! Fallbacks for asking gateways of released versions, which `system::compat` of the core names.
+//! Fallbacks for querying gateways that run an earlier release. The core's `system::compat` lists the releases.
 
 use std::time::Duration;
 

@@ -92,7 +92,8 @@ pub(super) async fn send(
         match links::send(api, node, request, timeout).await {
             Ok(response) => return Ok(response),
             Err(error @ QueryError::TimedOut(_)) => return Err(RemoteError::new(node, error)),
-            // Every route may pass through gateways of an older version.
+            // Fall back to HTTP: all routes over the links may pass through older gateways, which do not forward
+            // queries.
             Err(QueryError::Failed(why)) => why,
         }
     } else {

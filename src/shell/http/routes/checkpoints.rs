@@ -182,7 +182,7 @@ fn document_bytes(document: &Document) -> Response {
 
 pub(super) async fn body_at(State(api): State<Api>, Path(index): Path<String>) -> Result<Response, Failure> {
     let found = find(&api, &api.group(None)?, &index);
-    // The first document of the top's ledger may have readings, and is asked for by its hash.
+    // The hash may be that of the first document of the top-level ledger, which can have readings.
     if found.is_err() && index.parse::<Hash>().is_ok() {
         api.hold(&GroupId::Top).await?;
     }

@@ -1,4 +1,4 @@
-//! What routes do when another gateway runs a released version. `system::compat` of the core names the releases.
+//! Fallbacks for routes when another gateway runs an earlier release. The core's `system::compat` lists the releases.
 
 use axum::http::StatusCode;
 
@@ -11,7 +11,8 @@ use sensorctl_core::id::NodeId;
 use sensorctl_core::ledger::rules::Table;
 use sensorctl_core::view::Liveness;
 
-/// Refuses a change of the rules while a gateway would leave them out of its documents if it led.
+/// Refuses to change the rules while any gateway is too old to know agreed rules: as leader, it would omit them from
+/// its documents.
 ///
 /// Needed for the first and second 0.1.0. Agreed rules came with the same release as queries.
 pub(super) async fn require_agreed_rules(api: &Api) -> Result<(), Failure> {

@@ -103,8 +103,8 @@ pub(super) fn of_region(wanted: &EstimateFilter, region: &RegionId) -> String {
     format!("region={region}{}", filters.collect::<String>())
 }
 
-/// The newest global document. A gateway that does not fetch them all asks the top-level leader (H16), which the inner
-/// error names.
+/// The newest global document. A gateway that does not replicate global documents fetches it from the top-level leader
+/// (H16). If that fails, the inner error is the leader's name.
 async fn newest_global(api: &Api) -> Result<Result<Option<Document>, NodeId>, Failure> {
     let known = |node: &Node, now| {
         let top = (!node.follows_top()).then(|| node.view(now).top).flatten();

@@ -1,4 +1,4 @@
-//! `POST /v1/history/import`: readings of the past, of which only the newest of each channel is published.
+//! `POST /v1/history/import`: stores historical readings. Only the newest of each channel is published.
 
 use std::time::Duration;
 

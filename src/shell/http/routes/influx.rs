@@ -223,7 +223,7 @@ fn token_of(request: &Request) -> Option<String> {
     });
     let in_address = request.uri().query().map(|query| form_value(query.as_bytes(), "p"));
     let is_token = |part: &&str| part.get(..5).is_some_and(|start| start.eq_ignore_ascii_case("sctl_"));
-    // Version 1 has a user before the password.
+    // InfluxDB 1 credentials have the form `user:password`.
     let given = [in_head, in_address];
     given.iter().flatten().flat_map(|given| given.split(':')).find(is_token).map(str::to_owned)
 }

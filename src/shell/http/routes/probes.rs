@@ -113,7 +113,8 @@ pub(super) async fn targets(
     }))
 }
 
-/// All gateways that a node knows of. Voters and the roster name those that have been down for longer than entries last.
+/// All gateways that a node knows of. The voter lists and the roster supply gateways that have been down so long that
+/// their entries have expired.
 fn known_to(node: &Node, now: Now) -> BTreeMap<String, ProbeTarget> {
     let view = node.view(now);
     let only_region = view.top.is_none().then_some(&node.params().region);

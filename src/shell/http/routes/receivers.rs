@@ -53,7 +53,7 @@ async fn test_here(api: &Api, name: &str) -> Option<ReceiverTest> {
     let gateway = api.node.params().node.to_string();
     let failed = api.tasks()?.notifier().test(name, &gateway).await?.err();
     if failed.is_none() {
-        // A node that has stopped has no failure to forget.
+        // Clear the receiver's recorded failure. An error only means that the node has stopped.
         let _ = api.node.ask(Command::ReceiverWorks { name: name.to_owned() }, TIMEOUT).await;
     }
     Some(ReceiverTest { gateway, failed })

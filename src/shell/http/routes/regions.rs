@@ -17,7 +17,7 @@ use sensorctl_core::roster::Setting;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Answers once the settings are on the roster. The top's leader changes votes a moment later.
+/// Responds once the settings are on the roster. The top-level leader changes the voters shortly afterwards.
 pub(super) async fn set(
     State(api): State<Api>,
     Path(region): Path<String>,

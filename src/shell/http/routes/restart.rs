@@ -17,7 +17,8 @@ use crate::http::routes::config::check_file;
 use crate::http::state::Api;
 use sensorctl_core::event::Command;
 
-/// In a large region many gateways may be ahead. The node itself refuses if no restart lease is being granted.
+/// Long, since in a large region many gateways may be queued for the restart lease. The node itself refuses if no lease
+/// is being granted.
 const TURN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 

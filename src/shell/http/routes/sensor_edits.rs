@@ -45,7 +45,7 @@ pub(super) fn edit(all: &mut Vec<(&str, Keys)>, mut keys: Keys, in_effect: &[Sen
     all[with_settings.unwrap_or(first)].1.extend(settings);
 }
 
-/// The date of a table that has a record.
+/// The date from which a table's calibration record applies; `None` if it has no dated record.
 fn holds_from(keys: &Keys) -> Option<Wall> {
     let has_record = ["offset", "gain"].iter().any(|key| keys.get(*key).is_some_and(Value::is_number));
     if has_record { date::parse(keys.get("date")?.as_str()?) } else { None }

@@ -32,7 +32,7 @@ use sensorctl_runtime::telemetry::fusion::StandingFault;
 const DAY_S: u64 = 86_400;
 /// The traffic of an uplink is shown once it has been counted for this many seconds.
 const COUNTED_MIN_S: u64 = 55;
-/// How long the region's leader may take to add to a status.
+/// Timeout for fetching checkpoint information from the region's leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize, JsonSchema)]

@@ -138,7 +138,8 @@ impl Watcher {
             }
         }
         if self.buffer.is_empty() {
-            // The changes may all have been of other regions. An idle watcher keeps no memory.
+            // The buffer is also empty if all changes were from other regions. Free it, so that an idle watcher holds
+            // no memory.
             self.buffer = Vec::new();
             ready!(self.idle.poll_unpin(cx));
             self.buffer.extend_from_slice(KEEP_ALIVE);

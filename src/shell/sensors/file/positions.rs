@@ -128,7 +128,7 @@ impl Positions {
         self.add(path, Update::Chunk(id, chunk));
     }
 
-    /// These are the source's files.
+    /// Replaces the positions of the source that reads `path`.
     pub fn set(&self, path: &str, positions: Vec<FilePosition>) {
         self.add(path, Update::Files(positions));
     }

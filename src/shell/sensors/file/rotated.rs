@@ -49,8 +49,8 @@ pub(super) fn head(path: &Path, length: u64) -> io::Result<(u64, String)> {
     Ok((bytes.len() as u64, Hash::of(&bytes).to_string()))
 }
 
-/// The files to read in place of these, oldest first, each with its position if it has one. The last is the one at
-/// `path`, if it exists. With `is_other`, that one is known to match no position.
+/// Finds the files to read when resuming from `positions`, oldest first, each with its position if it has one. The last
+/// is the file at `path`, if it exists. `is_other` means that this file is known to match no position.
 pub(crate) fn files_since(
     path: &Path,
     positions: &[FilePosition],

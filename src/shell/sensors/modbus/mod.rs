@@ -135,7 +135,7 @@ impl<'a> ConfiguredRegisters<'a> {
         self.entries.iter().map(failed).collect()
     }
 
-    /// Adds the unit and the sensor.
+    /// Adds the register's unit and sensor identity to a reading.
     fn labelled(&self, range: ReadRange, register: &Register, reading: Reading) -> Reading {
         let bit = register.bit.map(|bit| format!(".{bit}")).unwrap_or_default();
         let identity = self.identity.below(&format!("{}/{}{bit}", range.table.as_str(), range.first));
@@ -182,7 +182,7 @@ fn locate(register: &Register) -> Option<(ReadRange, &Register, Channel)> {
     Some((range, register, Channel::new(&register.channel).ok()?))
 }
 
-/// The register that holds the power of ten for another.
+/// The range of a register's scale register, which holds its power of ten.
 fn factor_of(range: ReadRange, register: &Register) -> Option<ReadRange> {
     register.scale_register.map(|first| ReadRange { table: range.table, first, count: 1 })
 }

@@ -136,7 +136,7 @@ impl Watched<'_> {
         readings
     }
 
-    /// A value that has changed was measured within this time.
+    /// The maximum plausible age of a freshly changed value, in milliseconds.
     fn recent_ms(&self) -> i64 {
         2 * i64::try_from(self.config.interval.0.as_millis()).unwrap_or(i64::MAX / 2) + 1000
     }
