@@ -146,7 +146,8 @@ impl Clock {
         self.issued.insert(own);
     }
 
-    /// The next watermark to write to disk, if the present one is half used up. Returns it once.
+    /// The next watermark to write to disk, once the clock is within half a step of the last requested one. Each
+    /// watermark is returned only once.
     pub fn wants_mark(&mut self, wall: Wall) -> Option<Hlc> {
         let base = Hlc::new(wall, 0).max(self.last);
         if Hlc::new(base.wall() + MARK_STEP / 2, 0) <= self.requested {
@@ -161,8 +162,9 @@ impl Clock {
         self.mark = self.mark.max(mark);
     }
 
-    /// Resets a clock that was ahead. It goes on at `wall`, above all its stamps up to `bound`. Later ones do not
-    /// count, since everybody refuses them. A new watermark has to be written first.
+    /// Resets a clock that was ahead. The clock continues at `wall`, but above all stamps that it issued up to `bound`.
+    /// Stamps after `bound` are ignored, since all nodes refuse them. A new watermark must be written before the next
+    /// stamp is issued.
     pub fn reset(&mut self, wall: Wall, bound: Hlc) {
         let floor = self.issued.last_up_to(bound).unwrap_or(Hlc::ZERO).max(Hlc::new(wall, 0));
         self.last = floor;
@@ -254,7 +256,7 @@ mod tests {
         assert!(again.issue(at(200)).unwrap() > before);
     }
 
-    /// A clock under a mark far ahead, having issued a stamp at each of the times.
+    /// A clock whose watermark is far ahead, and that has issued a stamp at each of `times`.
     fn issued_at(times: &[u64]) -> (Clock, Vec<Hlc>) {
         let mut clock = Clock::recover(Hlc::ZERO);
         clock.on_durable(Hlc::new(at(100_000_000), 0));
@@ -317,7 +319,7 @@ mod tests {
         assert_eq!(clock.issue(at(1000)).map(Hlc::wall), Some(at(1000)));
         clock.reset(at(5000), bound(15_000));
         assert_eq!(clock.last(), Hlc::new(at(5000), 0));
-        // Nor is anything issued again that others hold.
+        // Stamps that other nodes hold are not issued again either.
         let known = Hlc::new(at(12_000), 3);
         clock.on_durable(Hlc::new(at(100_000), 0));
         clock.observe(known);

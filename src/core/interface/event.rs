@@ -77,7 +77,8 @@ pub enum Command {
     Import { readings: Vec<(Channel, Reading)> },
     /// Write samples of this node's channels into the history alone, and answer when they are [mirrored](Ack::Mirrored).
     Correct { samples: Vec<(Channel, Vec<Sample>)> },
-    /// The same for the channels of a gateway that is gone. Answered when they are on this node's disk.
+    /// Like `Correct`, but for the channels of a gateway that is gone. Answered when the samples are on this node's
+    /// disk.
     #[doc(hidden)]
     CorrectGone { node: NodeId, samples: Vec<(Channel, Vec<Sample>)> },
     /// The newest committed checkpoint of the node's region, or with `top` the newest global one.
@@ -116,13 +117,14 @@ pub enum Command {
     Close { closed: Closed },
     /// Acknowledge the alarm with this number (leader only).
     SeeAlarm { number: u64 },
-    /// Agree on the rules that follow the newest ones (leader of the top, or of a flat cluster, only).
+    /// Agree on this rule set as the successor of the newest one (only the top-level leader, or the leader of a flat
+    /// cluster).
     ApplyRules { set: Arc<RuleSet> },
     /// These receivers of this node get no new alarms at this time of day.
     OffHours { receivers: BTreeSet<String> },
     /// A test message has reached this receiver of this node.
     ReceiverWorks { name: String },
-    /// Whether this node cannot store or deliver something that it should. That stops the heartbeats of all nodes.
+    /// Sets whether this node is failing to store or deliver data. While it is, no node sends its alerting heartbeat.
     #[doc(hidden)]
     SetDegraded { is_degraded: bool },
     /// Write a probe, and answer when it is known to have reached the `awaited` nodes, or after `timeout`.

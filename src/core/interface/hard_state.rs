@@ -70,7 +70,7 @@ pub struct Fork {
 }
 
 impl HardState {
-    /// True if this store has promised and accepted nothing in the group: it is bound by nothing.
+    /// True if this store has neither voted nor accepted a proposal in the group, so no promise binds it.
     pub fn is_unbound(&self) -> bool {
         self.term == Term(0)
             && self.voted_for.is_none()

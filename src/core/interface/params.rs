@@ -81,7 +81,7 @@ pub struct Params {
 /// How the replicated state spreads.
 #[derive(Clone, Debug, PartialEq)]
 pub struct GossipParams {
-    /// Neighbours kept in the own region; up to one more than this many nodes, everyone.
+    /// Number of neighbours in the node's own region. A region with at most one more node than this is a full mesh.
     pub overlay_degree: usize,
     /// Neighbours a voter keeps in other regions.
     pub cross_links: usize,
@@ -175,7 +175,8 @@ pub struct AlarmParams {
 /// How a history of readings is kept.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryParams {
-    /// How often the tail is written to disk: a power failure costs no more, unless a client waits for the disk.
+    /// How often the tail is written to disk. A power failure loses at most this much data, and none for which a client
+    /// waited for the disk.
     pub keep_interval: Duration,
     /// A tail of this many bytes is sealed before its hour is over.
     pub tail_bytes_max: usize,

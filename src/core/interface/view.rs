@@ -25,7 +25,7 @@ pub struct View {
     pub declined: Vec<String>,
     /// The group of its region.
     pub group: GroupView,
-    /// False while the cluster has no such region as the node's configuration names.
+    /// False while the region in the node's configuration does not exist in the cluster.
     pub in_region: bool,
     /// The top group, if the cluster has a top level.
     pub top: Option<GroupView>,
@@ -134,7 +134,7 @@ pub struct GroupView {
     pub term: Term,
     /// The leader, as far as the node knows.
     pub leader: Option<NodeId>,
-    /// Who votes by its accepted document.
+    /// The voters according to the node's accepted document.
     pub voters: Vec<Voter>,
     /// Newest committed checkpoint.
     pub checkpoint: Option<CheckpointView>,
@@ -166,7 +166,8 @@ pub struct RegionView {
     /// True if it is metered, and so has no vote at the top.
     #[doc(hidden)]
     pub metered: bool,
-    /// The gateway at its end of the link to the hub, and what that reports. A metered gateway knows only its own region's.
+    /// The region's gateway that has the link to the hub, and its report. A metered gateway knows this only for its own
+    /// region.
     #[doc(hidden)]
     pub uplink: Option<(NodeId, UplinkReport)>,
 }
@@ -247,7 +248,7 @@ pub struct MemberView {
     pub api: Option<Addr>,
     /// Its software version.
     pub version: String,
-    /// Whether it can be asked over the links. An older version cannot.
+    /// Whether it answers queries over peer links. Older versions do not.
     pub queries: bool,
     /// Whether its readings stay in its region. Older versions omit it.
     pub regional: bool,

@@ -35,7 +35,7 @@ pub enum Work {
     Find { body: Body, origin: NodeId },
     /// Make the payloads of new blocks from these segments of a tail.
     Seal { pieces: Vec<Arc<Segment>> },
-    /// The same, with separate blocks for the channels that these rules retain in this region.
+    /// Like `Seal`, with separate blocks for the channels that these rules retain in this region.
     #[doc(hidden)]
     SealRetained { pieces: Vec<Arc<Segment>>, rules: Arc<Rules>, region: RegionId },
     /// Evaluate the alarm rules.
@@ -185,7 +185,7 @@ impl Work {
             Self::Seal { pieces } | Self::SealRetained { pieces, .. } => {
                 pieces.iter().map(|segment| segment.samples.len()).sum::<usize>() * 100
             }
-            // Each is put into its group, and estimated there.
+            // Each reading is assigned to its group, and included in the group's estimate.
             Self::Look(observations) => {
                 (observations.entries.len() + observations.before.len() + observations.changes.len()) * 3000
             }
@@ -280,7 +280,7 @@ mod tests {
         let searched = |body: &Body| Work::Find { body: body.clone(), origin: origin.clone() };
         let us = |work: Work| work.micros();
         assert_eq!((us(readings(100, None)), us(readings(100, Some(Rules::default())))), (25, 100));
-        // However well it is packed.
+        // The estimate does not depend on how well the body compresses.
         assert_eq!((us(checked(&small)), us(checked(&large))), (1, 1_000));
         assert_eq!((us(changed(&small)), us(changed(&large))), (1, 1_000));
         assert_eq!((us(compared(&small)), us(compared(&large))), (2, 1_001));

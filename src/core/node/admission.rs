@@ -92,7 +92,7 @@ pub(super) fn close(topology: Topology<'_>, now: Wall, closed: Closed) -> Result
             return Err(RefusedCommand::NoKey(keyless.join(", ")));
         }
         changes = lines_of_members(topology);
-        // Keys from when the cluster was closed before.
+        // Remove the members' outdated keys, left over from an earlier time when the cluster was closed.
         let others = changes.iter().filter_map(|(key, line)| Some((key, line.place()?)));
         let others = others
             .flat_map(|(key, assignment)| roster.keys_of(&assignment.node).filter(move |existing| existing != key));
@@ -118,7 +118,8 @@ pub(super) fn lines_of_members(topology: Topology<'_>) -> Vec<Change> {
     alive.filter_map(line).collect()
 }
 
-/// The region of a newcomer's key, unless its token names one. A replacement keeps that of the key that it replaces.
+/// The region to which a newcomer's key is bound, unless its token names one. A replacement gateway inherits the region
+/// of the key that it replaces.
 fn region_to_bind(roster: &Roster, newcomer: &Newcomer) -> Option<RegionId> {
     newcomer.region.clone().or_else(|| match &roster.line(&newcomer.token)?.grant {
         Grant::Newcomers { node: Some(node), region: None, .. } => roster.last_region_of(node).cloned(),

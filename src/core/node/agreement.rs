@@ -123,7 +123,8 @@ impl Node {
 
     /// Sends a document or body, or a request for one, through a relay if there is no link.
     fn send_content(&mut self, cx: &mut Cx<'_>, to: &NodeId, message: ContentMessage) {
-        // The genesis is for a node that joins, even while a link to another of its name is in use (T7).
+        // Send the genesis on the link of the joining node, even if a link to another node of the same name is in use
+        // (T7).
         let is_genesis =
             matches!(&message, ContentMessage::CheckpointBody(chunk) if Some(chunk.hash) == self.cluster());
         let joining = is_genesis.then(|| self.sessions.known_link_of(to)).flatten();
@@ -170,7 +171,7 @@ impl Node {
             Done::Found { held } => {
                 if let Ok(held) = held {
                     self.clients.on_checkpointed(cx, held, self.replication.last_stamp());
-                    // Writes that this checkpoint lacks need another.
+                    // Writes that are missing from this checkpoint need another checkpoint.
                     if self.clients.want_checkpoint() {
                         self.pace.request_checkpoint(cx, &mut self.region, &mut self.replication);
                     }

@@ -291,8 +291,8 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
     topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
 }
 
-/// Whether this gateway has no vote, and at least half of the voters are gone. It knows its leader only by a claim,
-/// which persists after the leader has lost its majority.
+/// Whether this gateway is not a voter, and at least half of the voters are gone. Such a gateway knows its leader only
+/// from a published claim, which persists after the leader has lost its majority.
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
     let Some(voters) = topology.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
     let has_same_store =
@@ -301,7 +301,8 @@ fn observes_lost_majority(topology: Topology<'_>) -> bool {
     2 * running.count() <= voters.iter().count()
 }
 
-/// As the leader, the last incident of each sender that a committed document has resumed.
+/// The id of the last resumed incident of each sender, according to the committed document. Empty unless this node
+/// leads.
 pub(super) fn resumed_incidents(topology: Topology<'_>) -> BTreeMap<NodeId, u64> {
     let committed = topology.group().filter(|group| group.is_leader()).and_then(Group::committed);
     committed.and_then(alarms_of).map(|alarms| alarms.resumed.clone()).unwrap_or_default()

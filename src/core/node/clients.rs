@@ -25,7 +25,7 @@ const CONFIRM_RETRY: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct Clients {
     disk: Vec<DiskAck>,
-    /// Writes that wait for the history as well, with their answer if they wait for nothing else.
+    /// Writes that also wait for the history, each with its reply if the history is all that it still waits for.
     history: BTreeMap<RequestId, Option<Reply>>,
     peers: BTreeMap<RequestId, PeersAck>,
     confirm_due: Mono,
@@ -148,7 +148,7 @@ impl Clients {
         self.disk.retain(|ack| ack.request != request);
         self.peers.remove(&request);
         self.checkpoint.retain(|(other, _)| *other != request);
-        // Else it was refused already, for another reason.
+        // A request that is no longer pending was already refused for another reason.
         if held.is_some() || self.len() < before {
             refuse(cx, request, RefusedCommand::NotStored(why));
         }
@@ -302,8 +302,8 @@ impl Clients {
         }
     }
 
-    /// There is a top level: answers the requests for one, and for regions that were added or removed. If this node no
-    /// longer leads the top, it refuses the others.
+    /// Called once a top level exists. Answers the requests to create it, and those for region changes that are
+    /// committed. Refuses the remaining region requests if this node no longer leads the top.
     pub(crate) fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
         self.growing.drain(..).for_each(|request| reply(cx, request, Reply::Done));
         let is_done = |region: &RegionId, change| {

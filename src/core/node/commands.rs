@@ -166,7 +166,7 @@ impl Node {
         self.publish_voter_change(cx, request, node, true, after);
     }
 
-    /// Makes a document soon that says which nodes may vote, and answers when it is committed.
+    /// Schedules a document that records the change of voters, and replies once that document is committed.
     fn publish_voter_change(
         &mut self,
         cx: &mut Cx<'_>,
@@ -299,7 +299,7 @@ pub(super) fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request
     None
 }
 
-/// Refuses a request for the top, unless it only lacks the leader and another gateway is known to lead.
+/// Redirects a top-level request if `why` is `NoLeader` and another gateway is known to lead. Otherwise refuses it.
 pub(super) fn refuse_or_redirect_top(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId, why: RefusedCommand) {
     match topology.top_leader().filter(|leader| *leader != topology.me.node) {
         Some(leader) if why == RefusedCommand::NoLeader => {
@@ -310,7 +310,7 @@ pub(super) fn refuse_or_redirect_top(cx: &mut Cx<'_>, topology: Topology<'_>, re
 }
 
 /// Answers with the newest committed checkpoint that this node knows. With `linearizable`, only the leader can answer,
-/// with the newest of all.
+/// and its answer is the newest in the whole group.
 fn read(cx: &mut Cx<'_>, request: RequestId, group: &mut Group, linearizable: bool, leader: Option<NodeId>) {
     if !linearizable {
         return reply(cx, request, Reply::Latest { latest: group.hard().committed });

@@ -13,7 +13,8 @@ use crate::node::replication::Replication;
 use crate::node::topology::Topology;
 use crate::system::{Feature, NodeInfo};
 
-/// Notes that a new region keeps the cluster from being quiet, if one of its voters does (H12).
+/// Marks a new region as outdated if one of its voters runs a version without uplinks. An outdated region keeps the
+/// cluster from being quiet (H12).
 ///
 /// Needed for the first and second 0.1.0.
 pub(super) fn mark_region_if_outdated(
@@ -64,8 +65,8 @@ pub(super) fn members_without_newest_layout(replication: &Replication) -> Vec<&s
     outdated.map(|(node, _)| node.as_str()).collect()
 }
 
-/// The gateways that prevent a new epoch of `region`: its own would not follow, and a voter of `global` would leave epochs
-/// out of its documents if it led the top (H17).
+/// The gateways without epoch support that prevent a new epoch of `region`. A gateway of that region would not enter
+/// the epoch, and a voter of `global` would leave epochs out of its documents if it led the top (H17).
 ///
 /// Needed for every 0.1.0.
 pub(super) fn members_without_epochs<'a>(topology: Topology<'a>, region: &RegionId, global: &Document) -> Vec<&'a str> {

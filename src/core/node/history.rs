@@ -73,7 +73,7 @@ impl Node {
         }
     }
 
-    /// Writes the samples of a correction over those of the same times.
+    /// Writes the samples of a correction, which replace the samples with the same timestamps.
     pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
         let history = if self.replication.start().is_some() { self.history.as_mut() } else { None };
         let Some(history) = history else {

@@ -1,4 +1,4 @@
-//! A site follows the clock of its hub, and never the other way round (T10).
+//! A site follows the clock of its hub; a hub never follows a site (T10).
 //!
 //! A site is a region that was added to a closed cluster. The first regions are the hub.
 
@@ -27,7 +27,7 @@ impl Node {
         }
     }
 
-    /// True if this node is of the hub, or has a link to it.
+    /// True if this node belongs to the hub, or has a link to it.
     pub(super) fn has_hub_time(&mut self) -> bool {
         !self.topology().is_site(&self.params.region) || self.replication.hub_clock().is_linked()
     }
@@ -68,7 +68,8 @@ pub(super) fn correct_times(
         return;
     }
     let just_now = cx.raw_wall - params.clock_skew_max / 2..=cx.raw_wall + FAST_MAX;
-    // Readings of a recording may have such a time by chance.
+    // Correct only if all readings are this recent: in a recorded series, single readings may fall into the range by
+    // chance.
     if readings.iter().all(|(_, reading)| just_now.contains(&reading.time)) {
         let correction = cx.now.wall.millis_after(cx.raw_wall);
         for (_, reading) in readings {

@@ -83,7 +83,7 @@ impl Metering {
         });
         let other = others.next().map(|(node, _)| node.clone());
         drop(others);
-        // An outpost passes nothing on, so it dials only to find its region.
+        // An outpost forwards nothing, so it dials the hub only to find its own region.
         let is_outpost = topology.is_outpost(me);
         if other.is_some() {
             self.other_uplink_seen = now;

@@ -49,7 +49,8 @@ pub(super) fn on_probe(
     probe: &Probe,
 ) {
     let timeout = Duration::from_millis(probe.timeout_ms).min(TIMEOUT_MAX);
-    // The entry stays until it expires, and nobody waits for the answer of a gateway that gets it much later (E5).
+    // The entry stays until it expires, so a gateway may receive it long after the origin has stopped waiting for
+    // answers (E5).
     let is_current = cx.now.wall <= stamp.wall() + timeout + topology.params.clock_skew_max * 2;
     let takes_answers = topology.replication.info_of(from).is_none_or(|info| info.supports(Feature::Probes));
     if is_current

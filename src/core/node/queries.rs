@@ -90,10 +90,10 @@ fn route_answer(cx: &mut Cx<'_>, topology: Topology<'_>, queries: &mut Queries, 
     }
 }
 
-/// The link that most probably leads to a gateway, of those to peers that are neither on the `route` nor to be avoided.
+/// The link that most likely leads to the gateway `to`. Peers in `route` or `avoid` are excluded.
 pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], avoid: &[NodeId]) -> Option<LinkId> {
     let region = topology.replication.info_of(to).map(|info| info.region);
-    // An uplink carries only what is for the other side.
+    // Use an uplink only for queries to a gateway on its other side.
     let site = if topology.replication.is_metered() { Some(&topology.params.region) } else { region.as_ref() };
     let crosses = region.as_ref() != Some(&topology.params.region);
     let uplink = if crosses { site.and_then(|site| topology.replication.gossip().uplink_of(site)) } else { None };
@@ -107,7 +107,7 @@ pub(super) fn next_hop(topology: Topology<'_>, to: &NodeId, route: &[NodeId], av
         topology.sessions.name_on(*link).is_some_and(is_open)
             && (Some(*link) == uplink || !topology.replication.gossip().is_uplink(*link))
     };
-    // A gateway's entries come over its parent in the tree of push, so that link leads to it, also behind NAT.
+    // A gateway's entries arrive from the parent in its push tree, so that link leads to the gateway, even behind NAT.
     let towards = |node: &NodeId| {
         topology
             .sessions

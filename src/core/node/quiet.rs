@@ -35,7 +35,7 @@ pub(super) struct Quiet {
     claim: Option<LeaderClaim>,
     /// The `@top` with the newest checkpoint.
     top: Option<TopClaim>,
-    /// True if the region of the top-level leader has had an election since that one was last heard.
+    /// True if the top-level leader's region has held an election since that leader was last heard from.
     is_leader_deposed: bool,
 }
 

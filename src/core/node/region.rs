@@ -280,8 +280,8 @@ impl Region {
         }
     }
 
-    /// Proposes the checkpoint that was made. If it no longer follows the last accepted one, returns true: another
-    /// must be made. If a top level is wanted, the cluster gets it by this checkpoint.
+    /// Proposes the checkpoint that was made. Returns true if it no longer follows the last accepted document, so that
+    /// another must be made. If a top level was requested, this checkpoint creates it.
     pub(crate) fn on_checkpoint_made(
         &mut self,
         cx: &mut Cx<'_>,

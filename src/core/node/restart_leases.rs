@@ -72,7 +72,7 @@ impl RestartLeases {
         }
     }
 
-    /// A client wants to restart this gateway, and gets its reply once that has the lease.
+    /// Handles a client's request to restart this gateway. The reply is sent once the gateway has the lease.
     pub(super) fn on_request(
         &mut self,
         cx: &mut Cx<'_>,
@@ -126,7 +126,7 @@ impl RestartLeases {
         let late = self.waiting.extract_if(.., |(_, since)| now >= *since + REQUEST_TIMEOUT).collect::<Vec<_>>();
         late.into_iter().for_each(|(request, _)| refuse(cx, request, RefusedCommand::NoTurn));
         if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + valid) {
-            // It is about to leave.
+            // This gateway has the lease, and is about to shut down.
             return;
         }
         if self.waiting.is_empty() {
@@ -172,8 +172,8 @@ impl RestartLeases {
         let missing = voters.iter().filter(|voter| !is_alive(&voter.node)).count();
         let own = lease_of(replication, &self.me);
         if let Some((to, number, at)) = given {
-            // The gateway may have renewed its request before it saw the grant, which it can use while the first number
-            // is valid.
+            // The gateway may have renewed its request before it saw the grant. It can still use the grant until the
+            // original request number expires.
             let asks = lease_of(replication, &to).asks;
             let may_take = asks.is_some() && now < at + self.timeouts(EXPIRES_AFTER);
             // With wrong clocks, the entry of a gateway that is offline may be dropped, or replaced by an older one.

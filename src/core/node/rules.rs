@@ -169,8 +169,8 @@ impl RuleState {
         self.pending = None;
     }
 
-    /// The set and the alarm rules to evaluate. A replacement that is alone in its region has no document of that, and takes
-    /// them from the top.
+    /// The rule set and the alarm rules to evaluate. A replacement gateway that is alone in its region has no document
+    /// of the region, and takes the rules from the top level.
     pub(crate) fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
         if !has_document
             && self.newest.number > self.set.number

@@ -29,10 +29,10 @@ const RATES: RangeInclusive<u64> = 5..=2000;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Overload begins when the root's lag, accumulated each second, reaches this.
 const LATENESS_MAX: Duration = Duration::from_millis(200);
-/// Any lateness counts as this much, since the pauses of P15 keep it small by delaying readings.
+/// Any lag counts as this much, because the pauses of P15 keep the measured lag small by delaying readings.
 const LATENESS_COUNTED: Duration = Duration::from_millis(100);
-/// More copies per reading mean that trees are still forming. That usually ends by itself, and the shared tree delays
-/// it.
+/// More copies per reading than this mean that trees are still forming. That phase usually ends by itself, and the
+/// shared tree would prolong it.
 const LEARNING_COPIES: u64 = 2;
 /// Lag is divided by this while trees are forming.
 const LEARNING_DISCOUNT: u32 = 4;
@@ -46,7 +46,8 @@ const TRIAL: Duration = Duration::from_secs(10);
 const RATE_DROP_FACTOR: u64 = 3;
 /// How long the entry rate must stay low.
 const QUIET: Duration = Duration::from_secs(3);
-/// While the tree carries entries of other regions, the root writes this often. Only its entries prune links that have joined.
+/// While the tree carries entries of other regions, the root publishes this often, because only the root's own entries
+/// prune links that have joined the tree.
 const REFRESH: Duration = Duration::from_secs(10);
 
 /// Tells from lateness and from the rate of entries whether the shared tree is needed.
@@ -217,13 +218,13 @@ impl SharedTree {
         }
     }
 
-    /// Publishes that the tree is to be used, again and again while that holds, and once when it ends.
+    /// Publishes periodically that the tree is to be used, and once when it is no longer needed.
     fn decide(&mut self, cx: &mut Cx<'_>, replication: &mut Replication) {
         let now = cx.now.mono;
         let tree = replication.shared_tree(now);
         let rate = self.overload.measure(now, tree);
         if tree.is_used && self.overload.due == Mono::ZERO {
-            // It was in use before this node started again, or became the root.
+            // The tree was already in use before this node restarted or became the root.
             self.overload.begin(now, rate, true);
         }
         let is_needed = self.overload.is_needed(now, rate);
@@ -231,7 +232,7 @@ impl SharedTree {
             return;
         }
         if is_needed {
-            // A little less, since this is called about once an interval.
+            // Slightly less than an interval, so that the next call, about one interval later, finds it due.
             self.overload.due = now + INTERVAL * 3 / 4;
         }
         // A root that has started again does not know all members at first.

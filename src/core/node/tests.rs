@@ -77,7 +77,8 @@ fn a_founder_whom_nobody_followed_joins_the_cluster_that_the_others_founded() {
         }
         message => Some(message),
     };
-    // Two know the third alone, which founds the cluster, and one of them loses its disk before it hears of that.
+    // gw-1 and gw-2 reach only gw-3, which founds the cluster. One of the two loses its disk before it learns of the
+    // founding.
     world.tamper = Box::new(move |from, to, message| match (from, to) {
         ("gw-1", "gw-2") | ("gw-2", "gw-1") => None,
         _ => silenced(from, to, message),
@@ -212,7 +213,7 @@ fn entries_of_a_forgotten_node_are_dropped_and_republished_on_return() {
     world.run_until(SECONDS(5), |w| THREE.iter().all(|node| !knows(w, node)));
     world.start("gw-0", &THREE, 4);
     world.run_until(SECONDS(20), |w| THREE.iter().all(|node| knows(w, node)));
-    // A newcomer hears of origins in order: that gw-0 is back, and then that gw-1 has forgotten it before.
+    // A newcomer receives origins in name order: first that gw-0 is back, then that gw-1 had forgotten gw-0 earlier.
     world.tamper =
         Box::new(|from, to, message| (![from, to].iter().all(|at| ["gw-0", "gw-9"].contains(at))).then_some(message));
     world.start("gw-9", &THREE, 9);
@@ -361,7 +362,8 @@ fn nodes_of_two_releases_work_together_while_they_have_a_version_in_common_and_e
 
 const MALFORMED: &str = "?";
 
-/// Proposals reach these nodes as an older release reads them: it knows no differences, and finds such a one malformed.
+/// Makes these nodes read proposals as an older release does: without delta support, a delta-encoded proposal is
+/// malformed.
 fn older(names: &'static [&str]) -> Box<Tamper> {
     Box::new(|_, to, message| match message {
         Message::Agreement(AgreementMessage::CheckpointPropose(propose))
@@ -439,7 +441,7 @@ fn an_observer_is_sent_the_difference_and_the_whole_if_that_does_not_fit() {
     assert_eq!(bodies(&world), [true, false], "what does not make the document is asked for whole, at once");
 }
 
-/// A node that comes back from a disk with these entries of its own, and a checkpoint's body with these readings.
+/// A node that restarts with these own entries on disk, and with a checkpoint body that has these readings.
 fn back_with(own: Vec<KeyedEntry>, agreed: &[(&str, u64, f64)], mark: u64) -> Node {
     let at = Now { mono: Mono::from_micros(1), wall: Wall::from_millis(WALL_MS) };
     let mut replica = Replica::new(Duration::from_secs(10), Duration::from_secs(86_400), 64);
@@ -556,7 +558,7 @@ fn a_leader_says_how_many_observers_of_its_region_live() {
         let mut params = params_of(node, "main");
         params.bootstrap = THREE.iter().map(|node| (*node).into()).collect();
         params.initial_voters = BTreeMap::from([(main.clone(), THREE.map(name).to_vec())]);
-        // None of the observers comes to vote.
+        // Keeps observers from being promoted to voters.
         params.consensus.voters_max = 3;
         world.start_with(node, params, store);
     }

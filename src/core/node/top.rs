@@ -190,7 +190,7 @@ impl Node {
         let Some(hierarchy) = &mut self.hierarchy else { return };
         match system_value {
             SystemValue::Leader(claim) => self.on_leader_claim(cx, origin, claim),
-            // In a quiet cluster, only the region itself has heard of it.
+            // In a quiet cluster, this checkpoint is announced only within its own region.
             SystemValue::Checkpoint(checkpoint) if checkpoint.region == self.params.region && is_quiet => {}
             SystemValue::Checkpoint(checkpoint) => self.note_checkpoint(checkpoint),
             SystemValue::Voters(voters) => hierarchy.regions_mut().voting(voters.clone()),

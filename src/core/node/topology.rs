@@ -21,7 +21,8 @@ use crate::system;
 use crate::system::UplinkReport;
 use crate::view::Liveness;
 
-/// Number of first regions to whose leaders all others keep a link, and which campaign first.
+/// Number of preferred regions: the first regions, which campaign first and to whose leaders all other leaders keep a
+/// link.
 const PREFERRED: usize = 3;
 
 /// Above this many regions, non-preferred ones campaign later, and observers do not fetch every global document.

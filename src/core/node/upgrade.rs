@@ -10,7 +10,7 @@ use crate::state::entry::Value;
 use crate::system;
 use crate::system::Upgrade;
 
-/// Announces to all gateways that there will be no rollback. One that has not been upgraded would be left behind.
+/// Announces to all gateways that there will be no rollback. Refuses while any gateway has not been upgraded.
 ///
 /// Returns the disk write for which the reply waits.
 pub(super) fn announce_finish(cx: &mut Cx<'_>, replication: &mut Replication) -> Result<PersistSeq, RefusedCommand> {

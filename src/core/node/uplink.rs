@@ -27,7 +27,7 @@ impl Node {
         }
     }
 
-    /// A peer has refused a message. A hub that knows no uplinks is of no use as one.
+    /// A peer has refused a message. A gateway whose version does not support uplinks cannot serve as the hub.
     pub(super) fn on_hub_error(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
         if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
             self.metering.on_hub_outdated();
@@ -177,8 +177,8 @@ fn send_chains(cx: &mut Cx<'_>, gossip: &mut Gossip, link: LinkId, chains: Chain
     send_or_batch(cx, gossip, link, UplinkMessage::UplinkDigest(digest).into(), false);
 }
 
-/// True if our uplink leads to another site, whose address was only remembered. Nobody watches over such a link: if that
-/// gateway is removed, this site never learns of it.
+/// True if our uplink leads to another site, dialed at a remembered address. No node monitors such a link: if the peer
+/// is removed, this site never learns of it.
 fn has_uplink_to_site(topology: Topology<'_>) -> bool {
     let Some(peer) = topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)) else { return false };
     let hubs = topology.preferred_regions();

@@ -140,7 +140,7 @@ fn region_views(
         let voters: Vec<Voter> = announced.voters(region).unwrap_or(listed).iter().cloned().collect();
         let top_voters = match outline {
             _ if header.metered.contains_key(region) => Vec::new(),
-            // The document that is held here may be old.
+            // The locally stored global document may be outdated, so use the voters that the region announced.
             Some(_) => voters.clone(),
             None => listed.iter().cloned().collect(),
         };

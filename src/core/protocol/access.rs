@@ -178,8 +178,8 @@ impl Access {
         }
     }
 
-    /// Compares rosters with the peer on this link, which is ready for use. Without a key it may be of a version that knows
-    /// no rosters.
+    /// The message that starts a roster comparison on a link that is ready for use. `None` if the peer has no key,
+    /// since its version may not support rosters.
     pub fn greeting(&self, link: LinkId) -> Option<AccessMessage> {
         self.key_on(link)?;
         let fingerprint = Some(self.roster.fingerprint());
@@ -307,7 +307,7 @@ impl Access {
     /// Tells the driver and the peers.
     fn publish(&mut self, cx: &mut Cx<'_>, changes: Vec<Change>, except: Option<LinkId>) {
         cx.fx.push(Effect::Roster { changes: changes.clone() });
-        // The driver authenticates links by key only from now on.
+        // Replace old links only now, because the driver has only just learned to authenticate links by key.
         if changes.iter().any(|(_, line)| matches!(line.grant, Grant::Closed(_))) {
             self.facts.extend(self.old.iter().map(|link| Fact::Replace { link: *link }));
         }
@@ -325,8 +325,8 @@ impl Access {
     }
 }
 
-/// Splits lines into messages. The line that specifies what is closed goes first: without it, the others imply that
-/// everything is.
+/// Splits lines into messages. The line that specifies which interfaces are closed goes first, because a roster without
+/// it closes all of them.
 fn chunks(mut lines: Vec<Change>) -> Vec<Vec<Change>> {
     lines.sort_by_key(|(_, line)| !matches!(line.grant, Grant::Closed(_)));
     let mut all: Vec<Vec<Change>> = Vec::new();

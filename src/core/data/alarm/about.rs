@@ -1,4 +1,4 @@
-//! The subject of an alarm, and the observation of it.
+//! The subject of an alarm, and what was observed about that subject.
 
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub struct About {
     /// A group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
-    /// What that group measures.
+    /// The quantity that the group measures.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quantity: Option<String>,
     /// A sensor, `NODE:CHANNEL`.
@@ -23,7 +23,7 @@ pub struct About {
     /// A gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<String>,
-    /// A region monitored by another, which owns the alarm.
+    /// A region that is monitored by another region. The alarm belongs to the monitoring region.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub other_region: Option<String>,
 }
@@ -97,10 +97,10 @@ pub struct Sight {
     /// Its value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value: Option<f64>,
-    /// The standard uncertainty of that.
+    /// The standard uncertainty of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sigma: Option<f64>,
-    /// Their unit.
+    /// The unit of the value and its uncertainty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unit: Option<String>,
     /// What is wrong; absent if nothing is.

@@ -1,4 +1,4 @@
-//! Alarms that a gateway carries into a restored cluster, whose documents know nothing of them.
+//! Alarms that a gateway carries over into a restored cluster, whose documents do not contain them.
 //!
 //! They are entries `@carried/0`, `@carried/1` and so on, in the order of their numbers. The region's leader takes them over.
 //!
@@ -45,7 +45,8 @@ impl Alarms {
 
     /// Imports the alarms from one gateway's entries. They keep their numbers if those are free.
     ///
-    /// While it `awaits_rules`, it stops at an alarm whose rule it lacks, which would end at once.
+    /// With `awaits_rules`, the import stops at the first alarm whose rule is not known yet, because that alarm would
+    /// end immediately.
     pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
         for Carried { cluster, alarms } in entries {
             for mut alarm in alarms {

@@ -1,5 +1,5 @@
-//! Incidents: the last notification that a receiver got about a rule and subject, and how a region resumes one that it
-//! does not know (W13).
+//! Incidents: the last notification that a receiver got about a rule and subject. A region that has no record of an
+//! incident resumes its alarm (W13).
 
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,8 @@ impl Alarm {
 }
 
 impl Alarms {
-    /// Makes sure that the receiver of an incident gets the next change. No alarm about its subject may be waiting.
+    /// Ensures that the incident's receiver is notified of the alarm's next change. There must be no pending alarm
+    /// about the same subject.
     pub(crate) fn resume(&mut self, sender: NodeId, incident: Incident, now: Wall) {
         self.resumed.insert(sender, incident.request.unwrap_or_default());
         let receiver = incident.receiver.clone();
@@ -47,7 +48,8 @@ impl Alarms {
             let delivery = firing.told.entry(receiver).or_default();
             if !has_ended {
                 delivery.at = delivery.at.or(incident.alarm.rang);
-                // A minority resolved this alarm and fired a new one, which is unacknowledged.
+                // While cut off, a minority of the region resolved this alarm and fired a new one. The earlier
+                // acknowledgement does not apply to the new alarm.
                 if firing.rang < incident.alarm.rang
                     && firing.seen.take_if(|seen| Some(*seen) < incident.alarm.rang).is_some()
                 {

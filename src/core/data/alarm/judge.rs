@@ -15,12 +15,13 @@ use crate::alarm::rule::{Checked, Rule, Severity};
 use crate::id::{ClusterId, NodeId};
 use crate::time::Wall;
 
-/// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved ones and one that counts the
-/// rest.
+/// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
+/// that counts its remaining violations.
 pub const ALARMS_MAX: usize = 512;
-/// Alarms that a rule can always have, however many the others have.
+/// Number of alarms that each rule can always have, however many the other rules have.
 const RESERVED_PER_RULE: usize = 4;
-/// How long a resolved alarm waits for a receiver that no gateway has. For other receivers there is no limit.
+/// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
+/// receivers there is no limit.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
@@ -40,7 +41,8 @@ pub struct Alarms {
     /// Number of further violations that did not fit.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted: u64,
-    /// The alarms of the agreed rules that apply in this region. Documents have them among the rules.
+    /// The cluster-wide alarm rules that apply in this region. Not serialized here, since documents store them in their
+    /// rule set.
     #[serde(skip)]
     #[doc(hidden)]
     pub agreed: Vec<Rule>,
@@ -102,7 +104,7 @@ pub struct Alarm {
     /// Revision of its latest notification. Incremented when it fires, repeats and ends.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub news: u64,
-    /// When that message became due.
+    /// When the latest notification became due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub news_at: Option<Wall>,
     /// Delivery state per receiver, by `[[send]]` name.
@@ -111,8 +113,8 @@ pub struct Alarm {
     /// The rule's severity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
-    /// While a firing alarm has lost its value and that is not yet notified: the previous cause, and the time of the
-    /// loss.
+    /// Set while a firing alarm has no value and its receivers have not been notified of that: the previous cause, and
+    /// the time when the value was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unsure: Option<(Cause, Wall)>,
     /// After it ends: the last violating observation, for receivers not yet notified of it.
@@ -127,7 +129,7 @@ pub struct Alarm {
     /// The time of the newest reading that showed its condition, or of the one that has resolved it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<Wall>,
-    /// Since when nothing is known of its subject.
+    /// The time since which nothing is known about the alarm's subject.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<Wall>,
     /// When it escalates unless it is acknowledged.
@@ -144,9 +146,9 @@ pub enum Ending {
     RuleRemoved,
     /// Its subject was removed, or was acknowledged as missing.
     Gone,
-    /// The group that was missing is there, and has an alarm of its own.
+    /// The group that was missing has appeared, and has an alarm of its own.
     Replaced,
-    /// It was found afterwards, in readings that came late. It says nothing about the present.
+    /// The violation was found afterwards, in readings that arrived late. It says nothing about the current state.
     Past,
     /// A reason added by a newer version.
     #[serde(other)]
@@ -215,14 +217,14 @@ impl Alarm {
         matches!(self.state, State::Waiting | State::Ringing)
     }
 
-    /// Whether it represents its rule's violations that did not fit.
+    /// Whether this is an overflow alarm, which stands for the violations of its rule that did not fit into the list.
     pub(crate) fn is_overflow(&self) -> bool {
         self.is_on() && self.sight.cause == Some(Cause::Overflow)
     }
 
     /// Whether a finding rests on older readings than this alarm.
     fn is_newer_than(&self, finding: &Finding) -> bool {
-        // Alarms of older versions have no evidence. A silence begins with the last reading.
+        // Alarms from older versions have no `evidence`. For a silent sensor, `since` is the time of its last reading.
         let silent_since = (self.sight.cause == Some(Cause::Silent)).then_some(self.since);
         finding.evidence.is_some() && finding.evidence < self.evidence.or(silent_since)
     }
@@ -288,7 +290,7 @@ impl Alarms {
                     alarm.sight.cause = None;
                     is_kept
                 }
-                // An acknowledgement from before the subject went missing does not say that it is gone.
+                // Only an acknowledgement given after the subject went missing confirms that the subject is gone.
                 None if alarm.missing.is_some() && alarm.seen > alarm.missing => end(alarm, Some(Ending::Gone), now),
                 None => {
                     alarm.missing.get_or_insert(now);
@@ -333,7 +335,8 @@ impl Alarms {
         omitted
     }
 
-    /// Maintains one overflow alarm for each rule with omitted violations. It is pending and fires as they would.
+    /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
+    /// like any other alarm of the rule.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
         for (rule, count) in rules.iter().zip(omitted) {
             let existing = self.alarms.iter().position(|alarm| alarm.is_overflow() && alarm.rule == rule.rule().name);
@@ -393,7 +396,8 @@ impl Alarms {
         self.alarms.iter().filter(|alarm| alarm.is_on()).map(|alarm| (alarm.rule.as_str(), &alarm.about)).collect()
     }
 
-    /// Adds to `found` the excursions that began and ended between two evaluations. An active alarm follows `found`.
+    /// Adds to `found` the excursions that began and ended between two evaluations. Subjects with an active alarm keep
+    /// their finding in `found`.
     #[doc(hidden)]
     pub fn add_excursions(&self, rules: &[Checked], found: &mut Findings, excursions: Findings) {
         let active = self.active();

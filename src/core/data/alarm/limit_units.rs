@@ -11,7 +11,7 @@ use crate::fusion::units::{self, Conversion};
 const UNITS_MAX: usize = 16;
 
 impl Checked {
-    /// Its limits `above` and `below` in another unit, to be shown beside values that have it.
+    /// The rule's limits `above` and `below`, converted to `unit` for display beside values in that unit.
     #[doc(hidden)]
     pub fn limits_in(&self, unit: Option<&str>) -> [Option<f64>; 2] {
         let mut own = self.rule().unit.iter().chain(&self.units);
@@ -20,7 +20,8 @@ impl Checked {
     }
 }
 
-/// A value in the unit of a rule's limits. It has none if it cannot be converted to a stated unit.
+/// Converts an observation to the unit of the rule's limits. The result has no value if the rule states a unit and the
+/// conversion is impossible.
 pub(super) fn convert(rule: &Checked, observation: Sight) -> Sight {
     let stated = rule.rule().unit.as_ref();
     let Some(from) = observation.unit.as_deref() else { return observation };

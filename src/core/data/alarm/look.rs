@@ -60,7 +60,8 @@ pub struct Finding {
     pub evidence: Option<Wall>,
     /// Whether readings of some sensors of the group have expired.
     pub is_partial: bool,
-    /// When a reading expired that would contradict this. An alarm from before that time is not resolved.
+    /// The expiry time of a reading that would contradict this finding. The finding does not resolve alarms that began
+    /// before that time.
     pub contradicted_until: Option<Wall>,
 }
 
@@ -217,7 +218,8 @@ fn newest_readings(groups: &Groups) -> BTreeMap<&GroupKey, Wall> {
 pub(crate) fn add_expired(rules: &[Checked], expired: &Scene<'_>, found: &mut Findings) {
     for ((at, about), last) in look(rules, expired) {
         let finding = match rules[at].wrong {
-            // The silence begins with the reading itself, which must not resolve it when its gateway repeats it.
+            // The sensor has been silent since its last reading. That reading must not resolve the alarm when its
+            // gateway republishes it.
             Wrong::Silent => {
                 let margin = Duration::from_millis(u64::from(last.verdict != Verdict::Wrong));
                 blamed(last.sight, Cause::Silent, last.evidence.map(|time| time + margin))
@@ -308,7 +310,8 @@ impl Scene<'_> {
         groups
     }
 
-    /// Whether this region raises alarms about regions. Only the first one that is not lost does, to avoid duplicates.
+    /// Whether this region raises alarms about regions. To avoid duplicates, only the first region that is not lost
+    /// does.
     fn begins_for_regions(&self) -> bool {
         let first = self.regions.iter().find(|(_, is_lost)| !**is_lost);
         first.is_none_or(|(first, _)| first == self.region)
@@ -390,7 +393,7 @@ mod tests {
         (key, Reading { sigma: Some(0.1), unit: Some("°C".into()), ..Reading::new(value, time) })
     }
 
-    /// What one rule finds: of each thing the verdict and the cause.
+    /// The verdict and the cause that one rule finds for each subject.
     fn seen(rule: Rule, readings: &[(Key, Reading)]) -> Vec<(String, Verdict, Option<Cause>)> {
         let cold = GroupRule { name: "cold".into(), channels: vec!["cold/**".into()], ..GroupRule::default() };
         let rules = Rules::new(FusionParams { groups: vec![cold], ..FusionParams::default() }).unwrap();

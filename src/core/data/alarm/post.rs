@@ -88,7 +88,7 @@ pub struct Mark {
     pub region: Option<RegionId>,
     /// The number of its alarm.
     pub number: u64,
-    /// The number of the message among those of the alarm.
+    /// The revision of the notification: its sequence number within the alarm.
     pub news: u64,
     /// The receiver.
     pub to: String,
@@ -102,7 +102,7 @@ pub struct Mark {
     pub fired: Option<Wall>,
 }
 
-/// `@tell`: messages that a region cannot send itself, for gateways of other regions.
+/// `@tell`: notifications that a region cannot send itself, and delegates to gateways of other regions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Letters {
@@ -142,7 +142,7 @@ impl Notification {
         Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
     }
 
-    /// Whether both have the same alarm and receiver.
+    /// Whether both notifications are for the same alarm and receiver.
     pub fn is_like(&self, other: &Self) -> bool {
         let about = |notification: &Self| {
             (notification.alarm.number, notification.region.clone(), notification.to.clone(), notification.unconfirmed)

@@ -23,7 +23,7 @@ impl Alarms {
         self.route(alive, &BTreeMap::new(), newest.unwrap_or_default());
     }
 
-    /// Like [`Alarms::address`], by what the gateways that are `alive` report of their receivers.
+    /// Like [`Alarms::address`], but also considers the receiver states that the gateways in `alive` report.
     pub(crate) fn route(&mut self, alive: &[NodeId], reports: &BTreeMap<NodeId, ReceiverStates>, now: Wall) {
         let mut alarms = std::mem::take(&mut self.alarms);
         let senders = Senders::new(&self.said, alive, reports);
@@ -114,7 +114,8 @@ impl<'a> Senders<'a> {
                 senders.entry(name).or_default().push(Sender { node, is_off_hours, failure });
             }
         }
-        // Gateways may give one receiver different hours. Of those that fail, the one that failed longest ago is next.
+        // Gateways may configure different hours for the same receiver. Among gateways that fail to reach it, the one
+        // whose last failure is oldest is tried next.
         for list in senders.values_mut() {
             list.sort_by_key(|sender| (sender.is_off_hours, sender.failure.map(|failure| failure.at)));
         }

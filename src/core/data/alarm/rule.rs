@@ -68,7 +68,7 @@ pub struct Rule {
     /// Further receivers, for when one of `send` fails or nobody acknowledges in time.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub escalate: Vec<String>,
-    /// That time, in milliseconds.
+    /// How long to wait for an acknowledgement before escalating, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub escalate_after_ms: Option<u64>,
     /// An acknowledgement expires after this time, in milliseconds.
@@ -76,7 +76,7 @@ pub struct Rule {
     pub seen_for_ms: Option<u64>,
 }
 
-/// How urgent an alarm is, from the least.
+/// How urgent an alarm is, in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -358,8 +358,8 @@ impl Checked {
         }
     }
 
-    /// Adapts the rule to one of several regions. Its subject need not exist there, unless it names a gateway that
-    /// `is_here`.
+    /// Adapts the rule to a cluster with several regions. The rule's subject is then only required to exist in this
+    /// region if the rule names a gateway for which `is_here` returns true.
     #[doc(hidden)]
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
         let is_expected = matches!(&self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));

@@ -14,7 +14,7 @@ use crate::time::Wall;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Silence {
-    /// The number of the rule set that it came with.
+    /// The number of the rule set that introduced this silence.
     pub id: u64,
     /// The names of the alarms, as a glob.
     pub alarm: String,
@@ -54,7 +54,7 @@ impl Silence {
         }
     }
 
-    /// Whether it is meant for alarms of a rule with this name.
+    /// Whether the silence applies to alarms of the rule with this name.
     pub fn names(&self, rule: &str) -> bool {
         fits(&self.alarm, rule)
     }

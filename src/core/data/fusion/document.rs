@@ -22,7 +22,7 @@ pub const ESTIMATES_MAX: usize = 256;
 const REJECTED_MAX: usize = 16;
 /// Longest summary, in bytes of JSON: it must fit a value, and reach every node.
 pub const SUMMARY_BYTES_MAX: usize = 48 * 1024;
-/// Up to this many sensors a summary names every one.
+/// A summary lists each sensor individually if there are at most this many.
 const SUMMARY_EXACT_MAX: usize = 64;
 
 /// Estimates, and what they were computed with.
@@ -35,8 +35,8 @@ pub struct Fused {
     /// Estimates omitted because there are too many, or because a region reported a group twice.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub omitted: u64,
-    /// Only in a global document: regions whose share comes from another checkpoint than the referenced one, with its
-    /// index; null if none was received.
+    /// Only in a global document: regions whose summary comes from a checkpoint other than the referenced one, each
+    /// with the index of that checkpoint; null if no summary was received.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub of: BTreeMap<RegionId, Option<Index>>,
 }
@@ -198,7 +198,7 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
     Fused { params, estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
 }
 
-/// What a region's leader publishes of the checkpoint `index`, taken `at`.
+/// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
 pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
     let Chosen { region, listed: retained_count, .. } = chosen;
     let parts =
@@ -411,7 +411,8 @@ mod tests {
         Rules::new(FusionParams { groups: vec![all], ..FusionParams::default() }).unwrap()
     }
 
-    /// Global estimates from summaries are those of all readings in one heap, to the bit while they are few.
+    /// Global estimates merged from summaries equal the estimates computed from all readings together, bit for bit if
+    /// there are few readings.
     #[test]
     fn hierarchical_fusion_equals_flat_fusion() {
         for count in [3, 20, 60] {

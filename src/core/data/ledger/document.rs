@@ -56,8 +56,8 @@ pub struct Header {
     /// Estimates of those readings, with their parameters. `None` if the proposer is configured to make none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fused: Option<Box<Fused>>,
-    /// Only in a global document: the newest known committed checkpoint of every region that has one (H4).
-    /// A region that was taken out stays as it was.
+    /// Only in a global document: the newest known committed checkpoint of every region that has one (H4). A removed
+    /// region keeps its last entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub regions: BTreeMap<RegionId, RegionCheckpoint>,
     /// Only in a region's document, once a flat cluster has created its top level from that region.
@@ -83,7 +83,8 @@ pub struct Header {
 }
 
 impl Header {
-    /// The regions of the cluster by a global document, each with its voters: those that vote at the top, then the metered.
+    /// The regions that this global document lists, each with its voters: first those that vote at the top level, then
+    /// the metered ones.
     #[doc(hidden)]
     pub fn all_regions(&self) -> impl Iterator<Item = (&RegionId, &BTreeSet<Voter>)> {
         self.voters.regions().iter().chain(&self.metered)
@@ -156,7 +157,8 @@ pub struct RegionCheckpoint {
     pub observers: Option<u64>,
 }
 
-/// Where a cluster that began flat has the first document of its top level: in its region's own ledger.
+/// In a cluster that began flat, identifies the document of the region's ledger that is also the first document of the
+/// top level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TopOrigin {

@@ -12,7 +12,8 @@ use crate::id::{GroupId, Hash, Index, RegionId, Voter};
 use crate::ledger::document::{Counts, Document, Header};
 use crate::voters::Voters;
 
-/// Alarm numbers in an epoch. Receivers would take a repeated number for an alarm that they have already got.
+/// Size of each epoch's range of alarm numbers. If a number were reused, receivers would mistake the new alarm for one
+/// that they already have.
 pub(crate) const ALARM_SPAN: u64 = 1_000_000;
 
 #[doc(hidden)]

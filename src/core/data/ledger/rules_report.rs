@@ -1,4 +1,4 @@
-//! `@rules`: which rules a gateway uses and how its receivers are doing, so that every other gateway can tell.
+//! `@rules`: tells all other gateways which rules a gateway uses, and the state of its receivers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,8 @@ pub struct RulesReport {
     pub file: BTreeMap<String, String>,
     #[serde(flatten)]
     pub receivers: ReceiverStates,
-    /// From the leader of a region. While there is none, others list their undelivered alarms.
+    /// Rule warnings, reported by the region's leader. While there is no leader, other gateways list their undelivered
+    /// alarms here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub flaws: Option<RuleWarnings>,
     /// Only from a region's leader: the number of firing alarms, by rule.
@@ -49,12 +50,12 @@ pub struct RulesReport {
     /// Only from a region's leader: each gateway's last committed resume request.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resumed: BTreeMap<NodeId, u64>,
-    /// Whether it cannot store or deliver something that it should.
+    /// Whether the gateway is failing to store or deliver data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) degraded: bool,
 }
 
-/// Alarm rules that cannot do their work in a region.
+/// Alarm rules that are ineffective in a region: they match nothing, or cannot reach a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RuleWarnings {
@@ -71,7 +72,8 @@ pub struct RuleWarnings {
     /// The receivers that a firing alarm cannot reach, each with the rule of one such alarm.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub undelivered: BTreeMap<String, String>,
-    /// True if a rule there watches for lost regions or gateways, so that sites leave those to this region if it is their hub.
+    /// True if a rule in this region watches for lost regions or gateways. Sites that have this region as their hub
+    /// then do not report such losses themselves.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_lost: bool,
 }

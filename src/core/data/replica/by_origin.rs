@@ -51,7 +51,7 @@ impl ByOrigin {
         self.from(None)
     }
 
-    /// The same without the origins before `first`.
+    /// All origins in name order, starting at `first`.
     pub(super) fn from(&self, first: Option<&NodeId>) -> impl Iterator<Item = &(NodeId, OriginEntries)> {
         self.order[first.map_or(0, |first| self.rank(first))..].iter().map(|at| &self.all.items()[*at as usize])
     }

@@ -50,7 +50,8 @@ pub enum Share {
 #[derive(Debug)]
 pub struct Replica {
     by_origin: ByOrigin,
-    /// Number of origins that have each system channel. Some channels are looked for every second, and mostly nobody has them.
+    /// Number of origins that have each system channel. Some channels are looked up every second, and usually no origin
+    /// has them.
     system_counts: Lookup<Channel, usize>,
     len: usize,
     forgotten: BTreeMap<NodeId, Hlc>,
@@ -84,8 +85,8 @@ struct Hidden {
 
 impl Hidden {
     fn covers(&self, entry: &Entry, retain: Duration) -> bool {
-        // A released version republishes a reading at two fifths of `retain`. An earlier repetition is a deliberate
-        // write.
+        // Released versions republish a reading after two fifths of `retain`. If the same reading is repeated sooner,
+        // it was written deliberately.
         let is_repeated = || {
             entry.stamp.wall() >= self.up_to.wall() + retain / 3
                 && self.time.is_some()
@@ -259,7 +260,7 @@ impl Replica {
         self.fingerprints_on(share, |_| true)
     }
 
-    /// The same without the newest entries of some origins.
+    /// Like `fingerprints`, but includes the newest entries only of origins for which `is_wanted` returns true.
     fn fingerprints_on(
         &self,
         share: Share,

@@ -16,7 +16,7 @@ fn name(n: u8) -> NodeId {
     NodeId::new(&format!("gw-{n}")).unwrap()
 }
 
-/// What an origin wrote `age_ms` ago; the value differs where `value` does.
+/// An entry that an origin wrote `age_ms` ago. Different `value` arguments give different values.
 fn entry(origin: u8, channel: u8, age_ms: u64, value: u8, scope: Scope) -> KeyedEntry {
     let channel = match channel {
         0 => system::node_channel(),
@@ -73,7 +73,7 @@ fn held(replica: &Replica) -> Vec<(Key, Entry)> {
     replica.iter().map(|(key, entry)| (key.to_key(), entry.clone())).collect()
 }
 
-/// Symbols encoded anew from what is held.
+/// The symbols computed from scratch from the stored entries.
 fn encoded(replica: &Replica, share: Share) -> Vec<Symbol> {
     let mut sketch = Sketch::default();
     let newest = replica.iter().filter(|(_, entry)| share.includes(entry.scope)).map(fingerprint_of);
@@ -200,13 +200,13 @@ fn the_last_global_entry_of_a_key_stays_in_the_global_scope() {
         (home.shared_entries(&key, Share::All).count(), home.shared_entries(&key, Share::Global).count()),
         (2, 1)
     );
-    // A newer global word is all that is left.
+    // A newer global entry replaces both.
     let again = entry(1, b'a', 10, 3, Scope::Global);
     assert_eq!(
         of(&[wide.clone(), narrow.clone(), again.clone()]).summary(),
         of(std::slice::from_ref(&again)).summary()
     );
-    // The word of the region goes, and the one below it is the newest again.
+    // When the region-scoped entry is dropped, the global entry that it shadowed is the newest again.
     let mut dropped = of(&[wide.clone(), narrow]);
     dropped.drop_future(&name(0), Wall::from_millis(WALL.as_millis() - 25));
     assert_eq!((held(&dropped), dropped.summary()), (held(&other), other.summary()));
@@ -225,8 +225,9 @@ fn a_forgotten_reading_stays_hidden_however_its_node_repeats_it_and_a_new_one_sh
     let forget = ForgetChannel { origin: key.origin.clone(), channel: key.channel.clone(), up_to, time };
     let channel = system::forget_key_channel(&key);
     let forget = KeyedEntry { channel, value: Value::of(&forget), ..entry(2, b'x', 19 * HOUR, 0, Scope::Global) };
-    // What comes, and whether it shows: the same again by another way, what a released node repeats after two fifths of
-    // `retain`, the same written anew within the hour, and a new reading.
+    // Each later entry, and whether it is visible: a duplicate that arrives by another path, the reading as a released
+    // version republishes it after two fifths of `retain`, the same reading written again within the hour, and a new
+    // reading.
     let cases =
         [(first.clone(), false), (entry_of(1, 20, 10), false), (entry_of(1, 20, 19), true), (entry_of(2, 5, 5), true)];
     for (later, shows) in cases {

@@ -302,10 +302,10 @@ impl Roster {
         self.lines.iter().filter(move |(_, line)| has(line)).map(|(key, _)| *key)
     }
 
-    /// Names under which several gateways were let in, by gateways that could not reach each other.
+    /// Names that several gateways share, because they were admitted by gateways that could not reach each other.
     #[doc(hidden)]
     pub fn duplicate_names(&self) -> BTreeSet<&NodeId> {
-        // A second key of the same gateway has used no token.
+        // Only keys that joined with a token count. A second key of the same gateway is added without a token.
         let joined: BTreeSet<&Hash> = self.lines.values().flat_map(|line| line.used.keys()).collect();
         let mut seen = BTreeSet::new();
         joined

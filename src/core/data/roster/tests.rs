@@ -33,7 +33,7 @@ fn newcomer(key_of: &str, secret: &str, wanted: Option<&str>) -> Newcomer {
     Newcomer { key: key(key_of), token: key(secret), node: wanted.map(node), region: None }
 }
 
-/// What gw-1 answers, and takes over.
+/// Asks gw-1 to admit a newcomer, merges the resulting changes, and returns the answer.
 fn admit(roster: &mut Roster, newcomer: &Newcomer, now: Wall) -> Result<String, NotAdmitted> {
     let (place, changes) = roster.admit(newcomer, key("gw-1"), &node("gw-1"), now, |_| false)?;
     roster.merge(changes);
@@ -123,7 +123,7 @@ fn lines_are_written_as_before() {
     assert_eq!(serde_json::from_str::<Line>(line).unwrap(), gateway("gw-1").1);
 }
 
-/// Any change, among few keys, so that many are about the same.
+/// Arbitrary changes to a small set of keys, so that many changes concern the same key.
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     let stamp = (0..3u64, 0..3usize).prop_map(|(at, by)| (Wall::from_millis(at), node(["a", "b", "c"][by])));
     let grant = prop_oneof![

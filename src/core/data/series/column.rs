@@ -247,7 +247,7 @@ fn greatest_common_divisor(mut a: u64, mut b: u64) -> u64 {
     a
 }
 
-/// How many steps a distance has. A step of 2^63 has no positive form, and is its own negative.
+/// Divides `distance` by `step`. A step of 2^63 wraps to `i64::MIN`, which is its own negation.
 fn multiple(distance: i64, step: u64) -> i64 {
     if step == 1 { distance } else { distance.wrapping_div(step as i64) }
 }

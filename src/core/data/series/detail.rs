@@ -38,7 +38,7 @@ pub struct Detail {
     pub first: f64,
     /// The sum of the values from which a counter was reset.
     pub resets: f64,
-    /// Of directions, the length of their mean vector: 1 if all agree.
+    /// For directions: the length of their mean vector, which is 1 if all agree.
     pub resultant: f64,
     /// `None` in rows of released versions, which do not read that far.
     pub tally: Option<Tally>,
@@ -110,7 +110,7 @@ impl Dated for (Wall, Detail) {
     }
 }
 
-/// The fields of a label hold the four flags.
+/// Stores the four flags of a detail in the fields of its label.
 impl Record for (Wall, Detail) {
     const KIND: u8 = 2;
 

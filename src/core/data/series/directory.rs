@@ -34,7 +34,7 @@ pub(super) struct Label<Text> {
 #[derive(Default)]
 pub(super) struct Directory<'a> {
     words: Listed<&'a str>,
-    /// Of each label its unit, its note, and the rest as four bits.
+    /// For each label: its unit, its note, and its other fields packed into four bits.
     labels: Listed<(Option<&'a str>, Option<&'a str>, u64)>,
     times: [Vec<i64>; 2],
     channels: [Vec<i64>; 5],
@@ -102,7 +102,7 @@ pub(super) struct Contents {
 
 /// Where a channel is found.
 pub(super) struct Entry {
-    /// The words of its name: gateway, device, sensor.
+    /// The indexes of the three parts of its name: gateway, device, sensor.
     name: [usize; 3],
     /// Its column of times.
     pub times: usize,
@@ -136,7 +136,7 @@ impl Contents {
         Ok(Self { words, labels, times, channels: channels.into_iter().map(entry).collect() })
     }
 
-    /// The words of a channel's name.
+    /// The three parts of a channel's name.
     ///
     /// # Errors
     /// [`SeriesError::Malformed`] if a word is not in the directory.

@@ -165,7 +165,7 @@ mod tests {
         Wall::from_millis(hour * HOUR)
     }
 
-    /// Sums up until nothing is due.
+    /// Computes rollups until none is due.
     fn settle(blocks: &mut Vec<Mark>, now: Wall) -> Vec<(Kind, u64, u64)> {
         let mut all = Vec::new();
         while let Some(due) = due(blocks, now) {

@@ -128,7 +128,7 @@ pub fn each_samples(
     all.try_for_each(|found| found.map(|(source, samples)| take(source, samples)))
 }
 
-/// The same for rows.
+/// Like [`each_samples`], but for rows.
 ///
 /// # Errors
 /// As [`unpack_rows`].

@@ -206,7 +206,7 @@ struct Times {
 impl Times {
     fn column_index(&mut self, records: &[impl Dated]) -> usize {
         let times = || records.iter().map(|record| record.time().as_millis() as i64);
-        // Weighted, for two columns that differ in two times may well have the same plain sum.
+        // The sum is weighted, because two columns that differ in two timestamps can easily have the same plain sum.
         let sum =
             times().zip((1i64..).step_by(2)).fold(0i64, |sum, (t, weight)| sum.wrapping_add(t.wrapping_mul(weight)));
         let alike = self.indices.entry((records.len(), sum)).or_default();

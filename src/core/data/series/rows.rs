@@ -107,7 +107,8 @@ pub fn rows_by(samples: &[Sample], span: Span, profile: Profile) -> Vec<Row> {
     }
 }
 
-/// Appends the row of a minute with one sample, after another such row. Loggers record little else.
+/// Appends the row of a minute with a single sample, by copying the previous row of that kind. Most rows of data
+/// loggers are like this.
 fn repeat_last(minutes: &mut Vec<Row>, sample: &Sample) {
     minutes.extend_from_within(minutes.len() - 1..);
     if let Some(Row { from, values: Some(values), detail: Some(detail), .. }) = minutes.last_mut()
@@ -147,7 +148,7 @@ pub fn fuller(into: &mut Table, other: Table) {
 }
 
 impl Row {
-    /// By how much a counter has risen: from the last value before, or else from its first.
+    /// The increase of a counter since the last value before this row, or else since the row's first value.
     #[doc(hidden)]
     pub fn increase(&self) -> Option<f64> {
         let (values, detail) = self.values.as_ref().zip(self.detail)?;

@@ -37,8 +37,8 @@ impl Sample {
         Self { time, value: None, sigma: None, unit: None, quality: Quality::Bad, note: Some(TOMBSTONE_NOTE.into()) }
     }
 
-    /// A tombstone in the history of a gateway that is gone. It is in another chain than the reading, so it wins in any
-    /// order.
+    /// A tombstone for the history of a gateway that is gone. It is stored in a different chain than the reading, so it
+    /// overrides the reading regardless of merge order.
     #[doc(hidden)]
     pub fn struck_for_good(time: Wall) -> Self {
         Self { sigma: Some(0.0), ..Self::struck(time) }

@@ -45,7 +45,7 @@ pub(crate) fn seal<'a>(
     blocks.into_values().filter_map(|series| sealed(&series)).collect()
 }
 
-/// The first version of each time, the second of those that have one, and so on.
+/// Groups samples by version: the first version of each timestamp, then the second where there is one, and so on.
 fn by_version(mut samples: Vec<Sample>) -> [Vec<Sample>; VERSIONS_MAX] {
     let mut versions: [Vec<Sample>; VERSIONS_MAX] = Default::default();
     if samples.is_sorted_by(|a, b| a.time < b.time) {

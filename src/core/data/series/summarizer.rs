@@ -102,7 +102,7 @@ struct Totals {
     first: Option<f64>,
     resets: f64,
     is_approximate: bool,
-    /// For how long 0 and 1 have held after their `ttl`, which counts if the channel is a switch.
+    /// How long the values 0 and 1 remained the latest after their `ttl` expired. This time counts only for a switch.
     overdue_ms: [u64; 2],
     /// True if a value is neither 0 nor 1.
     has_amounts: bool,
@@ -196,7 +196,7 @@ impl Summarizer {
         }
     }
 
-    /// Counts the fall before the next row, and a jump back to where the counter was before its reset.
+    /// Checks a counter for a drop before the next row, and for a jump back to its value from before a reset.
     fn check_counter(&mut self, values: &Summary, detail: &Detail) {
         let (first, resets) = detail.counter_state(values);
         let last = self.last.unwrap_or(first);

@@ -1,4 +1,4 @@
-//! Laws of histories: what is packed comes back, bad bytes are refused, unions are unions.
+//! Properties of histories: packing round-trips, invalid bytes are refused, and merging yields the union.
 
 use proptest::prelude::*;
 use smol_str::SmolStr;
@@ -12,7 +12,7 @@ fn source(node: &str, channel: &str) -> Source {
     (NodeId::new(node).unwrap(), Channel::new(channel).unwrap())
 }
 
-/// Samples as sensors give them, and now and then ones that none would.
+/// Realistic sensor samples, mixed with occasional unrealistic ones.
 fn samples() -> impl Strategy<Value = Vec<Sample>> {
     let time = prop_oneof![20 => 0..20_000u64, 1 => any::<u64>()];
     let value = prop_oneof![20 => (-999i32..999).prop_map(|n| f64::from(n) / 100.0), 1 => any::<f64>()];
@@ -23,7 +23,7 @@ fn samples() -> impl Strategy<Value = Vec<Sample>> {
     let sample = (time, prop::option::of(value), sigma, text(&["°C", "%"]), quality, text(&notes)).prop_map(
         |(time, value, sigma, unit, quality, note)| {
             let time = if time < 20_000 { HOUR + time * 1000 } else { time };
-            // Not a number is not equal to itself, and no reading.
+            // NaN is not equal to itself, and is not a valid reading.
             let value = value.filter(|value| !value.is_nan());
             Sample { time: Wall::from_millis(time), value, sigma, unit, quality, note }
         },
@@ -45,7 +45,7 @@ fn series() -> impl Strategy<Value = Series> {
     })
 }
 
-/// Equal even in the sign of a zero.
+/// The values as bits, so that comparisons distinguish 0.0 from -0.0.
 fn bits(series: &Series) -> Vec<Option<u64>> {
     series.values().flatten().map(|sample| sample.value.map(f64::to_bits)).collect()
 }
@@ -146,7 +146,8 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
 }
 
-/// History of this format lies on disks: it must open for ever. Never change these bytes; a new format gets its own.
+/// Histories in this format exist on disks and must stay readable. Never change these bytes; add new ones for a new
+/// format.
 #[test]
 fn history_that_was_stored_still_opens() {
     let table: Table = block().iter().map(|(source, samples)| (source.clone(), rows(samples, Span::Minute))).collect();
@@ -159,7 +160,7 @@ fn history_that_was_stored_still_opens() {
         table.values().flatten().map(of).collect::<Vec<_>>()
     };
     assert_eq!(totals(&old), totals(&table));
-    // If packing becomes better, this check goes; the stored bytes stay.
+    // If the encoding improves, remove this check but keep the stored bytes.
     assert_eq!([hex(&pack(&block())), hex(&pack_rows(&old))], [stored[0], stored[1]]);
     // Released versions read the rows, and pass over their details.
     let (new, stored_details) = (pack_rows(&table), include_str!("stored_details.txt").trim());

@@ -13,7 +13,8 @@ const CLAIMED: &str = "is said to replace ";
 const LISTED_MAX: usize = 3;
 
 impl Sample {
-    /// The sample of a client's or source's reading, whose note cannot pass for the record of a correction.
+    /// Converts a reading from a client or source to a sample, and ensures that its note cannot be mistaken for the
+    /// record of a correction.
     #[inline]
     pub(crate) fn of_writer(reading: &Reading) -> Self {
         let mut sample = Self::from(reading);
@@ -40,7 +41,7 @@ impl Sample {
 
     /// True if writing `other` over it is a correction.
     pub(super) fn differs_from(&self, other: &Self) -> bool {
-        // Diagnosis need not mark a reading again when a table is imported twice.
+        // When a table is imported twice, diagnosis may not mark the same reading again. That is not a correction.
         let is_diagnosed =
             matches!(self.note.as_deref().and_then(|note| note.split_once(':')), Some(("stuck" | "battery", _)));
         self.value != other.value

@@ -270,8 +270,8 @@ impl KeyedEntry {
         }
     }
 
-    /// True if it travels on the shared tree (P17). Both flags together say that, and neither has its own meaning then.
-    /// A third field would break programs that name all fields of this struct.
+    /// True if the entry travels on the shared tree (P17). This is encoded by setting both `confirm` and `repaired`,
+    /// which then lose their usual meanings. A third field would break programs that name all fields of this struct.
     pub(crate) fn is_shared(&self) -> bool {
         self.confirm && self.repaired
     }

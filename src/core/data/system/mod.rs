@@ -65,7 +65,7 @@ pub struct NodeInfo {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub probes: bool,
-    /// True if it signs its entries while the cluster has an outpost. An older version does not.
+    /// True if it signs its entries while the cluster has an outpost. Older versions do not sign.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signs: bool,
     /// True if it passes entries on along the shared tree (P17). An older version does not.
@@ -111,7 +111,7 @@ pub enum Metering {
     On,
 }
 
-/// `@uplink`: the link of a metered region to its hub, as the gateway at the region's end says.
+/// `@uplink`: the link between a metered region and its hub, as reported by the gateway at the region's end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct UplinkReport {
@@ -281,7 +281,7 @@ pub struct Health {
     pub reasons: Vec<String>,
 }
 
-/// `@history`: the chains of sealed readings that the writer holds, its own first of all.
+/// `@history`: the chains of sealed readings that the writer stores, above all its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chains {
     /// Each chain and how far it goes.
@@ -302,7 +302,7 @@ pub struct Turn {
 /// `@upgrade`: an upgrade is finished, and no gateway will roll back to an older version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Upgrade {
-    /// The newest layout of stores that all gateways may take.
+    /// The newest store layout to which all gateways may migrate.
     pub finished: u32,
 }
 

@@ -25,7 +25,8 @@ pub struct OutputProgress {
     /// Delivery progress for each chain that the writer stores.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub readings: Vec<ChainProgress>,
-    /// The start of the first gateway with this output. The target gets all readings of later starts.
+    /// The start time of the first gateway that had this output. The target gets all readings of gateways that started
+    /// later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Hlc>,
     /// True once the target has sent an acknowledgement. From then on, missing ones mean that it is down.
@@ -163,12 +164,13 @@ impl ChainProgress {
         range.contains(&(self.life, self.piece)) || self.steps.iter().any(|step| range.contains(&step.position))
     }
 
-    /// The target has the readings of these times up to `position`.
+    /// Records that the target has the readings in `times` up to `position`.
     pub(crate) fn advance(&mut self, times: Range<Wall>, position: Position) {
         self.advance_from(times, Position::default(), position);
     }
 
-    /// The target has the readings of these times between two positions. Times that lack earlier ones keep their position.
+    /// Records that the target has the readings in `times` from position `after` up to `position`. Times whose progress
+    /// has not reached `after` keep their position.
     pub(crate) fn advance_from(&mut self, times: Range<Wall>, after: Position, position: Position) {
         let advanced =
             |time, own: Position| if times.contains(&time) && own >= after { own.max(position) } else { own };

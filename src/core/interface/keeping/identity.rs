@@ -67,7 +67,8 @@ impl Segment {
     }
 }
 
-/// The segments that a gateway has sealed into its blocks. It may lack some, which costs duplicates and never readings.
+/// The segments that a gateway has sealed into its blocks. The list may be incomplete, which can cause duplicates but
+/// never loses readings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory(Vec<Range>);
 

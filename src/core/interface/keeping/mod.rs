@@ -25,7 +25,7 @@ pub use identity::Inventory;
 pub struct TailPosition {
     /// The first stamp after the start.
     pub life: Hlc,
-    /// From 1.
+    /// The segment number, starting at 1.
     pub number: u64,
 }
 
@@ -36,7 +36,7 @@ impl TailPosition {
     }
 }
 
-/// About a second of a tail.
+/// A segment of a tail, with about one second of readings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
     /// Its position in the tail.

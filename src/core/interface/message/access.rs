@@ -15,7 +15,8 @@ pub struct Roster {
     /// The lines.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<Change>,
-    /// The hub's wall clock, for a site (T10). It travels here because older versions ignore a field and refuse a new message.
+    /// The hub's wall clock, sent to a site (T10). It is part of this message because older versions ignore an unknown
+    /// field but refuse an unknown message type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub hub_time: Option<Wall>,

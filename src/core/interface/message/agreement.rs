@@ -136,7 +136,7 @@ pub struct ElectionVote {
     pub pre: bool,
     /// True if granted.
     pub granted: bool,
-    /// Why not.
+    /// The reason, if the vote was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Refusal>,
     /// What the responder has accepted: a candidate refused for being behind fetches it (C3).
@@ -180,7 +180,7 @@ pub struct CheckpointAck {
     pub voter: Voter,
     /// True if pair, document and body are durable.
     pub accepted: bool,
-    /// Why not.
+    /// The reason, if the proposal was refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Refusal>,
 }

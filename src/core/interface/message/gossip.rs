@@ -18,7 +18,7 @@ pub struct SensorUpdate {
 /// A direct neighbour of an origin holds these of its entries in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Confirm {
-    /// Channel and stamp of each, of the receiver's own origin.
+    /// The channel and stamp of each confirmed entry. The receiver is their origin.
     pub entries: Vec<(Channel, Hlc)>,
 }
 
@@ -61,7 +61,7 @@ pub struct StateDigest {
     /// Coded symbols from number 0 on; see [`Run::encode`](crate::state::sketch::Run::encode).
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
     pub symbols: Vec<u8>,
-    /// Counts alone of the symbols after those.
+    /// Only the counts of the symbols that follow those in `symbols`.
     #[serde(default, with = "base64_bytes", skip_serializing_if = "Vec::is_empty")]
     pub counts: Vec<u8>,
 }

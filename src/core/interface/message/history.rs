@@ -13,7 +13,7 @@ use crate::keeping::{Block, Segment, TailPosition};
 pub struct HistoryTail {
     /// The chain that they belong to.
     pub chain: Voter,
-    /// The last segment that it has recovered from earlier incarnations.
+    /// The last segment that the sender has recovered from its earlier incarnations.
     #[serde(default)]
     pub before: TailPosition,
     /// The segments, in their order.

@@ -17,7 +17,7 @@ pub struct ProbeAnswer {
     pub by_repair: bool,
     /// Time from when the sender got the probe until it sent this message.
     pub held_us: u64,
-    /// Their times count from when the sender got the probe.
+    /// The arrivals, with times relative to when the sender got the probe.
     pub arrivals: Vec<Arrival>,
 }
 
@@ -43,7 +43,8 @@ pub struct Arrival {
     /// True if a repair carried it over a link of its path.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub repaired: bool,
-    /// The last probe of the same origin that the gateway got before. This one has replaced all between the two.
+    /// The previous probe that the gateway received from the same origin. Any probes in between were superseded by this
+    /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Hlc>,
 }

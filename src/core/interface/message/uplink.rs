@@ -21,7 +21,8 @@ const DICTIONARY: &[u8] = include_bytes!("uplink_dictionary.txt");
 /// Makes the link an uplink, and asks for the entries that the sender lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UplinkSync {
-    /// A filter of the entries that the sender holds. Without one it does not need the link, and the receiver closes it.
+    /// A filter of the entries that the sender holds. If absent, the sender does not need the link, and the receiver
+    /// closes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held: Option<Rest>,
 }
@@ -91,7 +92,7 @@ fn deflate(text: &[u8]) -> Vec<u8> {
     data
 }
 
-/// The reverse, with the dictionary in a stored block (RFC 1951, 3.2.4) before the data.
+/// Reverses `deflate`, by putting the dictionary in a stored block (RFC 1951, 3.2.4) before the data.
 fn inflate(data: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let length = u16::try_from(DICTIONARY.len()).ok()?;
     let stream = [&[0][..], &length.to_le_bytes(), &(!length).to_le_bytes(), DICTIONARY, data].concat();

@@ -12,7 +12,7 @@ use crate::state::entry::Entry;
 use crate::system::Chains;
 use crate::time::Wall;
 
-/// Maximum number of chains that a document names: they take about 150 bytes each. The next one names the others.
+/// Maximum number of chains that a document references, at about 150 bytes each. The next document references the rest.
 const CHAINS_MAX: usize = 1024;
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -69,7 +69,8 @@ mod tests {
         heads.into_iter().map(head).collect()
     }
 
-    /// What a document of this hour names. The one that was kept for good last is of the first hour of `anchor`.
+    /// The chains that a document of this hour references. The last permanently retained document is from the first
+    /// hour of `anchor`.
     fn next(named: &mut ReferencedChains, anchor: u64, hour: u64, held: BTreeMap<Voter, Chain>) -> Vec<(u128, u64)> {
         let taken_at = Wall::from_millis(anchor * 24 * HOUR_MS);
         let anchor = Anchor { index: Index(1), hash: Hash::of(b"document"), taken_at };

@@ -84,8 +84,8 @@ impl Timekeeper {
         }
     }
 
-    /// Milliseconds by which the median of the neighbours' clocks is ahead of ours. Of two in the middle, the one
-    /// nearer to ours counts.
+    /// Milliseconds by which the median of the neighbours' clocks is ahead of ours. For an even count, the median
+    /// nearer to our clock is used.
     pub(super) fn median(&self, now: Now) -> Option<i64> {
         self.median_at(wall_offset(now))
     }
@@ -109,7 +109,8 @@ impl Timekeeper {
         self.median(now).is_some_and(|median| median.unsigned_abs() > self.skew_max.as_millis() as u64)
     }
 
-    /// True if our clock is wrong by the hub, or by the median of at least two neighbours. A single one may be wrong itself.
+    /// True if our clock is wrong according to the hub, or to the median of at least two neighbours. A single neighbour
+    /// may be wrong itself.
     fn is_skewed(&self, now: Now) -> bool {
         (self.neighbours.len() >= 2 || self.hub.offset(wall_offset(now)).is_some()) && self.differs(now)
     }
@@ -172,7 +173,8 @@ impl Timekeeper {
 
     /// Issues a stamp; `None` until the clock watermark is on disk.
     pub(super) fn issue(&mut self, cx: &mut Cx<'_>) -> Option<Hlc> {
-        // A stamp from before the step would let others accept a reading whose time is far in their future.
+        // After a forward clock step, wait for the watermark to catch up. A stamp from before the step would let other
+        // nodes accept a reading whose time is far in their future.
         self.has_stepped_forward &= !self.is_current(cx);
         let stamp = if self.has_stepped_forward { None } else { self.clock.issue(cx.now.wall) };
         if stamp.is_none() {
@@ -311,7 +313,7 @@ mod tests {
                 time.restart(cx, None);
             }
             time.on_deadline(cx);
-            // The disk takes no time.
+            // Simulates disk writes that complete immediately.
             time.marks.drain(..).for_each(|(_, mark)| time.clock.on_durable(mark));
             time.issue(cx).map(|stamp| stamp.wall().millis_after(now.wall))
         });

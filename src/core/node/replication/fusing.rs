@@ -12,9 +12,9 @@ use crate::system::SystemValue;
 use crate::time::Wall;
 
 impl Replication {
-    /// The estimates across these regions at the time `at`, from the newest summaries. The result says by which
-    /// checkpoint of each region it was made if that is not the `referenced` one, so that anybody can compute it again from
-    /// their readings.
+    /// The estimates across these regions at time `at`, from the newest summaries. If a summary is not from the
+    /// `referenced` checkpoint, the result records which checkpoint it is from, so that the estimates can be recomputed
+    /// from the readings.
     pub(crate) fn fuse_regions(
         &self,
         mut summaries: Vec<Summary>,

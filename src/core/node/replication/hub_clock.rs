@@ -12,7 +12,8 @@ const SEND_INTERVAL: Duration = Duration::from_secs(600);
 /// A wall clock was set if it has moved this much against the monotonic one.
 const STEP_MS: u64 = 1000;
 
-/// All numbers are milliseconds by which a wall clock is ahead of our monotonic one.
+/// The hub's clock as this node knows it. All numbers are milliseconds by which a wall clock is ahead of our monotonic
+/// clock.
 #[derive(Debug, Default)]
 pub(in crate::node) struct HubClock {
     /// What each neighbour has sent last.
@@ -33,7 +34,8 @@ struct Sample {
 }
 
 impl HubClock {
-    /// Milliseconds by which the hub's clock is ahead of our own, which is at `own`.
+    /// Milliseconds by which the hub's clock is ahead of ours. `own` is the offset of our wall clock from our monotonic
+    /// clock.
     pub(super) fn offset(&self, own: i64) -> Option<i64> {
         let chosen = self.chosen?;
         // The machine may have slept, and then the monotonic clock has stood still.
@@ -47,7 +49,7 @@ impl HubClock {
         let own = wall_offset(now);
         let sample = Sample { hub: time.millis_after(now.wall).saturating_add(own), own, is_of_hub };
         self.samples.insert(from, sample);
-        // Of two gateways of a hub that disagree, the one nearer to our clock is right.
+        // If two hub gateways disagree, use the one nearer to our clock.
         let of_hub = self.samples.values().filter(|sample| sample.is_of_hub);
         let nearest = of_hub.min_by_key(|sample| sample.hub.abs_diff(own)).copied();
         self.chosen = nearest.or(Some(sample));

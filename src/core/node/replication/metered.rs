@@ -1,4 +1,4 @@
-//! What gossip and liveness do together for links between regions.
+//! Coordinates gossip and liveness for links between regions.
 
 use crate::cx::Cx;
 use crate::gossip::Gossip;

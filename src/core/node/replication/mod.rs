@@ -62,7 +62,7 @@ pub(super) struct Replication {
     pub keeps_history: bool,
     /// True if there are so many regions that a gateway's death is reported by its own neighbours (L10).
     pub has_many_regions: bool,
-    /// True while only the top can give our region voters, and so has to know this node (H17).
+    /// True while our region depends on the top level for new voters, so that the top level must know this node (H17).
     pub needs_top: bool,
     signing: Signing,
     unverified: Unverified,
@@ -179,7 +179,7 @@ impl Replication {
         self.replica.system(node)
     }
 
-    /// The same for a node of our region only.
+    /// Like `info_of`, but only for nodes of our region.
     pub(crate) fn local_info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.info_of(node).filter(|info| info.region == self.params.region)
     }
@@ -370,7 +370,7 @@ impl Replication {
     /// Republishes own entries that are still valid before they expire. A reading is valid for `retain` after it was
     /// taken. That period restarts when the gateway starts or wakes, since nobody could write meanwhile (S8).
     fn renew(&mut self, cx: &mut Cx<'_>, part: Part) {
-        // After two fifths of `retain`, when no other node has dropped them yet.
+        // Renew after two fifths of `retain`, before any other node has dropped the entries.
         let half = cx.now.wall - self.params.retain * 2 / 5;
         let own = self.replica.of_origin(&self.me.node);
         let old = own.filter(|(_, entry)| entry.stamp.wall() < half);
@@ -559,7 +559,7 @@ impl Replication {
         self.clock.offset_of(now, node)
     }
 
-    /// A neighbour has sent its wall clock. Unless it `counts`, it is only shown.
+    /// A neighbour has sent its wall clock. If `counts` is false, the offset is only displayed.
     pub(crate) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, offset_ms: i64, counts: bool) {
         self.clock.on_offset(cx, node, offset_ms, counts);
     }

@@ -198,7 +198,7 @@ impl Replication {
                 true
             }
             system::UPLINK => true,
-            // One gateway's rules count for all, and regions send each other's messages.
+            // A gateway's alarm rules apply in all regions, and regions send notifications on each other's behalf.
             system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
             system::MISSED | system::INCIDENTS => return Scope::Region,
             _ => system::is_forget(channel),
@@ -286,7 +286,7 @@ impl Replication {
         let key = Key::new(self.me.node.clone(), system::node_channel());
         let due = self.scope_of_self(part);
         let changed = self.replica.get(&key).is_some_and(|entry| entry.scope != due);
-        // The entry of an earlier incarnation, in which it voted, may have come back since.
+        // A peer may have sent back the global entry of an earlier incarnation, in which this node was a voter.
         if changed || (due == Scope::Region && self.is_known_remotely()) {
             self.publish_self(cx, part, false);
         }
@@ -326,15 +326,15 @@ impl Replication {
         self.publish_self(cx, part, false);
     }
 
-    /// An entry that we wrote and forgot in a crash is back: our clock moves above it.
+    /// A peer has sent back an own entry that this node lost in a crash. Advances our clock past its stamp.
     pub(crate) fn on_own_origin(&mut self, cx: &mut Cx<'_>, key: Key, entry: Entry, part: Part) {
         let stamp = entry.stamp;
         self.note_own_change(cx, &key.channel);
         if is_batch(&key.channel) {
-            // It may have replaced a batch of this start.
+            // The old batch may have replaced one that was signed since this start.
             self.sign_all_again();
         }
-        // Not if republishing another recovered entry has replaced this one already.
+        // Skip the notification if republishing another recovered entry has already replaced this one.
         if self.replica.get(&key).is_some_and(|stored| stored.stamp == stamp) {
             cx.fx.push(Effect::Changed { key, entry });
         }

@@ -109,7 +109,8 @@ impl Replication {
             if !signed.is_empty() {
                 self.unverified.take(&origin, &signed, &mut verified);
             }
-            // An older version signs nothing. Only a signed `@node` can say that of a gateway that has signed before.
+            // Older versions do not sign, so their entries are accepted as they are. Once a gateway has signed, only a
+            // signed `@node` entry can declare that it no longer does.
             if origin != self.me.node && self.info_of(&origin).is_some_and(|info| !info.signs) {
                 verified.extend(entries);
                 continue;
@@ -146,7 +147,8 @@ impl Replication {
         }
     }
 
-    /// Refuses the entries whose signature has not come. One that was replaced before it was signed is no fault.
+    /// Refuses the entries whose signature has not arrived in time. An entry that was superseded before it was signed
+    /// is dropped silently.
     pub(super) fn expire_unverified(&mut self, cx: &mut Cx<'_>) {
         while self.unverified.deadline() <= cx.now.mono {
             if let Some(Waiting { keyed, link, .. }) =

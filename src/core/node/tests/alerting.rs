@@ -65,7 +65,7 @@ impl Fleet {
         self.world.ask(node, Command::Put { readings: readings.collect(), ack: Ack::Memory });
     }
 
-    /// The states that the receiver gets until so many seconds from now, since the last call.
+    /// Runs for `seconds`, and returns the alarm states that the receiver has got since the last call.
     fn states(&mut self, seconds: u64) -> Vec<State> {
         self.world.pass(SECONDS(seconds));
         self.world.told.drain(..).map(|(_, notification)| notification.alarm.state).collect()
@@ -179,7 +179,7 @@ fn an_unsent_alarm_is_sent_after_a_restart_without_a_majority() {
     let mut fleet = Fleet::new(FLAT, warm());
     fleet.put("gw-1", 9.0);
     fleet.world.run_until(SECONDS(10), |w| !w.told.is_empty());
-    // Nobody has noted that, so it is as if the attempt had failed.
+    // No receipt has been recorded yet, so this is equivalent to a failed attempt.
     fleet.world.told.clear();
     fleet.power_cut(0);
     fleet.restart("gw-1");
@@ -294,7 +294,7 @@ fn late_readings_give_one_notification_about_the_past() {
     assert_eq!(sent, [(Some(Ending::Past), now - SECONDS(4 * 3600), Some(now - SECONDS(3600)))]);
 }
 
-/// Seconds until a request, and its values with their ages.
+/// The delay before a request in seconds, and the request's values with their ages.
 type Request<'a> = (u64, &'a [(f64, u64)]);
 
 /// The values of the alarms that these requests cause, which must be the same on every gateway.
@@ -511,7 +511,8 @@ fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
     fleet.world.run_until(SECONDS(10), |w| !is_undelivered(w));
 }
 
-/// Two gateways, of which neither can tell whose clock is wrong. The follower has a sensor that is well.
+/// Two gateways, so that neither can tell whose clock is wrong. The follower has a sensor whose value is within the
+/// limit.
 fn pair_with_clocks_ahead(by: Duration) -> (Fleet, String, &'static str) {
     let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], warm(), |params| {
         params.fusion = Rules::new(FusionParams { ttl_ms: 20_000, ..FusionParams::default() }).unwrap();

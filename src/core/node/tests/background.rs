@@ -3,7 +3,7 @@
 use super::*;
 use crate::work::Done;
 
-/// A cluster that has a leader and a checkpoint, and whose work waits from now on.
+/// A cluster with a leader and a checkpoint, whose background work is held back from now on.
 fn waiting() -> (World, String) {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.leader().is_some_and(|leader| w.committed(&leader) >= Some(Index(1))));
@@ -47,8 +47,8 @@ fn a_checkpoint_that_others_have_overtaken_is_not_proposed_and_another_is_taken(
     finish_work(&mut world, &leader, work.clone().run());
     world.run_until(SECONDS(1), |w| w.committed(&leader) > before);
     let next = world.committed(&leader);
-    // The next is being made: that may be for the first of two terms in which it leads, with another's checkpoint in
-    // between.
+    // While the next checkpoint is being made, an old result arrives. That can happen if the node leads twice, with
+    // another leader's checkpoint in between.
     world.waiting = Some(Vec::new());
     world.pass(time);
     assert_eq!(world.waiting.replace(Vec::new()).unwrap().len(), 1);
@@ -68,7 +68,7 @@ fn a_checkpoint_of_a_node_that_has_stepped_down_is_dropped() {
     let time = world.nodes[&leader].params().consensus.checkpoint_interval * 2;
     world.pass(time);
     let work = world.waiting.take().unwrap().remove(0).1;
-    // Nobody hears it any more, nor answers.
+    // Cut the leader off in both directions.
     let cut = leader.clone();
     world.tamper = Box::new(move |from, to, message| (from != cut && to != cut).then_some(message));
     world.run_until(SECONDS(20), |w| w.leader().is_some_and(|now| now != leader) && !w.nodes[&leader].is_leader());
@@ -78,8 +78,8 @@ fn a_checkpoint_of_a_node_that_has_stepped_down_is_dropped() {
     assert_eq!(accepted(&world), before);
 }
 
-/// How many vote once a checkpoint is proposed that was being made when an operator took a voter out; in between the
-/// third may have died.
+/// The number of voters after an operator removes one while a checkpoint is being made, and that checkpoint is then
+/// proposed. With `dies`, the third voter dies in between.
 fn voters_after_removal(dies: bool) -> usize {
     let (mut world, leader) = waiting();
     let others: Vec<_> = THREE.iter().filter(|node| **node != leader).collect();
@@ -137,7 +137,7 @@ fn a_stamp_that_a_node_has_not_issued_answers_no_write_of_it() {
     let put = vec![(channel.clone(), Reading::new(21.5, world.now.wall))];
     let request = world.ask(&leader, Command::Put { readings: put, ack: Ack::Checkpoint });
     let stamp = world.nodes[&leader].replica().get(&Key::new(name(&leader), channel.clone())).unwrap().stamp;
-    // It stood in a future that its clock has left since.
+    // A stamp from a time when the node's clock was ahead. The clock has been set back since.
     let beyond = Hlc::new(stamp.wall() + SECONDS(60), 0);
     finish_work(&mut world, &leader, Done::Found { held: Ok(vec![(channel.clone(), beyond)]) });
     assert_eq!(world.reply(request), None);

@@ -24,7 +24,7 @@ fn a_new_site_founds_its_own_cluster_though_another_of_the_same_name_dials_it() 
     let cluster = |node: &str| world.nodes[node].view(world.now).cluster;
     assert_eq!(cluster("gw-3"), cluster("b-2"));
     assert_ne!(cluster("gw-3"), cluster("gw-1"));
-    // Both say whom they refuse.
+    // Both sides report which peer they refuse.
     world.run_until(SECONDS(40), |w| !w.nodes["gw-1"].view(w.now).condition.refusals.is_empty());
 }
 

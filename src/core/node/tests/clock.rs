@@ -1,4 +1,4 @@
-//! Clocks that are wrong, are set, and have forgotten what they stamped.
+//! Clocks that are wrong, are stepped, or have lost track of the stamps that they issued.
 
 use super::*;
 use crate::message::GossipMessage;
@@ -19,7 +19,8 @@ fn future_entries_are_restamped_and_waiting_writers_are_refused() {
         Box::new(|_, _, message| (!matches!(message, Message::Gossip(GossipMessage::Confirm(_)))).then_some(message));
     put(&mut world, 1, "kept", 1.0);
     put(&mut world, 2, "temp", 2.0);
-    // Of two nodes nobody can say whose clock is wrong: gw-1 stamps by its own, once a mark is that far.
+    // With two nodes, neither can tell whose clock is wrong: gw-1 stamps by its own clock once its watermark has caught
+    // up.
     world.ahead.insert("gw-1".into(), SECONDS(60));
     let later = world.now.mono + Duration::from_millis(1500);
     world.run_until(SECONDS(2), |w| w.now.mono >= later);

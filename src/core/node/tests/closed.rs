@@ -168,7 +168,7 @@ fn an_open_cluster_is_closed_and_opened_while_it_runs() {
         w.now.mono >= end
     });
 
-    // It was off, and its key is known all the same.
+    // gw-4 was offline when the cluster was closed, but its key is on the roster anyway.
     let all = BTreeMap::from([(RegionId::new("main").unwrap(), names.iter().map(|node| name(node)).collect())]);
     world.restart_in("gw-4", "main", &all);
     world.run_until(SECONDS(30), |w| are_closed(w, &names) && linked(w, "gw-1", "gw-4"));

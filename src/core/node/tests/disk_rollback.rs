@@ -6,8 +6,8 @@ fn voters() -> BTreeMap<RegionId, Vec<NodeId>> {
     BTreeMap::from([(RegionId::new("main").unwrap(), THREE.map(name).to_vec())])
 }
 
-/// Starts these two again on older copies of their disks, the third on its own as soon as the two have committed
-/// `index`. Returns the last position that the third held before.
+/// Restarts gw-1 and gw-2 on older copies of their disks, and gw-3 on its current disk once the other two have
+/// committed `index`. Also returns the last position that gw-3 had committed before.
 fn set_back_two(index: u64) -> (World, Position) {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(60), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(3))));

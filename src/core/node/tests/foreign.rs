@@ -58,7 +58,7 @@ impl Fleet {
 
     #[track_caller]
     fn assert_observers_hold_all(&mut self) {
-        // Longer than a pause of the tree, and not as long as it takes to the next entry of the top.
+        // Longer than a pause of the shared tree, but shorter than the time until the next top-level entry.
         self.world.pass(Duration::from_millis(300));
         let held = |node: &str| -> BTreeSet<(Key, Hlc)> {
             let all = self.world.nodes[node].replica().fingerprints(Share::Global);

@@ -48,7 +48,7 @@ fn restart(world: &mut World, node: &str) {
     world.restart_in(node, "main", &BTreeMap::from([(main, THREE.map(name).to_vec())]));
 }
 
-/// Lets this much time pass, and checks all the while.
+/// Lets `time` pass, and checks the condition throughout.
 fn watch(world: &mut World, time: Duration, holds: impl Fn(&World) -> bool) {
     let end = world.now.mono + time;
     world.run_until(time + SECONDS(1), |w| {

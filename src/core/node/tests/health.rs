@@ -1,4 +1,4 @@
-//! What nodes say of their own health.
+//! The health reports that nodes publish about themselves.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The past is held by three, whatever becomes of one.
+//! Each history is stored on three nodes, and survives the loss of any one.
 
 use super::*;
 use crate::keeping::Block;
@@ -7,7 +7,7 @@ use crate::reading::NOTE_BYTES_MAX;
 use crate::series;
 use crate::series::{Kind, Series};
 
-/// Everything that a node holds of the past.
+/// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {
     let (pieces, fresh) = world.nodes[node].history().unwrap().recent();
     let raw = world.pasts[node].blocks.values().filter(|block| block.header.kind == Kind::Raw);

@@ -88,7 +88,7 @@ fn of_readings_that_wait_for_the_first_stamp_the_newest_is_published() {
     let mut world = World::new(&[]);
     let (now, channel) = (world.now.wall, Channel::new("temp").unwrap());
     let said = |value: f64, time: Wall| (channel.clone(), Reading::new(value, time));
-    // They come before the node has written its clock's mark.
+    // These readings arrive before the node has persisted its clock watermark.
     world
         .queue
         .push_back(("gw-1".into(), Event::Sensed { readings: vec![said(1.0, now), said(2.0, now - SECONDS(9))] }));

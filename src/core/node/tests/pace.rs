@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Three gateways that are content with a checkpoint this often, once the first has been made.
+/// Three gateways with these checkpoint intervals in seconds, after their first checkpoint.
 fn content_with(seconds: [u64; 3]) -> World {
     let mut world = World::new(&[]);
     for ((node, store), seconds) in THREE.into_iter().zip(1..).zip(seconds) {

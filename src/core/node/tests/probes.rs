@@ -30,7 +30,7 @@ fn restart(world: &mut World) {
     world.restart_in("gw-3", "main", &voters);
 }
 
-/// Takes probes out of push to `gw-3`, and with `in_repairs` out of all that it gets.
+/// Removes probes from push messages to `gw-3`, and with `in_repairs` also from repair messages.
 fn withhold(world: &mut World, in_repairs: bool) {
     world.tamper = Box::new(move |_, to, mut message| {
         let entries = match &mut message {

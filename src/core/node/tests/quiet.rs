@@ -1,4 +1,4 @@
-//! What crosses between regions while nothing happens, and how soon something does when it must (H12 to H16).
+//! Traffic between regions while the cluster is idle, and how quickly changes propagate (H12 to H16).
 
 use super::top::{names, region};
 use super::*;

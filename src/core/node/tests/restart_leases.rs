@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Whether `node` has its turn.
+/// Whether the restart lease was granted for `request`.
 fn has_turn(world: &World, request: RequestId) -> bool {
     world.reply(request) == Some(&Reply::Done)
 }

@@ -65,7 +65,7 @@ fn membership_entries_are_renewed_and_readings_expire() {
     let mut node = back_with(own, &[("gw-2", WALL_MS, 4.0)], WALL_MS);
     introduce(&mut node, "gw-2");
     for hour in 0..=50 {
-        // The clock's mark is durable a second before own entries are looked at.
+        // The clock watermark becomes durable one second before own entries are checked for renewal.
         [0, 9, 10].into_iter().for_each(|seconds| wake(&mut node, at(hour * 3600 + seconds)));
         assert!(hour > 24 || value_of(&node, "gw-1") == Some(1.0), "what was on disk lasts a day after the start");
     }
@@ -198,7 +198,7 @@ fn an_observers_ledger_that_a_crash_left_with_a_hole_is_filled_after_it() {
         Record::Document(document) => !lost.contains(&document.header().index.get()),
         _ => true,
     });
-    // It is the fourth in the list, as its store is.
+    // gw-4 must be fourth in the list, because its store id is 4.
     let all = THREE.iter().chain(&["gw-4"]).map(|node| name(node)).collect();
     world.restart_in("gw-4", "main", &BTreeMap::from([(RegionId::new("main").unwrap(), all)]));
     world.run_until(SECONDS(20), |w| lost.clone().all(|index| held(w).contains(&index)));

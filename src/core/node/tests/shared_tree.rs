@@ -75,7 +75,7 @@ impl Region {
         }
     }
 
-    /// Messages of push for each delivery while the nodes write for a second.
+    /// The number of push messages per delivered entry while the nodes write for a second.
     fn messages(&mut self) -> f64 {
         self.world.said.clear();
         self.write_for(SECONDS(1));
@@ -140,7 +140,7 @@ fn nothing_is_lost_while_only_some_nodes_use_the_tree() {
     region.strain(SECONDS(2));
     let stamp = Hlc::new(region.world.now.wall, u16::MAX);
     let (root, now) = (name(&region.root()), region.world.now);
-    // Every other node stops until the root speaks again.
+    // Every second node stops using the shared tree until the root's next announcement.
     for node in region.world.nodes.values_mut().filter(|node| node.me.node != root).step_by(2) {
         let (mut rng, mut fx) = (Rng::new(1), Vec::new());
         let cx = Cx { now, raw_wall: now.wall, rng: &mut rng, writes: &mut Writes::default(), fx: &mut fx };
@@ -165,7 +165,7 @@ fn nothing_is_lost_with_a_node_in_the_tree_or_with_its_root() {
     let (mut region, root, inner) =
         (NODES..NODES + 5).rev().find_map(with_inner_observer).expect("a tree has several levels");
     for victim in [inner, root.clone()] {
-        // It takes entries with it that it has not passed on.
+        // The victim dies with entries that it has not forwarded.
         let silent = victim.clone();
         region.world.tamper = Box::new(move |from, _, message| without_repairs(message).filter(|_| from != silent));
         region.write_for(Duration::from_millis(300));

@@ -1,4 +1,4 @@
-//! What outposts pass on in the names of others (G1 to G4).
+//! Entries that outposts forward on behalf of other gateways (G1 to G4).
 
 use super::*;
 use crate::message::gossip::SensorUpdate;
@@ -9,7 +9,7 @@ fn through_an_outpost(unsigning: &[&str]) -> World {
     let mut world = World::empty();
     world.unsigning = unsigning.iter().map(|node| (*node).to_owned()).collect();
     let apart = [("hub", "far"), ("far", "hub")].map(|(from, to)| (from.to_owned(), to.to_owned()));
-    // A gateway that signs nothing must have been heard of in another way first.
+    // A gateway that does not sign must first become known over another path.
     world.undialable.extend(apart.iter().filter(|_| unsigning.is_empty()).cloned());
     let line = |node: &str| {
         let assignment = Assignment { node: name(node), region: None };

@@ -160,7 +160,7 @@ fn a_leader_that_loses_its_region_leads_the_top_no_more() {
     world.run_until_named(&["a", "b", "c"]);
     let old = world.top_leader().unwrap();
     let home = world.nodes[&old].params().region.clone();
-    // Its own region hears nothing of its heartbeats there, and elects another; the top hears it well.
+    // Drop its heartbeats in its own region, which then elects another leader. Its top-level messages still arrive.
     let (deaf, own) = (old.clone(), GroupId::Region(home.clone()));
     world.tamper = Box::new(move |from, _, message| match &message {
         Message::Agreement(AgreementMessage::Heartbeat(beat)) if from == deaf && beat.group == own => None,
@@ -172,17 +172,18 @@ fn a_leader_that_loses_its_region_leads_the_top_no_more() {
     world.run_until(SECONDS(10), |w| w.top_leader().is_some_and(|leader| leader != old));
 }
 
-/// Lets nobody acknowledge, and no relay accept, what `leader` proposes at the top from now on.
+/// From now on, drops all acknowledgements of the top-level proposals of `leader`, and keeps relays from accepting
+/// them.
 fn only_followers_accept(leader: &str, leaders: Vec<String>, home: Vec<String>) -> Box<Tamper> {
     let leader = leader.to_owned();
     Box::new(move |from, to, message| match message {
-        // In the leader's own region nobody hears of it.
+        // No node in the leader's own region receives the proposal.
         Message::Agreement(AgreementMessage::CheckpointPropose(ref propose))
             if from == leader && propose.group == GroupId::Top && home.iter().any(|node| node == to) =>
         {
             None
         }
-        // A relay passes the proposal on and does not hear it itself.
+        // A relay forwards the proposal without receiving it itself.
         Message::Relay(RelayMessage::Relay(relay))
             if carries(&relay.message, |m| matches!(m, AgreementMessage::CheckpointPropose(_))) =>
         {
@@ -232,7 +233,7 @@ fn what_a_majority_of_regions_accepted_behind_their_leaders_is_committed_by_the_
     });
     let leader = world.top_leader().unwrap();
     let mut chain = world.global_document(&leader);
-    // C3: not another document beside it, but that one.
+    // C3: the accepted document must be the one committed at that index, and no other.
     while chain.header().index > before.index.next() {
         let parent = chain.header().parent.unwrap();
         let found = world.disks.values().flatten().find_map(|record| match record {
@@ -704,7 +705,7 @@ fn a_suspect_is_probed_by_its_region_and_by_remote_voters() {
         world.drain();
         assert_eq!(world.nodes[node].liveness_of(&name(suspect)), Some(Liveness::Suspect));
     }
-    // Half the time that a suspect has is over, and the whole is not.
+    // Wait for more than half of the suspicion timeout, but less than all of it.
     let later = world.now.mono + SECONDS(2);
     world.run_until(SECONDS(3), |w| w.now.mono >= later);
     let asked = told.map(|(node, suspect, _)| world.dialed.contains(&(node.to_owned(), suspect.to_owned())));

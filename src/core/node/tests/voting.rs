@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A cluster whose leader has taken away the vote of another, with the names of both.
+/// A cluster whose leader has removed another node from the voters, and the names of the two nodes.
 fn without_one() -> (World, String, String) {
     let mut world = World::new(&THREE);
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)) && w.leader().is_some());

@@ -1,4 +1,4 @@
-//! Nodes and what is between them.
+//! A test harness: nodes, their disks, and the network between them.
 
 use super::*;
 use crate::alarm::post::Notification;
@@ -11,13 +11,13 @@ pub(super) struct World {
     pub ahead: BTreeMap<String, Duration>,
     pub nodes: BTreeMap<String, Node>,
     pub disks: BTreeMap<String, Vec<Record>>,
-    /// What is kept of the past, of those nodes that keep a history.
+    /// The stored history of each node that keeps one.
     pub pasts: BTreeMap<String, MemoryHistory>,
-    /// The node whose disk takes nothing of a history, if there is one.
+    /// The node whose history writes fail, if there is one.
     pub full: Option<String>,
     /// The roster that nodes start with.
     pub roster: Roster,
-    /// The key that a node proves, if it is not the one of its name.
+    /// The key with which a node authenticates, if it is not the default derived from its name.
     pub keys: BTreeMap<String, Hash>,
     /// Nodes of a version that signs nothing.
     pub unsigning: BTreeSet<String>,
@@ -43,9 +43,9 @@ pub(super) struct World {
     pub dialed: Vec<(String, String)>,
     /// Pairs of nodes of which the first cannot dial the second.
     pub undialable: BTreeSet<(String, String)>,
-    /// Work that waits to be done; else it is done at once.
+    /// If set, background work is queued here. Otherwise it is done at once.
     pub waiting: Option<Vec<(String, Work)>>,
-    /// What becomes of a message between two nodes; nothing if it is lost.
+    /// Transforms each message between two nodes, or drops it by returning `None`.
     pub tamper: Box<Tamper>,
     /// Changes the parameters of each node that starts or restarts.
     pub configure: Box<dyn Fn(&mut Params)>,
@@ -53,7 +53,7 @@ pub(super) struct World {
 
 pub(super) type Tamper = dyn Fn(&str, &str, Message) -> Option<Message>;
 
-/// The key of a node whose disk is its first.
+/// The default key of a node, which it has until its disk is replaced.
 pub(super) fn key_of(node: &str) -> Hash {
     Hash::of(node.as_bytes())
 }
@@ -175,7 +175,7 @@ impl World {
         self.start_with(node, params, store);
     }
 
-    /// Starts a node of a region on a fresh store, which knows these alone.
+    /// Starts a node of a region on a fresh store, with `bootstrap` as its only bootstrap addresses.
     pub(super) fn start_at(
         &mut self,
         node: &str,
@@ -347,7 +347,7 @@ impl World {
         self.restart_with(node, home, voters, Scope::Global);
     }
 
-    /// The same, with readings of this scope.
+    /// Like `restart_in`, with readings of this scope.
     pub(super) fn restart_with(
         &mut self,
         node: &str,
@@ -377,7 +377,8 @@ impl World {
             }
         }
         recovered.own = own.into_values().collect();
-        // A store loads what the hard states stand on, and the genesis; anything else on demand.
+        // A store loads the genesis and the documents that the hard states reference. Other documents are loaded on
+        // demand.
         let stands_on = |state: &HardState| [Some(state.accepted.hash), state.committed.map(|at| at.hash)];
         let needed: BTreeSet<Hash> = hard.values().flat_map(stands_on).flatten().chain(recovered.cluster).collect();
         recovered.documents.retain(|document| needed.contains(&document.hash()));

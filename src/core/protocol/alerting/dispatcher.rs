@@ -39,7 +39,8 @@ pub(super) struct Dispatcher {
     /// The receipts that the alarm's region has not recorded yet.
     unnoted: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
-    /// Whether a firing alarm of another region waits for a receiver that fails. That region may be dead, and cannot say so.
+    /// Whether a firing alarm of another region is waiting for a failing receiver. That region may be dead, and unable
+    /// to report this itself.
     pub has_undelivered_request: bool,
     /// Firing alarms that other regions still request although the receiver's hours have ended.
     pub requested_after_hours: Vec<Notification>,
@@ -124,7 +125,8 @@ impl Dispatcher {
         }
     }
 
-    /// Whether the leader may have named another sender for a notification that is under way, since this one has failed.
+    /// Whether the leader may have assigned an in-flight notification to another sender, because this gateway has
+    /// failed to reach the receiver.
     pub(crate) fn may_be_overtaken(&self, notification: &Notification) -> bool {
         self.retried.contains(&DeliveryId::of(notification))
     }
@@ -272,7 +274,8 @@ fn due(
     (own, remote)
 }
 
-/// Publishes what gateways of other regions are to send. Receivers share the room, so that one that fails blocks no other.
+/// Publishes the notifications that gateways of other regions are to send. The limited slots are filled round-robin by
+/// receiver, so that a failing receiver does not block the others.
 fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, facts: &mut Vec<Fact>) {
     notifications.sort_by_key(|it| (std::cmp::Reverse(it.alarm.severity.unwrap_or_default()), !it.alarm.is_on()));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
@@ -286,7 +289,7 @@ fn request_remote(inputs: &Inputs<'_>, mut notifications: Vec<Notification>, fac
     let first = ranked.into_iter().take(ABROAD_MAX).map(|(_, notification)| notification);
     let (unconfirmed, letters) = first.partition(|notification| notification.unconfirmed);
     let mut request = Letters { letters, unconfirmed };
-    // A new value alone is no reason to use a metered uplink again.
+    // Do not republish over a metered uplink if only the measured values have changed.
     if let Some(before) = inputs.replica.system::<Letters>(inputs.me()) {
         let identity = |it: &Notification| (DeliveryId::of(it), it.by.clone(), it.alarm.rang, it.alarm.news);
         if before.unconfirmed.iter().map(identity).eq(request.unconfirmed.iter().map(identity)) {

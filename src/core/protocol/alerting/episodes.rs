@@ -107,7 +107,7 @@ impl Tracker {
         self.open.values().map(|open| &open.episode)
     }
 
-    /// Readings from this time on follow. Keeps the open episodes that they continue.
+    /// Prepares for readings from `time` on. Keeps only the open episodes that such readings can continue.
     pub(super) fn restart(&mut self, inputs: &Inputs<'_>, time: Wall) {
         self.open.retain(|_, open| (open.episode.since..=open.episode.until + open.ttl).contains(&time));
         self.groups = Groups::new((**inputs.fusion).clone());
@@ -202,7 +202,8 @@ impl Tracker {
         self.report(|_| true);
     }
 
-    /// The same for those whose value is between the limit and `until`, where the leader begins no alarm.
+    /// Like `report_open`, but only for episodes whose value is between the limit and `until`. The leader starts no
+    /// alarm for such a value.
     pub(crate) fn report_receded(&mut self) {
         self.report(|open| open.has_receded);
     }
@@ -214,7 +215,7 @@ impl Tracker {
         }
     }
 
-    /// Drops the open episodes that are of no more use.
+    /// Drops the open episodes that `is_done` selects.
     pub(crate) fn drop_open(&mut self, is_done: impl Fn(&Episode) -> bool) {
         self.open.retain(|_, open| !is_done(&open.episode));
     }

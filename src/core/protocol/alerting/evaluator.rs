@@ -30,14 +30,15 @@ const READINGS_PER_INTERVAL: usize = 10_000;
 const CHANGES_MAX: usize = 20_000;
 /// Unconfirmed evaluation begins after this time without a leader. An election is over sooner.
 const UNCONFIRMED_AFTER: Duration = Duration::from_secs(10);
-/// Incidents are resumed with this delay. Until then, a gateway that has their alarms may send the ends.
+/// Delay before incidents are resumed. It gives a gateway that still has their alarms time to send the resolutions.
 const RESUME_AFTER: Duration = Duration::from_secs(10);
-/// Expired readings are kept until the region has had a leader for this long, whose documents then have their alarms.
+/// Expired readings are kept until the region has had a leader for this long. By then, documents record the alarms
+/// about them.
 const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(super) struct Evaluator {
-    /// The alarms since this gateway leads.
+    /// The alarms as this gateway has evaluated them since it became the leader.
     leading: Option<Alarms>,
     flaws: Option<RuleWarnings>,
     unconfirmed: Option<Unconfirmed>,
@@ -58,7 +59,7 @@ pub(super) struct Evaluator {
     expired_until: Mono,
 }
 
-/// Alarms that no document has.
+/// Alarms evaluated without a leader, which no document records.
 #[derive(Debug)]
 pub(super) struct Unconfirmed {
     pub alarms: Alarms,
@@ -80,7 +81,8 @@ impl Unconfirmed {
         alarm.number.is_some_and(|number| number <= self.last_agreed)
     }
 
-    /// There is a leader again. Keeps the alarms that a receiver knows and the leader does not, until their end is sent.
+    /// Called when there is a leader again. Keeps the alarms that a receiver was notified of but the leader does not
+    /// know, until their resolution is sent.
     fn hand_over(&mut self, committed: &Alarms) {
         self.shown = None;
         self.flaws = None;
@@ -235,7 +237,8 @@ impl Evaluator {
         }
     }
 
-    /// Each gateway with a receiver evaluates, and so does the first live one for the receivers of other regions.
+    /// Starts or continues evaluation without a leader. Each gateway with a receiver evaluates the rules. The first
+    /// live gateway also does, in order to notify receivers in other regions.
     fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
         let requests_remote =
             inputs.has_other_regions && inputs.local_members().find(|node| inputs.is_alive(node)) == Some(inputs.me());
@@ -360,7 +363,8 @@ fn resume_incidents(alarms: &mut Alarms, inputs: &Inputs<'_>, now: Now, resumabl
         for (sender, incident) in requests {
             alarms.resume(sender, incident, now.wall);
         }
-        // The other receivers of the rule may never have got it, and the next evaluation may end it.
+        // Route now: the rule's other receivers may never have been notified of a resumed alarm, and the next
+        // evaluation may end it.
         route(alarms, inputs, now.wall);
     }
 }

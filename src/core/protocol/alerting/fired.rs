@@ -1,4 +1,4 @@
-//! The times for which alarms have fired on a limit, to tell which episodes were notified.
+//! The periods covered by fired limit alarms, used to tell which episodes have already been notified.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl FiredAlarms {
             let since = alarm.evidence.map_or(alarm.since, |time| time.min(alarm.since));
             let until = match (alarm.over, alarm.ended) {
                 (None, _) => now.or(alarm.evidence).unwrap_or(since),
-                // The reading that has resolved it may be much older than its end.
+                // The reading that resolved the alarm may be much older than the time at which the alarm ended.
                 (Some(over), None) => alarm.evidence.unwrap_or(over),
                 (Some(over), Some(_)) => over,
             };

@@ -24,7 +24,7 @@ use crate::time::{Mono, Now};
 const INCIDENTS_MAX: usize = 4096;
 /// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
 const STORED_AT_ONCE_MAX: usize = 32;
-/// Room for the requests in a report, in bytes.
+/// Maximum total size of the resume requests in a report, in bytes.
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
 /// Delay of the resume request for a possibly superseded notification. A further notification makes it unnecessary.
 const NEXT_WITHIN: Duration = Duration::from_secs(60);
@@ -51,8 +51,8 @@ impl Incidents {
         }
     }
 
-    /// A receiver has got a notification. `home` is this gateway's region. `overtaken_at` is the time, if another sender may
-    /// have been faster.
+    /// Records that a receiver has got a notification. `home` is this gateway's region. `overtaken_at` is the current
+    /// time if another sender may already have delivered a newer notification.
     pub(super) fn on_sent(
         &mut self,
         home: &RegionId,
@@ -74,7 +74,8 @@ impl Incidents {
             may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
             request: None,
         };
-        // An offline site cannot withdraw its request, so this may be a duplicate that it has not recorded either.
+        // An offline site cannot withdraw its request. So this may be a duplicate, whose receipt the site has not
+        // recorded either.
         let is_unnoted = |known: &Incident| known.epoch.is_none() && known.alarm == incident.alarm;
         if notification.region.is_some()
             && !is_doubtful
@@ -98,8 +99,9 @@ impl Incidents {
         }
     }
 
-    /// If the receiver has this alarm already, its region has missed the receipt, and would hold the end back until the hours
-    /// begin. So the region is asked to resume it.
+    /// Handles a notification that another region requests outside the receiver's hours. If the receiver already has
+    /// the alarm, that region has missed the receipt, and would delay the resolution until the receiver's hours begin.
+    /// So the region is asked to resume the incident.
     pub(crate) fn on_requested_after_hours(&mut self, notification: Notification) {
         let Notification { region: Some(region), to, alarm, .. } = notification else { return };
         if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to))
@@ -142,7 +144,8 @@ impl Incidents {
         }
     }
 
-    /// The oldest requests of each region, in order. Regions share the room, so that a dead one blocks no other.
+    /// The oldest resume requests of each region, in order. The limited space is filled round-robin by region, so that
+    /// a dead region does not block the others.
     pub(super) fn requests(&self) -> Vec<Incident> {
         let mut requested: Vec<&Incident> = self.all.values().filter(|it| it.request.is_some()).collect();
         requested.sort_by_key(|it| (&it.region, it.request));

@@ -78,7 +78,7 @@ impl Alerting {
     /// Does what is due: called every second, and when a document is committed.
     pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.publish_config(inputs);
-        // Once a leader has taken over, these alarms list only the receivers that have got them.
+        // Only while there is no leader: afterwards, unconfirmed alarms list only the receivers that were notified.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
             self.backfill.note_unconfirmed(unconfirmed, inputs.started, cx.now.wall);
         }
@@ -147,12 +147,12 @@ impl Alerting {
         self.backfill.on_own_readings(now, readings);
     }
 
-    /// Whether more own readings wait than a tick evaluates.
+    /// Whether more own readings are queued than one tick can evaluate.
     pub(crate) fn has_excess(&self) -> bool {
         self.backfill.has_excess()
     }
 
-    /// Evaluates those readings at once, which slows their writer down.
+    /// Evaluates the excess readings immediately, which applies backpressure to their writer.
     pub(crate) fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
         self.backfill.evaluate_excess(now, inputs);
     }
@@ -216,7 +216,7 @@ impl Alerting {
         self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
     }
 
-    /// Rules that cannot do their work, while this gateway leads. While nobody does, only undelivered alarms.
+    /// Warnings about ineffective rules, while this gateway leads. Without a leader, only about undelivered alarms.
     pub(crate) fn flaws(&self) -> Option<&RuleWarnings> {
         self.evaluator.warnings()
     }

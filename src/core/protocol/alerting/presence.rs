@@ -120,7 +120,8 @@ impl Presence {
         self.regions.iter().map(|(region, (status, _))| (region.clone(), *status == Status::Lost)).collect()
     }
 
-    /// Completes the findings about gateways and regions with what is unknown, and with who reports what.
+    /// Adjusts the findings about gateways and regions for subjects whose status is unknown, and for losses that
+    /// another region reports.
     pub(super) fn apply(&self, inputs: &Inputs<'_>, rules: &[Checked], found: &mut Findings) {
         let unknown = Finding::new(Verdict::Unknown, Sight::default());
         for ((at, about), finding) in found.iter_mut().filter(|((at, _), _)| rules[*at].watches_gateways()) {
@@ -230,8 +231,8 @@ impl Survey<'_> {
             || self.inputs.replica.newest_of(node).is_some_and(|stamp| stamp.wall() > since + STAMP_AHEAD_MAX)
     }
 
-    /// A gateway's status. To be present it needs a sign of life after `needed`, and after the start of its alarm or of its
-    /// region's.
+    /// A gateway's status. It counts as present only if it was heard from after `needed`, and after the start of any
+    /// alarm about it or its region.
     fn gateway(&mut self, node: &NodeId, needed: Option<Wall>, region_lost_since: Option<Wall>) -> Status {
         let inputs = self.inputs;
         let lost_since = self.lost_since.get(&About { gateway: Some(node.to_string()), ..About::default() }).copied();
@@ -269,7 +270,7 @@ impl Survey<'_> {
         is_starting && self.inputs.cluster.is_remote(node) && !self.is_seen_after(node, started)
     }
 
-    /// Surveys the other regions, and their gateways: nobody in a lost region reports those.
+    /// Surveys the other regions and their gateways, since a lost region cannot report its own gateways.
     fn regions(&mut self, regions: &BTreeMap<RegionId, RegionState>) {
         let inputs = self.inputs;
         let home = &inputs.params.region;

@@ -48,7 +48,7 @@ impl Arrival {
         self.reading.time + LATE_MIN < self.at.wall
     }
 
-    /// Whether the leader may see only one of this reading and the one that arrived next.
+    /// Whether the leader may miss either this reading or `next`, which arrived after it.
     fn is_skipped_with(&self, next: &Self) -> bool {
         next.at.mono <= self.at.mono + REPLACED_WITHIN || next.reading.time < self.reading.time
     }
@@ -123,7 +123,8 @@ impl Skipped {
         self.tracker.iter_mut().for_each(|tracker| tracker.drop_open(&is_dropped));
     }
 
-    /// The arrived readings to evaluate, each sensor's by time: those that continue its series, and recent ones that do not.
+    /// Selects the arrived readings to evaluate, ordered by time for each sensor. Returns those that continue their
+    /// sensor's series, and the recent ones that arrived out of order.
     fn select(&mut self, now: Wall, inputs: &Inputs<'_>) -> (Readings, Readings) {
         let mut in_order = Readings::new();
         let mut overtaken = Readings::new();
@@ -144,7 +145,7 @@ impl Skipped {
             }
             let keyed = |arrival: &Arrival| (key.clone(), arrival.reading.clone());
             let before = self.newest.get(&key.channel);
-            // Readings from before the rules may have been overtaken, unless they come with newer ones.
+            // Readings older than the rules may be out of order, unless newer readings arrived with them.
             let has_newer = arrivals.iter().any(|it| self.rules_since <= it.reading.time);
             let unknown_until = if has_newer { Wall::default() } else { self.rules_since };
             let known_until = before.map_or(unknown_until, |it| it.reading.time);

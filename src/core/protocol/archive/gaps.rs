@@ -36,7 +36,7 @@ impl Archive {
         from: &NodeId,
     ) {
         let Some(index) = document.index_in(group) else { return };
-        // What is missing of a former epoch may be on no disk any more.
+        // Give up gaps in earlier epochs: their documents may no longer exist on any disk.
         for gap in self.gaps.extract_if(.., |gap| gap.group == *group && gap.next.index < index.epoch_start()) {
             self.fetches.remove(&(Content::Document, gap.next.hash));
         }
@@ -174,8 +174,8 @@ mod tests {
         ledger
     }
 
-    /// What a gateway fetches that holds the first `held` documents, from one that has `there`. It keeps documents for
-    /// `kept` days itself.
+    /// The documents that a gateway fetches if it has the first `held` documents and its peer has `there`. The gateway
+    /// itself keeps documents for `kept` days.
     fn fetched(ledger: &[Document], held: u64, kept: u64, there: impl Fn(&Document) -> bool) -> BTreeSet<u64> {
         let mut archive = Archive::recover(&RegionId::new("eu").unwrap(), 9, Vec::new(), Vec::new(), &[])
             .thinned_after(Duration::from_secs(kept * DAY));
@@ -219,7 +219,8 @@ mod tests {
     #[test]
     fn a_gateway_that_was_away_for_long_fetches_what_it_would_have_kept() {
         let ledger = ledger(20 * 24);
-        // It holds two days and a bit. Of the next ones it takes the first document of each day, and then all of a week.
+        // The gateway has a little over two days. Of the later documents it fetches the first of each day, and all of
+        // the last week.
         let recent = 20 * 24 - 1 - 7 * 24..20 * 24 - 1;
         let expected: BTreeSet<u64> = (3..13).map(|day| day * 24).chain(recent).collect();
         assert_eq!(fetched(&ledger, 50, 7, |_| true), expected);

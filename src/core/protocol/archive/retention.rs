@@ -247,7 +247,7 @@ mod tests {
                 gone.extend(dropped);
             }
         }
-        // Global documents named 1, 6, 11 and 16; the first of its hour stays anyhow.
+        // Global documents referenced 1, 6, 11 and 16. The first body of each hour is kept in any case.
         let kept = |gone: &[Hash]| (1..=20u64).filter(|i| !gone.contains(&all[*i as usize - 1].1)).collect::<Vec<_>>();
         assert_eq!(kept(&gone), [1, 6, 11, 16, 18, 19, 20]);
         let held: Vec<HeldBody> = held.into_values().filter(|held| !gone.contains(&held.hash)).collect();

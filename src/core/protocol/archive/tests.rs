@@ -38,7 +38,7 @@ fn with<T>(act: impl FnOnce(&mut Cx<'_>) -> T) -> (T, Vec<Effect>) {
     (done, fx)
 }
 
-/// Does the work that was asked for, and what is asked for in turn.
+/// Runs the requested work, and any work that this requests in turn.
 fn compute(archive: &mut Archive, mut fx: Vec<Effect>, peers: &[NodeId]) -> Vec<Effect> {
     let mut rest = Vec::new();
     while let Some(effect) = fx.pop() {
@@ -190,7 +190,7 @@ fn what_was_accepted_in_a_region_that_was_left_keeps_its_body_after_a_restart() 
     assert!(!records.contains(&Record::DropBody(body.hash())));
 }
 
-/// What the archive asks of the world when it looks for what is overdue, so many seconds later.
+/// What the archive requests when its deadline handler runs `seconds` later.
 fn after(archive: &mut Archive, seconds: u64, peers: &[NodeId]) -> Vec<Effect> {
     let (mut rng, mut fx) = (Rng::new(1), Vec::new());
     let now = Now { mono: Mono::from_micros(1 + seconds * 1_000_000), wall: Wall::from_millis(1) };
@@ -332,6 +332,6 @@ fn cached_and_in_flight_content_is_counted() {
     with(|cx| archive.note_hole(cx, &group, hole, None, &name("b")));
     let mut counted = Footprint::default();
     archive.count(&mut counted);
-    // One is fetched, two wait for that, and one for the disk.
+    // One fetch is in progress, two requests wait for it, and one request waits for the disk.
     assert_eq!((counted.documents, counted.bodies, counted.fetches, counted.gaps), (1, 1, 4, 1));
 }

@@ -291,11 +291,12 @@ impl Group {
         if self.idle_interval.is_zero() {
             self.send_heartbeats(round)
         } else {
-            // The next idle round is due an interval from here.
+            // Start a new round, so that the next idle round is due one interval from now.
             self.start_heartbeat_round(cx)
         }
         self.start_reads(cx);
-        // C7: a leader that has committed its own removal steps down. At the top that depends on its region alone.
+        // C7: a leader that has committed its own removal steps down. A top-level leader does not: it only has to
+        // remain the leader of its region.
         if !voters.contains(&self.me) && self.id != GroupId::Top {
             self.become_follower(cx, StepDown::Removed);
         }

@@ -174,8 +174,8 @@ impl Group {
     /// Gives way to another candidate to which we have granted a pre-vote.
     ///
     /// Two campaigns at once would split the votes and cost another election timeout. Between regions, where round
-    /// trips are long, that would happen often. So the smaller of two candidates gives up, and a node that does not
-    /// campaign yet waits for a while.
+    /// trips are long, that would happen often. So the candidate with the lower accepted pair, or on a tie the lower
+    /// id, gives up. A node that is not campaigning yet waits for a while.
     fn yield_to_candidate(&mut self, cx: &mut Cx<'_>, request: &ElectionRequest) {
         let now = cx.now.mono;
         match &self.part {

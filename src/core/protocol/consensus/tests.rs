@@ -1,4 +1,4 @@
-//! Rules that whole nodes show only by chance: one group, fed by hand.
+//! Tests a single group with scripted inputs, for rules that whole-node tests exercise only by chance.
 
 mod voters;
 
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(30);
 
-/// All documents there are: everybody holds them.
+/// All existing documents. Every node has all of them.
 #[derive(Default)]
 struct Shelf(Vec<Document>);
 
@@ -102,7 +102,7 @@ impl Fixture {
         self.facts.extend(self.group.take_facts());
     }
 
-    /// What was asked for since the last look.
+    /// The hashes requested since the last call.
     fn fetches(&mut self) -> Vec<Hash> {
         let fetch = |fact| if let Fact::Fetch { hash, .. } = fact { Some(hash) } else { None };
         std::mem::take(&mut self.facts).into_iter().filter_map(fetch).collect()
@@ -206,7 +206,7 @@ impl Fixture {
         self.propose_at(1);
     }
 
-    /// Proposes what was taken so many stamps after what is accepted.
+    /// Proposes a checkpoint whose stamp is `after` steps above that of the accepted document.
     fn propose_at(&mut self, after: usize) {
         let accepted = self.group.accepted().header().taken_at.time;
         let time = (0..after).fold(accepted, |time, _| time.next());
@@ -257,7 +257,7 @@ fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
     fixture.facts.clear();
     fixture.vote('c', true, false, Some(Refusal::Behind), newer);
     assert_eq!(fixture.group.hard().accepted, newer, "C3: it campaigns with that from now on");
-    // An acknowledgement would count in a ballot whose proposal it never heard, and may have forgone by a vote.
+    // The node must not acknowledge: it never received the proposal of that ballot, and may have voted in a later term.
     assert_eq!(fixture.sent(), ["ELECTION_REQUEST"]);
 }
 
@@ -664,7 +664,7 @@ fn a_document_is_awaited_from_when_it_is_asked_for_until_it_is_here() {
     }
 }
 
-/// Nodes by their letters, documents by how their hashes begin.
+/// Numbers nodes by their letters, and documents by the start of their hashes.
 struct Letters;
 
 impl Names for Letters {

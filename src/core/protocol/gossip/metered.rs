@@ -43,7 +43,8 @@ impl Gossip {
         self.overlay.on_uplink(peer.link);
         self.uplinks.open(peer.link, self.params.region.clone(), true);
         self.uplinks.ask(cx, replica, peer.link, true);
-        // A hub that does not know that we are metered dials us, and its link may replace this one before it has asked.
+        // Offer our `@node` entry now. A hub that does not know that we are metered dials us, and its link may replace
+        // this one before the hub has requested our entries.
         self.uplinks.offer(replica, &Key::new(self.params.node.clone(), node_channel()), true, None, false);
         self.peers.insert(peer.link, peer);
     }

@@ -488,8 +488,8 @@ impl Repair {
         self.rounds.is_multiple_of(UNLINKED_PARTNER_EVERY)
     }
 
-    /// False for a link to another region while nothing has changed since the two were equal, and for a while after any such
-    /// exchange, unless the last one on this link found a difference (R11).
+    /// Whether a repair on this link is worthwhile. A cross-region link whose last exchange found no difference is
+    /// skipped while our entries are unchanged, and for a while after any cross-region exchange (R11).
     fn is_worth_comparing(&self, now: Mono, replica: &Replica, link: LinkId) -> bool {
         self.partners.get(&link).is_some_and(|partner| {
             let has_changed = || partner.equal_at != Some(replica.summary_of(Share::Global));

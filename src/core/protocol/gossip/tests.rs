@@ -43,8 +43,8 @@ fn what_belongs_to_another_region_is_refused() {
     assert_eq!(stored_of("eu", Scope::Region).0, 1);
 }
 
-/// Of ten regions' thirty first voters, met by one of them when their cluster was founded or later: how many links
-/// it gave up, and to how many it pushed an entry of its own.
+/// One of thirty initial voters in ten regions meets the others, while founding the cluster or later. Returns how many
+/// links it closed, and on how many it pushed an entry of its own.
 fn met_by_a_founder(founding: bool) -> (usize, usize) {
     let region = |n: usize| RegionId::new(&format!("r{n}")).unwrap();
     let voters = |r: usize| (0..3).map(|n| NodeId::new(&format!("gw-{r}-{n}")).unwrap()).collect::<Vec<_>>();

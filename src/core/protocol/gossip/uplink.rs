@@ -68,7 +68,8 @@ fn concerns_all(channel: &Channel) -> bool {
     channel.is_system() && (named.contains(&name) || name.starts_with(system::SUSPECT) || system::is_forget(channel))
 }
 
-/// The regions for which an entry of `@told` has receipts. Their next notifications wait for those.
+/// The regions for which an entry of `@told` has receipts. These regions wait for the receipts before they send their
+/// next notifications.
 fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
     let marks: Marks = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
@@ -153,7 +154,7 @@ impl Uplinks {
         self.0.remove(&link);
     }
 
-    /// Asks the peer for what we lack. With `both`, it then asks the same.
+    /// Asks the peer for the entries that we lack. With `both`, the peer then asks for those that it lacks.
     pub(super) fn ask(&mut self, cx: &mut Cx<'_>, replica: &Replica, link: LinkId, both: bool) {
         let Some(uplink) = self.0.get(&link) else { return };
         let stored: Vec<u64> = shared(replica, &uplink.site).map(|(fingerprint, _)| fingerprint).collect();

@@ -32,7 +32,8 @@ use std::time::Duration;
 
 use relay::Relays;
 
-/// Enough for a first region to elect a new leader of its own, and for that one to win at the top.
+/// Election delay of regions that were added later. Long enough for a founding region to elect a new leader, and for
+/// that leader to win the top-level election.
 const LATER_REGION_DELAY: Duration = Duration::from_secs(10);
 /// Among many regions, each campaigns this much later than the one before it.
 const RANK_DELAY: Duration = Duration::from_millis(200);
@@ -82,7 +83,8 @@ struct Route {
 
 /// After this many unanswered requests, another voter of the region relays (H8).
 const UNANSWERED_MAX: u32 = 4;
-/// After this many, a leader of a later region that has no link to the region steps down (H11).
+/// After this many unanswered requests to a region to which it has no link, a leader from a later-added region steps
+/// down (H11).
 const UNANSWERED_LEADING_MAX: u32 = 20;
 /// Maximum number of stored return paths. Only region leaders send requests, and few at a time.
 const RETURN_PATHS_MAX: usize = 256;
@@ -160,8 +162,8 @@ impl Hierarchy {
         self.group.set_election_delay(later.or(self.is_later.then_some(LATER_REGION_DELAY)).unwrap_or_default());
     }
 
-    /// Steps down if this leader belongs to a later-added region, and another region is unresponsive whose running
-    /// leader `is_unreachable`. A founding region wins the next election (H11).
+    /// Steps down if this leader belongs to a later-added region, another region does not respond, and `is_unreachable`
+    /// returns true for that region's running leader. A founding region wins the next election (H11).
     pub(crate) fn yield_if_unreachable(&mut self, cx: &mut Cx<'_>, is_unreachable: impl Fn(&NodeId) -> bool) {
         let silent = self.routes.iter().filter(|(_, route)| route.unanswered >= UNANSWERED_LEADING_MAX);
         let mut leaders = silent.filter_map(|(region, _)| self.regions.leader(region));

@@ -146,7 +146,7 @@ impl Regions {
         self.settle_by(|region| voters.regions().contains_key(region));
     }
 
-    /// The same for any list of regions.
+    /// Drops the operator requests that are fulfilled according to `is_listed`.
     pub(crate) fn settle_by(&mut self, is_listed: impl Fn(&RegionId) -> bool) {
         self.added.retain(|region, _| !is_listed(region));
         self.removed.retain(|region| is_listed(region));
@@ -180,7 +180,8 @@ impl Regions {
     pub(crate) fn planned(&self, header: &Header, may_vote: impl Fn(&RegionId) -> bool) -> (Listed, Listed) {
         let mut voting = self.wanted(&header.voters);
         let is_quiet = self.is_quiet(header) && !self.added.keys().any(|region| self.outdated.contains(region));
-        // The top changes one voter at a time, and cannot if none of them is left. The region votes again as a new one (H17).
+        // The top level replaces a region's voters one at a time, which is impossible if none of the old ones is left.
+        // Such a region loses its vote, and is then added again like a new one (H17).
         let is_replaced = |region: &RegionId, voters: &BTreeSet<Voter>| {
             header.epochs.contains_key(region)
                 && header.voters.regions().get(region).is_some_and(|at_top| at_top.is_disjoint(voters))

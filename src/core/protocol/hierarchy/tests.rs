@@ -91,7 +91,7 @@ impl Leader {
         self.top.group_mut(&mut cx, LEADS).on_persisted(&mut cx);
     }
 
-    /// What it wants of its node since the last call.
+    /// The facts that it has reported since the last call.
     fn facts(&mut self) -> Vec<Fact> {
         let mut facts = Vec::new();
         self.act(|top, _, cx| facts = top.take_facts(cx, LEADS, &|_| true));
@@ -180,7 +180,7 @@ fn deliver(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, said: Ca
     top.group_mut(cx, LEADS).on_message(cx, archive, &message);
 }
 
-/// The only thing sent, if that is a question for another region.
+/// The only message sent, if it is a request to another region.
 fn relay_in(sent: &[Fact]) -> Option<(&NodeId, &Relay)> {
     match sent {
         [Fact::Send { to, message: Message::Relay(RelayMessage::Relay(relay)) }] => Some((to, relay)),
@@ -188,7 +188,7 @@ fn relay_in(sent: &[Fact]) -> Option<(&NodeId, &Relay)> {
     }
 }
 
-/// The only thing sent, if that is an answer to another region's question.
+/// The only message sent, if it is a response to another region's request.
 fn answer_in(sent: &[Fact]) -> Option<(&NodeId, &RelayAnswer)> {
     match sent {
         [Fact::Send { to, message: Message::Relay(RelayMessage::RelayAnswer(answer)) }] => Some((to, answer)),
@@ -209,7 +209,7 @@ fn measured(regions: usize) -> (Traffic, Traffic, usize) {
     leader.now = leader.now + std::time::Duration::from_millis(500);
     leader.act(|top, _, cx| top.on_deadline(cx, LEADS));
     let beat = leader.round();
-    // All regions, and then every one of them two checkpoints on.
+    // First a document with all regions, then one in which each region has advanced by two checkpoints.
     leader.propose(regions, 0);
     leader.round();
     assert!(leader.top.group().is_settled());
@@ -290,7 +290,7 @@ fn a_voter_makes_the_whole_of_a_difference_or_asks_for_it_and_accepts_nothing_el
     assert_eq!(voter(&[&parent], 0..10).whole(&cx, &lie), None, "its hash is not what was promised");
 }
 
-/// Prints what is measured, and holds heartbeats and documents to growing with the number of regions.
+/// Prints the measurements, and asserts that heartbeats and documents grow linearly with the number of regions.
 fn grows_with_regions(sizes: &[usize]) {
     let mut before: Option<(Traffic, usize)> = None;
     for &regions in sizes {

@@ -111,8 +111,8 @@ impl Copy {
         None
     }
 
-    /// The segments from before `incarnation` that their gateway may have lost, given that it has the segment
-    /// `remembered`. Each is reported once, and stays until a block covers its position.
+    /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
+    /// `remembered`. Each is returned only once, and stays stored until a block covers its position.
     fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Segment>> {
         let settled = self.settled;
         if settled >= incarnation {
@@ -290,7 +290,7 @@ impl History {
             };
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
-                // Only a later incarnation responds to this.
+                // The gateway responds to this request only if it has restarted since.
                 ask(Part::After(TailPosition { number: u64::MAX, ..*last }));
             }
             if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {

@@ -133,7 +133,8 @@ pub struct History {
     copies: VecMap<Voter, Copy>,
     /// When each gateway has last sent its tail, if nothing of it was missing here then.
     synced: BTreeMap<NodeId, Wall>,
-    /// Gateways whose tail has not come since their link was made. Segments may have been lost with the link before.
+    /// Gateways that have not sent their tail since they reconnected. Segments may have been lost with the previous
+    /// link.
     reconnected: BTreeSet<NodeId>,
     /// The rules and our region, if some rule retains channels.
     retention: Option<(Arc<Rules>, RegionId)>,
@@ -339,8 +340,8 @@ impl History {
         if self.fresh.is_empty() { self.last } else { self.last.next() }
     }
 
-    /// Sends the newest segment to the replicas. If it was lost on its way and no other follows, they learn of it only
-    /// when it comes again.
+    /// Sends the newest segment to the replicas. If the message is lost and no other segment follows, only a resend
+    /// tells them of the segment.
     fn send_newest(&mut self, cx: &Cx<'_>, again_after: Duration) {
         self.resend_due = Mono::NEVER;
         let Some(piece) = self.tail.back().cloned() else { return };
@@ -412,7 +413,8 @@ impl History {
         }
         let rank = |holder: &NodeId| self.steady.successors(node).take(COPIES + 1).position(|it| it == holder);
         match rank(&self.me.node) {
-            // A third gateway replaces one that is gone, unless another has the whole chain, as the host of a site has.
+            // The third successor stands in for a gateway that is gone, unless another gateway, such as the host of a
+            // site, has the whole chain.
             Some(COPIES) => {
                 let complete = self.fetching.with(chain, self.fetching.newest_of(chain).unwrap_or(0));
                 !self.steady.has(node) && !complete.iter().any(|it| self.steady.has(it) && rank(it).is_none())

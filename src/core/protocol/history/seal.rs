@@ -26,8 +26,8 @@ impl History {
         self.tail_bytes >= self.params.tail_bytes_max || self.tail_samples >= SEAL_SAMPLES
     }
 
-    /// Schedules an early seal for a correction. In a tail that replicas adopt, it would rank below the block that it
-    /// corrects.
+    /// Schedules an early seal for a correction. If replicas adopted the tail with the correction still in it, the
+    /// block that it corrects would take precedence.
     pub(crate) fn seal_soon(&mut self, now: Mono) {
         self.seal_due = self.seal_due.min(now + CORRECTION_DELAY);
     }

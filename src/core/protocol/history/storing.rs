@@ -63,7 +63,7 @@ impl History {
         let returns = &self.returns;
         let is_free = |release: &mut Release| release.after <= durable && !returns.has(&release.chain);
         for Release { chain, mut places, .. } in self.storing.releases.extract_if(.., is_free) {
-            // Its gateway may have sent a segment again meanwhile.
+            // Keep segments that their gateway has sent again in the meantime.
             places.retain(|position| self.copies.get(&chain).is_none_or(|copy| !copy.contains(*position)));
             items.push(Keep::Release { chain, places });
         }

@@ -444,7 +444,8 @@ impl Liveness {
             return;
         }
         if self.is_linked(node) {
-            // Our link works, but it may only be the last one to break. So the suspicion is kept (L5).
+            // Our link still works, but it may just be the last of the member's links to break. So the suspicion is
+            // kept (L5).
             let evidence = self.evidence(cx.now.mono, node);
             evidence.suspicions.insert(accuser.clone(), suspicion);
             evidence.suspected_while_linked = Some(cx.now.mono);
@@ -551,7 +552,7 @@ impl Liveness {
         evidence.is_some_and(|evidence| evidence.broken_at() <= now)
     }
 
-    /// Drops suspicions that our working link has outlived (L5).
+    /// Drops the suspicions of a member whose link to us has kept working for long enough (L5).
     fn drop_overruled(&mut self, now: Mono, node: &NodeId) {
         let is_linked = self.is_linked(node);
         let timeout = self.params.liveness.suspicion_timeout;

@@ -298,7 +298,7 @@ fn reaching_the_suspect_withdraws_a_suspicion() {
     let withdrawn = Value::of(&Suspicion { of: Hlc::ZERO, refused: false });
     let published = |fact: &Fact| matches!(fact, Fact::Publish { value, .. } if *value == withdrawn);
     assert!(said.iter().any(published), "{said:?}");
-    // Nor does it say so again.
+    // The withdrawal is not published a second time.
     world.linked("a", 2);
     assert!(!world.live.take_facts().iter().any(published));
 }

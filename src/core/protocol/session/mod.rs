@@ -82,7 +82,7 @@ pub enum Standing {
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// HELLO is repeated this often on a link that is not in use yet, since nothing else is sent there.
 const HELLO_RETRY: Duration = Duration::from_secs(2);
-/// If such a link is silent for this long, it is half open and is closed.
+/// A link that is not in use yet and is silent for this long is half open, and is closed.
 const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
 /// A frame proves the older link alive only if it arrives this long after the competing link's HELLO.
 const TRIAL_GRACE: Duration = Duration::from_millis(600);

@@ -19,7 +19,7 @@ fn ours() -> Option<ClusterId> {
 }
 
 impl World {
-    /// A node of cluster "lab" on store 1, whose life 5 began at 10.
+    /// A node of cluster "lab" on store 1, whose incarnation 5 started at time 10.
     fn new(me: &str, voters: &[&str], cluster: Option<ClusterId>) -> Self {
         let main = RegionId::new("main").unwrap();
         let mut params = Params::new("lab", name(me), main.clone(), me.into());

@@ -97,7 +97,7 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_keepers),
             synced: history.synced().get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
-            // Its liveness cannot tell: a gateway of which only suspicions are known counts as left too.
+            // Liveness cannot be used here: it also reports a gateway as left if only suspicions of it are known.
             has_stopped: info.as_ref().is_some_and(|info| info.left) || !members.contains(&origin),
             is_known_indirectly: info.as_ref().is_some_and(|info| info.confirms) && !announcing.contains(&origin),
             was_cut_off: liveness == Some(Liveness::Dead) && fell_silent(node, &origin, info.as_ref()),
@@ -166,7 +166,8 @@ impl<'a> Inquiry<'a> {
         Some((self.unasked.pop_front()?, self.until()))
     }
 
-    /// A gateway has answered. It has the tail until `synced`, and `is_intact` unless it has lost blocks.
+    /// Records a gateway's answer. That gateway has the tail up to `synced`. `is_intact` is false if it has lost
+    /// blocks.
     pub fn on_answer(&mut self, from: &NodeId, synced: Option<Wall>, is_intact: bool) {
         let is_origin = *from == self.source.origin;
         self.has_tail |= is_origin;
@@ -213,12 +214,13 @@ impl<'a> Inquiry<'a> {
         origin != self.me && (has_all && !is_kept || !holders.is_corrected_at(self.me))
     }
 
-    /// The source's process, once that has answered.
+    /// The `@node` information of the source gateway, once that gateway has answered.
     fn running(&self) -> Option<&NodeInfo> {
         if self.answered.contains_key(&self.source.origin) { self.source.info.as_ref() } else { None }
     }
 
-    /// The end of the range still needed. Only its replicas have what a gateway lost in a crash before its start.
+    /// The end of the time range that is still needed. Readings that a gateway lost in a crash before its last start
+    /// exist only on its replicas.
     fn until(&self) -> Wall {
         self.running().map_or(self.times.end, |info| info.start.wall().min(self.times.end))
     }

@@ -107,7 +107,7 @@ impl Delivery {
         }
         let is_same_output = |stored: &OutputProgress| match &stored.settings {
             Some(settings) => settings.name == self.settings.name,
-            // An entry without a name is unambiguous if there was one output and is one.
+            // An entry without a name is unambiguous if there was only one output before, and there is only one now.
             None => configured.len() == 1 && node.deliveries().filter(|(_, it)| it.settings.is_none()).count() == 1,
         };
         let mut unused = node.deliveries().filter(|(channel, _)| !configured.contains(*channel));
@@ -168,7 +168,7 @@ impl Delivery {
         table.join(self.progress.values());
         table.taken = table.taken.max(self.taken);
         table.acknowledges |= self.acknowledges;
-        // If our clock was ahead then, later starts have lower stamps.
+        // If our clock was ahead when `since` was recorded, later starts have lower stamps.
         table.since = Some(table.since.map_or(start, |since| since.min(start)));
         Some(table)
     }

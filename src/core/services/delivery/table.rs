@@ -19,7 +19,7 @@ const DIGEST_DIGITS: usize = 16;
 /// How often new progress is published, and how often unchanged progress is published again.
 const ESTIMATES_INTERVAL: Duration = Duration::from_secs(5);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
-/// The same for readings, of which each gateway sends its own.
+/// How often new progress is published for readings. Each gateway sends its own readings.
 const READINGS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The gateways' combined state for one target.
@@ -58,7 +58,7 @@ pub(super) fn is_due(published: &OutputProgress, current: &OutputProgress, age: 
     urgent(published) != urgent(current)
         || published.claims != current.claims
         || published.lacks_after != current.lacks_after
-        // No other gateway knows a chain's start position.
+        // Publish a new chain at once, since no other gateway knows its start position.
         || published.readings.len() != current.readings.len()
         || (current.claims_estimates && published.taken != current.taken && age >= ESTIMATES_INTERVAL)
         || (has_sent_readings && age >= READINGS_INTERVAL)

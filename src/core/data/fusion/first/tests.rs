@@ -1,4 +1,4 @@
-//! Ledgers that a gateway of edition 1 wrote, computed again.
+//! Recomputes the estimates in ledgers that a gateway of edition 1 wrote.
 
 use crate::fusion::document::{summarize_again, verify, verify_global};
 use crate::fusion::params::Edition;
@@ -11,7 +11,7 @@ use crate::time::Wall;
 /// A global document, and that of each of its two regions: with rules, units as people write them, and faulty sensors.
 const DOCUMENTS: &str = include_str!("ledger/documents.jsonl");
 const READINGS: [&str; 2] = [include_str!("ledger/readings-eu.jsonl"), include_str!("ledger/readings-us.jsonl")];
-/// Of a region with 600 sensors of one quantity.
+/// The ledger of a region with 600 sensors of one quantity.
 const LARGE: &str = include_str!("ledger/large.json");
 
 fn header(text: &str) -> Header {

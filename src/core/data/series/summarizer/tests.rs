@@ -1,4 +1,4 @@
-//! Each summary against a plain reference that walks through the time second by second.
+//! Compares each summary with a simple reference implementation that steps through time second by second.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -12,7 +12,7 @@ fn sketch<'a>(of: impl IntoIterator<Item = &'a u64>, len: usize) -> Sketch {
     sketch
 }
 
-/// Two sets with `common` fingerprints in common and `ours` and `theirs` apart.
+/// Two sets that share `common` fingerprints, and have `ours` and `theirs` further fingerprints of their own.
 fn sets(rng: &mut Rng, common: usize, ours: usize, theirs: usize) -> (BTreeSet<u64>, BTreeSet<u64>) {
     let mut draw = |n| -> BTreeSet<u64> { (0..n).map(|_| rng.bits()).collect() };
     let (common, mut a, mut b) = (draw(common), draw(ours), draw(theirs));
@@ -53,7 +53,7 @@ proptest! {
     fn runs_come_back_from_the_wire(seed: u64, n in 0..300usize, whole in 0..80usize, counts in 0..80usize, off: u64) {
         let members: Vec<u64> = (0..n).map(|i| seed.wrapping_mul(i as u64 * 2 + 1)).collect();
         let run = Run::of(&sketch(&members, 128).symbols(), whole, counts);
-        // What the other believes the total to be is part of the message, right or wrong.
+        // The total is part of the message, so encoding must round-trip even if the sender's total is wrong.
         for total in [n as u64, off] {
             let (symbols, more) = run.encode(total);
             prop_assert_eq!(Run::decode(total, &symbols, &more), Ok(run.clone()));
@@ -74,7 +74,7 @@ proptest! {
         let mut rng = Rng::new(seed);
         let mut symbols = sketch(&(0..n as u64).collect::<Vec<_>>(), 64).symbols();
         for _ in 0..mad {
-            // Pure ones in the wrong place are the worst.
+            // The worst case for the decoder is a pure symbol at the wrong index.
             let place = rng.below(64);
             symbols[place] = Hashed::of(rng.bits()).symbol;
         }

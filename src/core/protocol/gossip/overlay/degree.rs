@@ -26,9 +26,9 @@ pub(super) const REMOTE_HOLD: Duration = Duration::from_secs(3600);
 pub(super) const FAR_RETRY_MAX: Duration = Duration::from_secs(600);
 
 impl Overlay {
-    /// A peer with too many links asks us to give up this one (O4). We do, unless it is pinned or our last one within
-    /// the region, or, for a voter, to other regions. A voter that cannot dial some gateways of other regions keeps as many
-    /// links there as it wants.
+    /// A peer with too many links asks us to close this one (O4). We do, unless the link is pinned, is our last one
+    /// within the region, or is a voter's last one to other regions. A voter that fails to dial some gateways of other
+    /// regions keeps its target number of cross-region links.
     pub(crate) fn on_release(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         let Some(asking) = self.links.get(link) else { return };
         let everyone = !asking.foreign && self.is_small();
@@ -129,8 +129,8 @@ impl Overlay {
         neighbour.ours && others >= enough && (foreign || !self.is_small())
     }
 
-    /// Dials as many random members as are missing from our half of the neighbours. If too few others dial us, also
-    /// some for the other half (O2).
+    /// Dials random members until half of the wanted neighbours are ones that we dialed. Dials more if too few other
+    /// nodes dial us (O2).
     pub(super) fn pick(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         let under_way = self.dials.fresh(now, |link| self.links.get(link).is_some());
@@ -191,7 +191,8 @@ impl Overlay {
             if settled {
                 cx.rng.shuffle(&mut candidates);
                 candidates.drain(..limit);
-                // A remote gateway that has kept its link needs it, and pays for each request.
+                // Ask rarely: a remote gateway that kept its link after a request needs that link, and each request
+                // costs it traffic.
                 let may_ask = |n: &Neighbour| {
                     !foreign || n.requested_at == Mono::ZERO || n.requested_at + REMOTE_RETRY <= cx.now.mono
                 };

@@ -74,7 +74,7 @@ impl Overlay {
         self.members.get(node).is_none_or(|known| !known.foreign || (!known.metered && self.hubs.is_none()))
     }
 
-    /// The same for a neighbour whose link broke. A hub is dialed again.
+    /// Like `may_dial`, for a neighbour whose link broke. A hub may be redialed.
     pub(super) fn may_dial_again(&self, node: &NodeId) -> bool {
         self.may_dial(node) || self.lacks_uplink()
     }

@@ -226,7 +226,8 @@ impl Overlay {
         if gone.foreign && !parted {
             self.far_retry = Retry::default();
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
-            // A metered gateway has declined the link, or one that is becoming so. It would do the same again.
+            // The peer declined the link because it is metered or becoming metered. It would decline an immediate
+            // redial too.
             let retry = Retry::at(now + SETTLE);
             self.retries.extend(self.is_kept(&gone.node).then(|| (gone.node.clone(), retry)));
             self.bootstrap

@@ -293,7 +293,7 @@ fn excess_neighbours_are_shed_at_the_next_poll() {
     }
     for n in 0..20 {
         world.up(&format!("n{n}"), false);
-        // All were asked for by name, one after the other within a second.
+        // Temporary links to all of them are requested, one after the other within a second.
         world.overlay.want(world.now + Duration::from_millis(40) * n, &name(&format!("n{n}")));
     }
     let end = world.now + WANTED_FOR + 3 * SETTLE;
@@ -501,8 +501,8 @@ fn asked_back(world: &mut World, span: Duration) -> usize {
     asked
 }
 
-/// A node in main that votes, or not, and picked a link to a node of another region, wanted for a while. Whether it is
-/// asked back in the end, and whether it is given up at once when the other end asks for it.
+/// A node of `main`, a voter if `votes`, dials a temporary link to another region. Returns whether it eventually asks
+/// the peer to close the link, and whether it closes the link at once when the peer asks.
 fn temporary_remote_link(votes: bool) -> (bool, bool) {
     let mut world = World::new(3);
     world.overlay.set_votes(votes);
@@ -567,7 +567,7 @@ fn a_partner_for_repair_is_drawn_from_those_without_a_link() {
     assert_eq!(overlay.draw_any(rng, false), None);
 }
 
-/// Whose addresses are kept.
+/// The members whose addresses are stored.
 fn kept(world: &mut World) -> BTreeSet<NodeId> {
     let now = world.now;
     assert_eq!(world.overlay.take_last_seen(now), None, "others may follow");

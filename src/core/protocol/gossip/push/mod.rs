@@ -51,7 +51,8 @@ const PRUNE_RETRY: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 8;
 /// Longest such pause. A link that carries some tens of entries a second collects several in this time.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// Number of waiting entries that end the pause of their link. More would save little, since they cost more than a message.
+/// A link's pause ends once this many entries are queued. Larger batches would save little, since the entries then cost
+/// more than the message overhead.
 const ENTRIES_ENOUGH: usize = 16;
 
 /// A node with no more links than this can afford a message for each reading, up to [`BURST`] in each `push_delay`.
@@ -91,8 +92,8 @@ pub(super) struct Push {
 struct Origin {
     node: NodeId,
     parent: Option<LinkId>,
-    /// The link that delivered the newest entry before the parent. Older wins do not count: it may be downstream of us
-    /// by now.
+    /// The link that delivered the newest entry before the parent did. Links that were faster for older entries do not
+    /// count, since they may be downstream of us by now.
     faster_link: Option<LinkId>,
     /// During a parent search: the grafted links that have not responded, if others remain to be tried.
     requested: Vec<LinkId>,
@@ -310,8 +311,8 @@ impl Push {
             }
             return;
         }
-        // The parent is never pruned, or the node would be cut off sooner or later. But a faster link takes its place
-        // (P4), and then the old parent is pruned. The faster link must not be: the parent's slower copy may have come
+        // The parent is never pruned, or the node would eventually be cut off. But a faster link replaces it (P4), and
+        // then the old parent is pruned. The faster link must not be pruned: the parent's slower copy may have come
         // through us, and then we would prune our only source.
         if parent == Some(link) && !self.replace_parent(now, number) {
             return;

@@ -67,7 +67,8 @@ impl Push {
         if all || near.len() < GRAFT_FANOUT {
             return self.graft_all(number, but);
         }
-        // Other neighbours for each origin, so that not all origins of a lost link move to the same one.
+        // Choose different neighbours for each origin, so that the origins of a lost link do not all move to the same
+        // one.
         let requested: Vec<LinkId> =
             near.iter().cycle().skip(number as usize % near.len()).take(GRAFT_FANOUT).copied().collect();
         self.with_push_links(|link, push_link| {
@@ -111,7 +112,8 @@ impl Push {
     }
 
     /// A repair brought an entry of `origin`, `lag` after it was written. If the origin has no parent, sends GRAFT to
-    /// those that an `all_but` PRUNE may have stopped, or to others if the ones that were asked do not send it.
+    /// the neighbours that an `all_but` PRUNE may have stopped, or to further neighbours if those already grafted do
+    /// not deliver.
     pub(crate) fn on_repaired(&mut self, now: Mono, origin: &NodeId, lag: Duration) {
         let number = self.number(origin);
         let origin = &self.origins[number as usize];

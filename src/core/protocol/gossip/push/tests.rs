@@ -211,7 +211,8 @@ fn a_lost_parent_is_looked_for_with_others_and_a_repair_is_asked_for() {
     assert_eq!(world.push.on_link_down(world.now, LinkId(3)), None, "nobody's parent");
 }
 
-/// Links to a, the parent for z; to as many as are named, which have z without us; to one that has it from us.
+/// A node with links to `a`, its parent for origin `z`; to `others`, which get `z` independently; and to one child,
+/// which gets `z` from this node.
 fn searching(others: &[&str]) -> (World, u64) {
     let mut world = World::new(&["a"]);
     world.news(1, "z");
@@ -278,7 +279,7 @@ fn temporary_and_remote_links_are_not_grafted_first() {
     }
 }
 
-/// A link to another region, the parent for z, and four to our own.
+/// A node with one link to another region, which is its parent for origin `z`, and four links within its own region.
 fn fed_from_afar() -> World {
     let mut world = World::new(&[]);
     world.push.on_link_up(world.now, LinkId(1), &name("far"), true);
@@ -306,7 +307,7 @@ fn entries_older_than_a_graft_do_not_count_against_it() {
             world.push.on_link_down(world.now, LinkId(1));
             grafted(&mut world);
             world.now = world.now + since;
-            // Several of one message are one sign, and so are several messages at a time.
+            // Several entries in one message count as one miss, and so do several simultaneous messages.
             for _ in 0..3 {
                 if settled {
                     world.push.on_missed(world.now, LinkId(3), &name("z"), lag)
@@ -348,7 +349,7 @@ fn who_is_asked_by_one_that_it_has_asked_for_the_same_asks_another() {
 
 #[test]
 fn repair_after_a_lost_link_uses_an_independent_peer() {
-    // Below comes first by number, and two are too few to be asked alone.
+    // `below` has the lowest link number, and two independent neighbours are too few to be the only ones grafted.
     let mut world = World::new(&["below", "a", "b", "c"]);
     world.news(2, "z");
     let prune = Prune { origins: vec![name("z")], all_but: None };
@@ -463,7 +464,8 @@ fn a_new_link_begins_pruned_for_what_has_a_parent() {
     assert_eq!(world.sent_kinds(), [], "but for the peer's own");
 }
 
-/// A node that has learned the trees of `learned` origins by link 1, and those of as many others not; link 2 is new.
+/// A node whose parent for `learned` origins is link 1, and that has no parent for `others` further origins. Link 2 is
+/// new.
 fn with_a_new_link(learned: usize, others: usize) -> (World, Vec<Message>) {
     let mut world = World::new(&["a"]);
     for n in 0..learned {

@@ -210,8 +210,8 @@ struct ActSide<'a> {
     in_vain: &'a mut usize,
 }
 
-/// A pair with `common` entries in common; of the first `stale` of them the second holds older ones, or the first
-/// where `mixed` says so.
+/// Two nodes with `common` keys, of which the first `stale` are outdated on the second node. With `mixed`, every other
+/// one is outdated on the first node instead.
 fn pair(common: usize, stale: usize, mixed: bool) -> Pair {
     let mut pair = Pair::main();
     pair.put(&[0, 1], (0..common).map(|n| entry(n, 2 * LONG_AGO, Scope::Global)));
@@ -237,7 +237,7 @@ fn the_difference_is_repaired_both_ways_in_three_round_trips() {
         assert!(pair.is_equal(), "{stale} keys stale");
         assert_eq!(pair.sides[0].brought + pair.sides[1].brought, stale);
         assert!(pair.sides[1].in_vain == 0 && pair.sides[0].in_vain <= stale);
-        // Three round trips, and then what the opener alone held.
+        // Three round trips, plus one message with the entries that only the opener had.
         assert!(pair.crossings <= 7, "{} crossings for {stale} keys", pair.crossings);
         let limit = 1_500 + 110 * stale;
         assert!(pair.bytes[0] <= limit, "{} bytes for {stale} keys", pair.bytes[0]);
@@ -280,7 +280,7 @@ fn far_apart_replicas_send_the_difference_and_not_the_whole() {
     pair.repair();
     let sent: usize = pair.sides.iter().map(|side| side.brought + side.in_vain).sum();
     assert!((9_800..=15_200).contains(&sent), "{sent} entries for 10000 that differ");
-    // What the filters claimed by mistake.
+    // These are due to false positives of the filters.
     assert!(pair.sides[1].in_vain <= 60, "{}", pair.sides[1].in_vain);
     pair.repair();
     assert!(pair.is_equal());
@@ -336,7 +336,7 @@ fn what_has_expired_at_one_of_the_two_is_neither_sent_nor_missed() {
     for ahead in [0, 1] {
         let mut pair = Pair::main();
         pair.put(&[0, 1], (0..1_000).map(|n| entry(n, LONG_AGO, Scope::Global)));
-        // Entries expire in batches: one clock is right after the end of one, and the other a little before.
+        // Entries expire in batches. One clock is just past a batch boundary, and the other just before it.
         let horizon = pair.sides[0].replica.horizon(WALL);
         pair.put(&[0, 1], (2_000..2_020).map(|n| entry(n, WALL.millis_after(horizon) as u64 + 5, Scope::Global)));
         let end = horizon + Duration::from_millis(day);
@@ -461,7 +461,7 @@ fn undecodable_symbols_escalate_to_more_symbols_and_then_filters() {
         loop {
             let run = Run::of(&side.replica.symbols_of(Share::All, next), next, 0);
             let mut theirs = digest(cx, side.replica, Share::All, session, &run);
-            // Symbols of no set: the counts say that nothing differs, the first sum that something does.
+            // Invalid symbols: the counts show no difference, but the first sum does.
             theirs.symbols[0] ^= 1;
             side.repair.on_digest(cx, side.replica, LINK, &theirs);
             let Some(Effect::Send { message: Message::Gossip(GossipMessage::StateRequest(request)), .. }) =
