@@ -94,6 +94,9 @@ impl Node {
     pub(super) fn on_uplink_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: UplinkMessage) {
         match message {
             UplinkMessage::UplinkSync(sync) => self.replication.on_uplink_sync(cx, link, sync),
+            UplinkMessage::UplinkBatch(_) if !self.replication.gossip().is_uplink(link) => {
+                self.replication.gossip_mut().on_unexpected_batch(cx, link)
+            }
             _ if !self.replication.gossip().is_uplink(link) => {}
             UplinkMessage::UplinkBatch(batch) => self.on_batch(cx, link, &batch),
             UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {

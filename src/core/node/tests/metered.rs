@@ -125,6 +125,19 @@ fn alarms_and_writers_that_wait_go_at_once() {
 }
 
 #[test]
+fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
+    let mut world = hub_and(&[("a", 1)]);
+    world.tamper = Box::new(|_, _, message| (!matches!(message, Message::Uplink(_))).then_some(message));
+    let link = world.links.iter().find(|(_, (from, ..))| from == "a1").map(|(link, _)| *link).unwrap();
+    world.cut(link);
+    world.drain();
+    world.run_until(SECONDS(10), |w| uplinks(w, "a").len() == 1);
+    world.tamper = Box::new(|_, _, message| Some(message));
+    put(&mut world, "a1", 9.0, Ack::Memory);
+    world.run_until(SECONDS(8), |w| held(w, "gw-1", "a1") == Some(9.0));
+}
+
+#[test]
 fn either_end_of_an_uplink_is_replaced_and_nothing_is_lost() {
     let mut world = hub_and(&[("a", 3)]);
     for (value, is_hub) in [(1.0, true), (2.0, false)] {

@@ -69,6 +69,14 @@ impl Gossip {
         self.uplinks.answer(cx, replica, link, peer_fingerprints);
     }
 
+    /// A site takes a link for its uplink, but its request was dropped: it came while the link of the site's previous start
+    /// was still in use. The link is closed, so that the site dials and asks again (M3).
+    pub(crate) fn on_unexpected_batch(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+        if !self.is_metered() && self.peers.get(&link).is_some_and(|peer| peer.region != self.params.region) {
+            self.decline(cx, link);
+        }
+    }
+
     /// Entries came in a batch.
     pub(crate) fn on_batched(&mut self, cx: &mut Cx<'_>, replica: &mut Replica, link: LinkId, update: SensorUpdate) {
         let _ = self.merge(cx, replica, (link, Mechanism::Uplink), update.entries);
