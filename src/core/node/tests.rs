@@ -37,6 +37,7 @@ use crate::ledger::body::Body;
 use crate::ledger::document::Document;
 use crate::message::agreement::{CheckpointPropose, Heartbeat};
 use crate::message::content::Content;
+use crate::message::gossip::SensorUpdate;
 use crate::message::session::Hello;
 use crate::message::{AgreementMessage, ContentMessage, GossipMessage};
 use crate::node::tests::world::{SECONDS, THREE, Tamper, World, key_of, name, params_of};
@@ -618,4 +619,24 @@ fn the_view_shows_the_liveness_of_self_and_peers() {
     world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)) && shown(w) == [Liveness::Alive; 3]);
     world.kill("gw-3");
     world.run_until(SECONDS(20), |w| shown(w) == [Liveness::Alive, Liveness::Alive, Liveness::Dead]);
+}
+
+#[test]
+fn a_suspicion_counts_although_it_arrives_before_the_suspect_is_known() {
+    let mut world = World::new(&THREE);
+    world.run_until(SECONDS(20), |w| w.committed("gw-1") >= Some(Index(1)));
+    let node = world.nodes.get_mut("gw-1").unwrap();
+    let link = node.sessions.link_of(&name("gw-2")).unwrap();
+    let described = node.replica().get(&Key::new(name("gw-2"), system::node_channel())).unwrap().clone();
+    let info = system::NodeInfo { addr: "gw-9".into(), ..described.value.read().unwrap() };
+    let suspicion = system::Suspicion { of: described.stamp, refused: true };
+    for (key, value) in [
+        (Key::new(name("gw-3"), system::suspect_channel(&name("gw-9"))), Value::of(&suspicion)),
+        (Key::new(name("gw-9"), system::node_channel()), Value::of(&info)),
+    ] {
+        let entries = vec![KeyedEntry::new(&key, &Entry { value, ..described.clone() })];
+        let message = Box::new(GossipMessage::SensorUpdate(SensorUpdate { entries }).into());
+        node.handle(Event::Received { link, message }, world.now, &mut Vec::new());
+    }
+    assert_eq!(node.liveness_of(&name("gw-9")), Some(Liveness::Suspect));
 }

@@ -460,8 +460,23 @@ impl Replication {
 
     /// A node has published its `@node` entry.
     pub(super) fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
+        let was_running = matches!(self.liveness.state_of(node), Some(Life::Alive | Life::Suspect));
         self.liveness.on_member(cx, &self.me.node, node, info, stamp);
         self.gossip.on_member(node, info, self.liveness.state_of(node));
+        if !was_running {
+            self.apply_earlier_suspicions(cx, node);
+        }
+    }
+
+    /// Liveness ignores suspicions of a member that is not known to run, and repair may bring them before the `@node`
+    /// entry that they name (L6).
+    fn apply_earlier_suspicions(&mut self, cx: &mut Cx<'_>, node: &NodeId) {
+        let channel = system::suspect_channel(node);
+        for (accuser, entry) in self.replica.of_channel(channel.as_str()).filter(|(by, _)| **by != self.me.node) {
+            if let Ok(suspicion) = entry.value.read() {
+                self.liveness.on_suspicion(cx, (&self.me.node, None), accuser, node, suspicion, false);
+            }
+        }
     }
 
     /// A node has published a suspicion.
