@@ -122,7 +122,8 @@ impl Node {
         let topology = topology!(self);
         let none = Alarms::default();
         let committed = topology.group().and_then(Group::committed);
-        let (rule_set, agreed_rules) = self.rule_state.for_alerting(&self.params.region, committed.is_some());
+        let index = committed.map(|document| document.header().index);
+        let (rule_set, agreed_rules) = self.rule_state.for_alerting(&self.params.region, index);
         let inputs = Inputs {
             params: &self.params,
             started,
@@ -131,7 +132,7 @@ impl Node {
             cluster: &ClusterState { topology, outline: self.quiet.outline() },
             leadership: leadership(topology),
             is_voter: self.region.part().votes,
-            index: committed.map(|document| document.header().index),
+            index,
             committed: committed.and_then(alarms_of).unwrap_or(&none),
             accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
             rule_set,

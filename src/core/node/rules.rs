@@ -18,7 +18,7 @@ use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::fusion::params::Rules;
 use crate::hierarchy::Hierarchy;
-use crate::id::{NodeId, RegionId, RequestId};
+use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
 use crate::ledger::rules::RuleSet;
 use crate::ledger::rules_report;
@@ -170,9 +170,9 @@ impl RuleState {
     }
 
     /// The rule set and the alarm rules to evaluate. A replacement gateway that is alone in its region has no document
-    /// of the region, and takes the rules from the top level.
-    pub(crate) fn for_alerting(&self, region: &RegionId, has_document: bool) -> (&RuleSet, Cow<'_, [Rule]>) {
-        if !has_document
+    /// of the region, and then only the first of a new epoch, which has no rules. It takes those of the top level.
+    pub(crate) fn for_alerting(&self, region: &RegionId, committed: Option<Index>) -> (&RuleSet, Cow<'_, [Rule]>) {
+        if committed.is_none_or(|index| index.epoch() > 0 && self.set.number == 0)
             && self.newest.number > self.set.number
             && let Ok(alarms) = self.newest.alarms(region)
         {
