@@ -99,7 +99,9 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             last_seen: last_seen.get(&origin).copied(),
             // Liveness cannot be used here: it also reports a gateway as left if only suspicions of it are known.
             has_stopped: info.as_ref().is_some_and(|info| info.left) || !members.contains(&origin),
-            is_known_indirectly: info.as_ref().is_some_and(|info| info.confirms) && !announcing.contains(&origin),
+            // Its `@node` may expire before the entry that gives `last_seen`.
+            is_known_indirectly: info.as_ref().map_or(members.contains(&origin), |info| info.confirms)
+                && !announcing.contains(&origin),
             was_cut_off: liveness == Some(Liveness::Dead) && fell_silent(node, &origin, info.as_ref()),
             info,
             has_joined,
