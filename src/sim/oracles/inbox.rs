@@ -22,6 +22,8 @@ struct Spell {
     is_warm: bool,
     from: u64,
     to: u64,
+    /// When the excursion began. That is before `from` if the gateway has restarted without missing a reading.
+    began: u64,
     /// False once the receiver has been notified of it, or a silence has applied to it.
     is_due: bool,
 }
@@ -35,12 +37,16 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    /// Returns what the sensor of a gateway measures now.
-    pub(crate) fn measure(&mut self, member: usize, process: u32, now: u64, is_warm: bool) -> f64 {
+    /// Returns what the sensor of a gateway measures now. It does so once in each `period`.
+    pub(crate) fn measure(&mut self, member: usize, process: u32, now: u64, period: u64, is_warm: bool) -> f64 {
         let spells = self.spells.entry(member).or_default();
         match spells.last_mut() {
             Some(last) if last.is_warm == is_warm && last.process == process => last.to = now,
-            _ => spells.push(Spell { process, is_warm, from: now, to: now, is_due: is_warm }),
+            last => {
+                let continued = last.filter(|last| last.is_warm == is_warm && now <= last.to + period);
+                let began = continued.map_or(now, |last| last.began);
+                spells.push(Spell { process, is_warm, from: now, to: now, began, is_due: is_warm });
+            }
         }
         value_at(now, is_warm)
     }
@@ -56,7 +62,7 @@ impl Measured {
         // The offset makes the timestamp unique.
         let from = good.from + length + 7_000_000;
         let to = from + length;
-        uploads.push((now, Spell { process: good.process, is_warm: true, from, to, is_due: true }));
+        uploads.push((now, Spell { process: good.process, is_warm: true, from, to, began: from, is_due: true }));
         Some([from, to].map(|time| (time, value_at(time, true))))
     }
 
@@ -83,7 +89,7 @@ impl Measured {
     pub(crate) fn on_notified(&mut self, member: usize, alarm: &Alarm) {
         let late = self.uploads.get_mut(&member).into_iter().flatten().map(|(_, spell)| spell);
         for spell in self.spells.get_mut(&member).into_iter().flatten().chain(late) {
-            let values = value_at(spell.from, true)..=value_at(spell.to, true);
+            let values = value_at(spell.began, true)..=value_at(spell.to, true);
             let overlaps = alarm.since <= truth(spell.to) && Some(truth(spell.from)) <= alarm.over;
             if overlaps || alarm.sight.value.is_some_and(|value| values.contains(&value)) {
                 spell.is_due = false;

@@ -62,7 +62,7 @@ impl Cluster {
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
-            let value = self.week.measured.measure(m, member.life, now, is_warm);
+            let value = self.week.measured.measure(m, member.life, now, period, is_warm);
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
