@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alarm::post::AlarmConfig;
 use crate::consensus::Member;
 use crate::cx::Cx;
 use crate::gossip::Gossip;
@@ -431,8 +432,11 @@ impl Replication {
         let published =
             suspect.as_ref().and_then(|node| self.replica.get(&Key::new(node.clone(), system::node_channel())));
         let is_known_remotely = published.is_some_and(|entry| entry.scope.is_global());
-        let speaks_for_it = (self.is_metered() || (self.has_many_regions && part.votes)) && is_known_remotely;
-        if speaks_for_it || suspect.is_some_and(|node| self.is_remote(&node)) {
+        // Other regions assign notifications to it for as long as they take it for alive (W5).
+        let config = suspect.as_ref().and_then(|node| self.replica.system::<AlarmConfig>(node));
+        let has_receivers = config.is_some_and(|config| !config.sends.is_empty());
+        let is_needed_remotely = is_known_remotely && (self.is_metered() || part.votes || has_receivers);
+        if is_needed_remotely || suspect.is_some_and(|node| self.is_remote(&node)) {
             Scope::Global
         } else {
             self.params.scope

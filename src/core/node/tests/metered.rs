@@ -18,7 +18,10 @@ fn hub_and(sites: &[(&str, usize)]) -> World {
 }
 
 fn with_rule(sites: &[(&str, usize)], rule: &Rule) -> World {
-    let mut world = World::empty();
+    in_world(World::empty(), sites, rule)
+}
+
+fn in_world(mut world: World, sites: &[(&str, usize)], rule: &Rule) -> World {
     for (store, node) in (1..).zip(THREE) {
         let mut params = params_of(node, "main");
         (params.bootstrap, params.initial_voters) = (THREE.map(Into::into).to_vec(), first());
@@ -93,6 +96,18 @@ fn a_site_is_not_lost_because_its_hub_gateway_is() {
     world.kill("a1");
     world.run_until(SECONDS(30), |w| !w.told.is_empty());
     assert_eq!(world.told[0].1.id, "main:1");
+}
+
+#[test]
+fn a_site_learns_that_a_hub_gateway_is_dead_although_readings_stay_in_their_regions() {
+    let mut world = World::empty();
+    world.configure = Box::new(|params| params.scope = Scope::Region);
+    let rule = Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() };
+    let mut world = in_world(world, &[("a", 1)], &rule);
+    let (_, hub) = uplinks(&world, "a").remove(0);
+    let dead = THREE.into_iter().find(|node| *node != hub).unwrap();
+    world.kill(dead);
+    world.run_until(SECONDS(120), |w| w.nodes["a1"].liveness_of(&name(dead)) == Some(Liveness::Dead));
 }
 
 #[test]
