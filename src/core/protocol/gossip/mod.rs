@@ -32,7 +32,7 @@ use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::signature::is_batch;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, Metering, NodeInfo, SUSPECT, SystemValue, has_priority};
+use crate::system::{Addr, CHECKPOINT, Metering, NodeInfo, SUMMARY, SUSPECT, SystemValue, has_priority};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -88,9 +88,11 @@ enum Route {
     Foreign,
 }
 
-/// True for readings and their signatures, and for suspicions: all neighbours of a dead gateway write one just when their trees are broken (P17).
+/// True for readings and their signatures (P17). Also for suspicions, which all neighbours of a dead gateway write just
+/// when their trees are broken, and for what every region publishes with each checkpoint.
 fn suits_shared_tree(channel: &Channel) -> bool {
-    !has_priority(channel) || is_batch(channel) || channel.as_str().starts_with(SUSPECT)
+    let name = channel.as_str();
+    !has_priority(channel) || is_batch(channel) || name.starts_with(SUSPECT) || name == CHECKPOINT || name == SUMMARY
 }
 
 impl Gossip {

@@ -26,6 +26,8 @@ const ROOT_PAUSE: Duration = Duration::from_millis(40);
 const CAUTIOUS_FOR: Duration = Duration::from_secs(10);
 /// Other nodes send when their parent does. If it sends nothing, they wait for this long.
 const PAUSE: Duration = Duration::from_millis(60);
+/// Links to other regions collect entries for this long. They only stand in for the backbone, which does not wait.
+const FOREIGN_PAUSE: Duration = Duration::from_millis(250);
 /// How long the tree is used after the root's announcement.
 const USED_FOR: Duration = Duration::from_secs(10);
 /// Entries are remembered for this long, which is more than it takes to give up a silent neighbour by default.
@@ -110,7 +112,12 @@ impl SharedTree {
             self.send_at = now;
         } else if self.send_at < now {
             let pause = if self.is_root { ROOT_PAUSE } else { PAUSE };
-            self.send_at = now.max(self.send_at + if now < self.cautious_until { 2 * pause } else { pause });
+            let mut due = self.send_at + if now < self.cautious_until { 2 * pause } else { pause };
+            if self.is_root {
+                // Roots on one machine send at the same times. Otherwise some region would always add a whole pause.
+                due = Mono::from_micros(due.as_micros() - due.as_micros() % ROOT_PAUSE.as_micros() as u64);
+            }
+            self.send_at = now.max(due);
         }
         self.send_at
     }
@@ -207,7 +214,7 @@ impl Push {
                 own => own,
             };
             self.offer(passing.key, scope, offer, |link| skip(link) || foreign.iter().all(|(other, _)| *other != link));
-            // Cross-region links wait as long as the links of the tree: `forward_shared` shortens every pause to that.
+            // `forward_shared` shortens this pause to `FOREIGN_PAUSE`.
             for (link, _) in foreign.iter().filter(|(_, was_empty)| *was_empty) {
                 if let Some(push_link) = self.push_links.get_mut(link) {
                     push_link.paused_until = Mono::NEVER;
@@ -264,6 +271,7 @@ impl Push {
                 continue;
             }
             let may_wait = parent != Some(*link) && push_link.outbox.len() < ENTRIES_ENOUGH;
+            let send_at = if push_link.foreign { now + FOREIGN_PAUSE } else { send_at };
             let until = if may_wait { send_at } else { Mono::ZERO };
             push_link.paused_until = if was_empty { until } else { until.min(push_link.paused_until) };
             self.busy.insert(*link);
