@@ -54,6 +54,23 @@ impl Arrivals {
         }
     }
 
+    /// Notes the recent times that readings state themselves, so that no later batch is backdated over them.
+    pub(crate) fn note_stated(&mut self, readings: &[(Channel, Reading)], arrived: Wall) {
+        let recent = arrived - BACKDATED_MAX..arrived;
+        for (channel, reading) in readings.iter().filter(|(_, reading)| recent.contains(&reading.time)) {
+            let index = self.index_of(channel);
+            let slot = self.channels.value_at(index);
+            slot.last = slot.last.max(reading.time);
+        }
+    }
+
+    fn index_of(&mut self, channel: &Channel) -> usize {
+        self.channels.position(channel).unwrap_or_else(|| {
+            self.channels.insert(channel.clone(), Slot { last: self.floor, pending: 0 });
+            self.channels.count() - 1
+        })
+    }
+
     /// The latest timestamp of these channels, if it is in the future.
     pub(crate) fn reserved_until<'a>(&self, channels: impl Iterator<Item = &'a Channel>) -> Option<Wall> {
         if self.latest <= self.clock {
@@ -72,10 +89,7 @@ impl Arrivals {
     pub fn assign<'a>(&mut self, batch: impl Iterator<Item = (&'a Channel, &'a mut Wall)>) -> Wall {
         let mut times = Vec::new();
         for (channel, time) in batch {
-            let index = self.channels.position(channel).unwrap_or_else(|| {
-                self.channels.insert(channel.clone(), Slot { last: self.floor, pending: 0 });
-                self.channels.count() - 1
-            });
+            let index = self.index_of(channel);
             self.channels.value_at(index).pending += 1;
             times.push((index, time));
         }
@@ -129,6 +143,14 @@ mod tests {
         assert_eq!(assign(&mut arrivals, 101), [101, 101, 7, 102, 103]);
         let reserved = |name| arrivals.reserved_until([Channel::new(name).unwrap()].iter()).map(Wall::as_millis);
         assert_eq!((reserved("a"), reserved("b")), (Some(103), None));
+    }
+
+    #[test]
+    fn a_batch_is_not_backdated_over_a_reading_with_its_own_time() {
+        let mut arrivals = Arrivals::default();
+        let stated = [(Channel::new("a").unwrap(), Reading::new(1.0, Wall::from_millis(19_999)))];
+        arrivals.note_stated(&stated, Wall::from_millis(20_000));
+        assert_eq!(assign(&mut arrivals, 20_000), [20_000, 20_000, 7, 20_001, 20_002]);
     }
 
     #[test]

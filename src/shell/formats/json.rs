@@ -142,6 +142,8 @@ pub(crate) enum PushError {
     UnknownQuality { word: String },
     #[error("time {text:?}: {error}")]
     InvalidTime { text: String, error: jiff::Error },
+    #[error("time {text:?} is before 1970, where the history begins")]
+    TooEarly { text: String },
 }
 
 impl PushReading {
@@ -188,6 +190,9 @@ fn quality(word: Option<&str>) -> Result<Quality, PushError> {
 fn time(text: &str, now: Wall, recorded: bool) -> Result<(Wall, Option<String>), PushError> {
     let time: jiff::Timestamp =
         text.parse().map_err(|error| PushError::InvalidTime { text: text.to_owned(), error })?;
+    if recorded && time.as_millisecond() < 0 {
+        return Err(PushError::TooEarly { text: text.to_owned() });
+    }
     let read = Wall::from_millis(u64::try_from(time.as_millisecond()).unwrap_or(0));
     if (read >= CLOCKS_SET || recorded) && read <= now + FAST_MAX {
         return Ok((read, None));
@@ -588,5 +593,11 @@ mod tests {
                 Some(read_any_batch(body.as_bytes(), now).unwrap())
             );
         }
+    }
+
+    #[test]
+    fn a_recorded_time_before_1970_is_refused() {
+        let body = br#"{"channel":"a","value":1,"recorded":true,"time":"1965-01-01T00:00:00Z"}"#;
+        assert!(read_batch(body, CLOCKS_SET).unwrap_err().contains("before 1970"));
     }
 }

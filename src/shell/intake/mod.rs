@@ -67,7 +67,9 @@ pub struct Intake {
 impl Intake {
     /// Takes readings into `node`, which `diagnoser` watches.
     pub fn new(node: NodeHandle, diagnoser: Diagnoser) -> Self {
-        Self { node, diagnoser, arrivals: Arc::default(), units: Default::default(), last_sensed: Arc::default() }
+        // The previous process may have stored readings until a moment ago.
+        let arrivals = Arc::new(Mutex::new(arrival::Arrivals::after(node.clock().now().wall)));
+        Self { node, diagnoser, arrivals, units: Default::default(), last_sensed: Arc::default() }
     }
 
     /// Returns this intake with rules that assign units to readings that have none.
@@ -116,6 +118,7 @@ impl Intake {
                 let mut arrivals = self.arrivals.lock().expect("the lock is not poisoned");
                 let now = self.node.clock().now().wall.max(arrived);
                 arrivals.advance(now);
+                arrivals.note_stated(readings, arrived);
                 // Requests that time out must not reserve ever later timestamps.
                 match arrivals.reserved_until(arrival::untimed(readings, arrived).map(|(channel, _)| channel)) {
                     Some(until) if now + RESERVED_MAX < until => (now, until - RESERVED_MAX, false),
