@@ -203,6 +203,8 @@ fn load_finds_the_maximum_rate_and_fails_an_impossible_threshold() {
     let ramp = ["load", "--ramp", "50..150", "--batch", "10", "--duration", "500ms", "--ack", "disk"];
     let report = c.json(&ramp);
     assert_eq!((report["requests"].as_u64(), report["sent"].as_u64()), (Some(5), Some(50)), "{report}");
+    let reads = ["load", "--rate", "20", "--duration", "500ms", "--mix", "get", "--threshold", "convergence_p99<1s"];
+    c.fails(5, &reads);
     let output = c.fails(2, &["load", "--targets", "gw-9"]);
     assert!(output.contains("gw-9") && output.contains("gw-1, gw-2, gw-3"), "{output}");
 }

@@ -95,6 +95,10 @@ pub(super) async fn run(cx: &Context, args: DiskArgs) -> Result<(), CliError> {
     let at_device = device_bytes(&args.dir).zip(device_before).map(|(after, before)| after - before);
     let process_bytes = gateways[0].written()? - process_before;
     drop(gateways);
+    if at_device.is_some() && process_bytes == 0 {
+        return Err(CliError::failed("the gateway has written nothing, so the device counted only other programs")
+            .hint("check that it was not suspended, and measure for several minutes"));
+    }
     if at_device.is_none() {
         output::print_note("the folder has no block device of its own, so the figure lacks what the file system adds");
     }

@@ -147,19 +147,24 @@ struct Step {
 }
 
 const FIGURES: &[Figure<Report>] = &[
-    time("p50", |report| us(report.latency.p50_us)),
-    time("p90", |report| us(report.latency.p90_us)),
-    time("p99", |report| us(report.latency.p99_us)),
-    time("p999", |report| us(report.latency.p999_us)),
-    time("max", |report| us(report.latency.max_us)),
-    time("uncorrected_p99", |report| us(report.latency_uncorrected.p99_us)),
+    time("p50", |report| us(measured(&report.latency)?.p50_us)),
+    time("p90", |report| us(measured(&report.latency)?.p90_us)),
+    time("p99", |report| us(measured(&report.latency)?.p99_us)),
+    time("p999", |report| us(measured(&report.latency)?.p999_us)),
+    time("max", |report| us(measured(&report.latency)?.max_us)),
+    time("uncorrected_p99", |report| us(measured(&report.latency_uncorrected)?.p99_us)),
     figure::number("errors", 4, |report| Some(report.failed() as f64 / report.requests.max(1) as f64)),
     figure::number("missed", 0, |report| us(report.missed_sends)),
     figure::number("rate", 0, |report| Some(report.rate)),
-    time("convergence_p50", |report| us(report.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all.p50_us)),
-    time("convergence_p99", |report| us(report.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all.p99_us)),
+    time("convergence_p50", |report| us(report.to_all()?.p50_us)),
+    time("convergence_p99", |report| us(report.to_all()?.p99_us)),
     figure::number("unseen", 0, |report| us(report.convergence.as_ref()?.unseen)),
 ];
+
+/// `None` if no time was recorded.
+fn measured(latency: &Latency) -> Option<&Latency> {
+    (latency.count > 0).then_some(latency)
+}
 
 fn us(value: u64) -> Option<f64> {
     Some(value as f64)
@@ -437,6 +442,11 @@ impl Report {
         self.errors.values().sum()
     }
 
+    /// The times until all watched gateways had a reading, if there are any and none was unseen.
+    fn to_all(&self) -> Option<&Latency> {
+        measured(&self.convergence.as_ref().filter(|it| it.unseen == 0)?.to_all)
+    }
+
     /// Why the figures are invalid for the requested rate; `None` if they are valid.
     fn invalid_reason(&self) -> Option<String> {
         let why =
@@ -459,8 +469,21 @@ fn failing(report: &Report, bound: &Threshold) -> Option<String> {
 }
 
 fn check_thresholds(args: &LoadArgs, report: &Report) -> Result<(), CliError> {
-    let measured = Measured { setting: String::new(), of: report, invalid_reason: report.invalid_reason() };
-    figure::check_thresholds(&args.threshold, FIGURES, &[measured])?;
+    let judges_errors = args.threshold.iter().any(|threshold| threshold.metric() == "errors");
+    // A follower that redirects a linearizable read works as it should.
+    let failed = report.failed() - report.errors.get("redirect").copied().unwrap_or(0);
+    let failures = (failed > 0 && !judges_errors)
+        .then(|| format!("{failed} requests failed; allow some with --threshold 'errors<0.01'"));
+    let mut missed = Vec::new();
+    for threshold in &args.threshold {
+        let is_about_all = threshold.metric().starts_with("convergence") || threshold.metric() == "unseen";
+        let unwatched = (is_about_all && !report.unwatched.is_empty())
+            .then(|| format!("{} could not be watched", report.unwatched.join(", ")));
+        let invalid_reason = report.invalid_reason().or(failures.clone()).or(unwatched);
+        let measured = Measured { setting: String::new(), of: report, invalid_reason };
+        missed.extend(figure::missed(std::slice::from_ref(threshold), FIGURES, &[measured]));
+    }
+    verdict(&missed)?;
     if !report.unwatched.is_empty() {
         eprintln!(
             "not watched, since they are offline or their API cannot be reached from here: {}",
