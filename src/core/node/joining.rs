@@ -351,8 +351,14 @@ impl Node {
 
 /// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
 fn replaces_founder(topology: Topology<'_>) -> bool {
-    let has_used_token = |key| topology.access.roster().lines().any(|(_, line)| line.used.contains_key(&key));
-    topology.params.initial_voters.values().flatten().count() == 1 && topology.params.key.is_some_and(has_used_token)
+    topology.params.initial_voters.values().flatten().count() == 1 && has_used_token(topology)
+}
+
+fn has_used_token(topology: Topology<'_>) -> bool {
+    topology
+        .params
+        .key
+        .is_some_and(|key| topology.access.roster().lines().any(|(_, line)| line.used.contains_key(&key)))
 }
 
 /// The groups that this node joins by a genesis: its region's, and the top if there are several regions.
@@ -363,12 +369,13 @@ fn groups_of(topology: Topology<'_>, genesis: &Document) -> Vec<GroupId> {
 }
 
 /// Why this node declines a cluster of the right name: its configuration lists other initial voters, and no
-/// configured node belongs to the cluster (T7). A node that is not an initial voter joins the cluster of its
-/// bootstrap peers.
+/// configured node belongs to the cluster (T7). A node that is not an initial voter, or came in by a token, joins the
+/// cluster of its bootstrap peers.
 fn reason_to_decline(topology: Topology<'_>, genesis: &Document, standing: Standing) -> Option<String> {
     let names = || topology.params.initial_voters.values().flatten();
     let theirs = &genesis.header().voters;
-    let founds = names().any(|node| *node == topology.params.node);
+    // After a recovery, the initial voters that come with a token are those of the former cluster.
+    let founds = names().any(|node| *node == topology.params.node) && !has_used_token(topology);
     let is_ours = standing == Standing::Named
         || (standing == Standing::Addressed && !founds)
         || names().any(|node| theirs.of_node(node).is_some());
