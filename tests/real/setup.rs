@@ -165,6 +165,52 @@ fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
 }
 
 #[test]
+fn a_member_that_has_lost_its_data_founds_no_second_cluster() {
+    let image = Image::new();
+    image.begin();
+    let first = Machine::new();
+    first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    assert_eq!(image.setup(&["--join", first.ok(&["token", "gateway"]).trim()]).0, Some(0));
+    fs::remove_dir_all(image.path("var/lib/sensorctl")).unwrap();
+
+    let (code, output) = image.setup(&[]);
+    assert!(code == Some(78) && output.contains("shows that its cluster exists"), "{output}");
+    let token = first.ok(&["token", "gateway", "--name", "kitchen"]);
+    let (code, output) = image.setup(&["--join", token.trim()]);
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
+fn the_founder_is_replaced_after_a_recovery_on_another_gateway() {
+    let mut survivor = Image::new();
+    survivor.begin();
+    let lost = Machine::new();
+    lost.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    let founder = lost.json(&["status"])["nodes"][0]["id"].as_str().unwrap().to_owned();
+    assert_eq!(survivor.setup(&["--join", lost.ok(&["token", "gateway"]).trim()]).0, Some(0));
+    survivor.start();
+    survivor.machine.ok(&["put", "door", "1", "--ack", "checkpoint", "--node", &survivor.api]);
+    survivor.stop();
+    lost.ok(&["cluster", "stop"]);
+
+    let file = survivor.path("etc/sensorctl/gateway.toml");
+    let data = survivor.path("var/lib/sensorctl").display().to_string();
+    fs::write(&file, survivor.config().replace("/var/lib/sensorctl", &data)).unwrap();
+    survivor.machine.ok(&["cluster", "recover", "--config", &file.display().to_string()]);
+    survivor.start();
+
+    let mut replacement = Image::new();
+    replacement.begin();
+    let token = survivor.machine.ok(&["token", "gateway", "--name", &founder, "--node", &survivor.api]);
+    assert_eq!(replacement.setup(&["--join", token.trim()]).0, Some(0));
+    replacement.start();
+    replacement.machine.ok(&["put", "door", "2", "--ack", "checkpoint", "--node", &replacement.api]);
+    until("the survivor has the reading", || {
+        survivor.machine.ok(&["get", "door", "-o", "csv", "--node", &survivor.api]).contains(&founder)
+    });
+}
+
+#[test]
 fn a_failed_setup_reports_why_and_changes_nothing() {
     let image = Image::new();
     image.begin();

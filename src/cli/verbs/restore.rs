@@ -88,7 +88,7 @@ async fn add_history(
         Ok(())
     };
     if let Some(path) = &args.config {
-        return restore(&recover::load(path)?);
+        return restore(&recover::load_with_environment(path)?);
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     let [node] = &cluster.nodes[..] else {

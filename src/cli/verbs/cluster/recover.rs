@@ -11,6 +11,7 @@ use crate::local::restore::Part;
 use crate::local::{keys, process};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
+use crate::verbs::node;
 use sensorctl_core::access::USES_MAX;
 use sensorctl_core::hard_state::Record;
 use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId};
@@ -58,10 +59,14 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     let contents = file.is_file().then(|| backup_file::read_file(file, |_, _| Ok(())));
     let contents = contents.transpose().map_err(|why| CliError::failed(format!("{}: {why}", args.from)))?;
     if let Some(path) = &args.config {
-        let roster = recover(&load(path)?, &args.from, contents.as_ref())?;
+        let roster = recover(&load_with_environment(path)?, &args.from, contents.as_ref())?;
         eprintln!("start this gateway now");
         print_rejoin_steps(&roster);
         return Ok(());
+    }
+    if cx.home.clusters().is_empty() {
+        return Err(CliError::failed("there is no local cluster")
+            .hint("for a package or a container, add `--config /etc/sensorctl/gateway.toml`"));
     }
     let cluster = cx.local_cluster(args.named.name.as_deref())?;
     if !process::running(&cluster).is_empty() {
@@ -101,6 +106,11 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
 
 pub(crate) fn load(path: &Path) -> Result<NodeConfig, CliError> {
     NodeConfig::load(path, &Overrides::default()).map_err(|error| CliError::new(Kind::Config, error.to_string()))
+}
+
+/// Loads the configuration as the gateway does: in a container, the environment has a part of it.
+pub(crate) fn load_with_environment(path: &Path) -> Result<NodeConfig, CliError> {
+    NodeConfig::load(path, &node::overrides(&[])?).map_err(|error| CliError::new(Kind::Config, error.to_string()))
 }
 
 pub(crate) fn data_dir(config: &NodeConfig) -> Result<&Path, CliError> {

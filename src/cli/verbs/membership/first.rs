@@ -30,6 +30,13 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     let (Some(source), Some(dir)) = (&config.access.token, &config.data_dir) else { return Ok(false) };
     if is_member(dir)? {
+        // The token's file may be gone by now.
+        if source.read().is_ok_and(|token| is_of_unknown_gateway(dir, &token)) {
+            warn!(
+                "access.token is ignored: this gateway belongs to a cluster already; to join another, start it with an \
+                 empty data directory"
+            );
+        }
         return Ok(false);
     }
     let token = source.read().map_err(|why| CliError::new(Kind::Config, format!("access.token {why}")))?;
@@ -47,6 +54,11 @@ pub async fn join(config: &NodeConfig) -> Result<bool, CliError> {
     keys::write(dir, &welcome.roster.into_iter().collect())?;
     info!(id = %welcome.node, cluster = welcome.cluster, "joined");
     Ok(true)
+}
+
+/// Whether the gateway that made the token is missing from the roster with which this gateway joined.
+fn is_of_unknown_gateway(dir: &Path, token: &Token) -> bool {
+    seed::read(dir).is_ok_and(|roster| roster.is_closed() && !roster.lines().any(|(key, _)| token.is_of(key)))
 }
 
 /// Whether the gateway with this data directory is in a cluster.

@@ -14,6 +14,7 @@ use toml::Table;
 use crate::error::{CliError, Kind};
 use crate::local::edit::with_setting;
 use crate::verbs::membership::free_ports;
+use crate::verbs::node;
 use crate::verbs::setup::account::Account;
 use crate::verbs::setup::machine::{DATA_DIR, Machine};
 use sensorctl_runtime::file::{Options, replace_with};
@@ -21,12 +22,14 @@ use sensorctl_shell::config::{NodeConfig, Overrides};
 
 const FOLDER: &str = "etc/sensorctl";
 const FILE: &str = "gateway.toml";
+/// Exists if the gateway's cluster has other gateways. It is not in the data directory, so it outlasts a loss of that.
+const MEMBER_FILE: &str = "member";
 /// File permissions: only root writes and the gateway reads, since the file may contain passwords.
 const MODE: u32 = 0o640;
 
 pub(super) struct ConfigFile {
     path: PathBuf,
-    /// Redirects the configured data directory into an image's folder.
+    /// The settings of the environment; or, for an image, the data directory in its folder.
     overrides: Overrides,
 }
 
@@ -35,7 +38,7 @@ impl ConfigFile {
     pub(crate) fn find_or_write(machine: &Machine, account: Account) -> Result<(Self, bool), CliError> {
         let folder = machine.path(FOLDER);
         let path = folder.join(FILE);
-        let mut overrides = Overrides::default();
+        let mut overrides = if machine.is_image { Overrides::default() } else { node::overrides(&[])? };
         if machine.is_image {
             let dir = format!("node.data_dir={}", machine.path(DATA_DIR).display());
             overrides.add_flag(&dir).map_err(|error| CliError::usage(error.to_string()))?;
@@ -61,6 +64,25 @@ impl ConfigFile {
     pub(super) fn load(&self) -> Result<NodeConfig, CliError> {
         let loaded = NodeConfig::load(&self.path, &self.overrides);
         loaded.map_err(|error| CliError::new(Kind::Config, error.to_string()))
+    }
+
+    pub(super) fn member_file(&self) -> PathBuf {
+        self.path.with_file_name(MEMBER_FILE)
+    }
+
+    /// Records that this gateway must not found a cluster if it loses its data.
+    pub(super) fn mark_as_member(&self) -> Result<(), CliError> {
+        let path = self.member_file();
+        let text = "While this file exists, a gateway without data founds no new cluster.\n";
+        match fs::write(&path, text) {
+            // The configuration of a container cannot be changed.
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied) =>
+            {
+                Ok(())
+            }
+            written => written.map_err(|error| CliError::because(format!("cannot write {}", path.display()), &error)),
+        }
     }
 
     /// Replaces this process with the configured gateway. Returns only on failure.
@@ -160,11 +182,16 @@ pub(super) fn host(text: &str) -> Result<String, HostError> {
     match text.parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => Err(HostError::Unspecified),
         Ok(ip) => Ok(ip.to_string()),
-        Err(_) if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) => {
-            Ok(text.to_owned())
-        }
+        Err(_) if is_host_name(text) => Ok(text.to_owned()),
         Err(_) => Err(HostError::Malformed),
     }
+}
+
+/// The last label of a name is never a number (RFC 1123, section 2.1), so a mistyped IP address is not taken for one.
+fn is_host_name(text: &str) -> bool {
+    let last_label = text.trim_end_matches('.').rsplit('.').next().unwrap_or_default();
+    text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+        && !last_label.chars().all(|c| c.is_ascii_digit())
 }
 
 fn first(peers: u16, api: u16) -> String {
@@ -217,7 +244,7 @@ mod tests {
         for (text, read) in [("192.0.2.11", "192.0.2.11"), ("pi.local", "pi.local"), ("[2001:db8::1]", "2001:db8::1")] {
             assert_eq!(host(text).as_deref(), Ok(read));
         }
-        for wrong in ["0.0.0.0", "192.0.2.11:7401", "http://pi", "", "::"] {
+        for wrong in ["0.0.0.0", "192.0.2.11:7401", "http://pi", "", "::", "192.0.2.1.5", "192.0.2.256"] {
             assert!(host(wrong).is_err(), "{wrong}");
         }
     }

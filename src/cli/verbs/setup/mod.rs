@@ -83,10 +83,17 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
         data.switch_cluster()?;
     }
     if is_ours {
-        if args.run && !data.is_founded() {
-            refuse_second_cluster(Path::new(SHARED_TOKEN))?;
+        if !data.is_founded() {
+            if args.run {
+                refuse_second_cluster(Path::new(SHARED_TOKEN), "put the token into SENSORCTL_ACCESS_TOKEN")?;
+            }
+            refuse_second_cluster(&file.member_file(), "`sudo sensorctl setup --join TOKEN` here")?;
         }
         data.found(&machine)?;
+        // An image with an address may be copied without its data.
+        if changed || (args.address.is_some() && !machine.is_image) {
+            file.mark_as_member()?;
+        }
     }
     if let Some(host) = args.address {
         changed |= file.listen_for_others(&host)?;
@@ -110,16 +117,17 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     Ok(print_next_steps(&config, runs)?)
 }
 
-/// Fails if a token shows that the cluster exists already: the gateway that founded it has lost its volume.
-fn refuse_second_cluster(token: &Path) -> Result<(), CliError> {
-    let name = token.display();
-    if !token.try_exists().map_err(|error| CliError::because(format!("cannot read {name}"), &error))? {
+/// Fails if the file `evidence` shows that the cluster exists already: this gateway has lost its data.
+fn refuse_second_cluster(evidence: &Path, use_token: &str) -> Result<(), CliError> {
+    let name = evidence.display();
+    if !evidence.try_exists().map_err(|error| CliError::because(format!("cannot read {name}"), &error))? {
         return Ok(());
     }
-    Err(CliError::new(Kind::Config, format!("this gateway has no data, but {name} shows that its cluster exists")).hint(
-        "run `sensorctl token gateway --name NODE` on another gateway, and put the token into SENSORCTL_ACCESS_TOKEN; \
-         or delete that file to found a new cluster",
-    ))
+    Err(CliError::new(Kind::Config, format!("this gateway has no data, but {name} shows that its cluster exists"))
+        .hint(format!(
+            "run `sensorctl token gateway --name NODE` on another gateway, and {use_token}; or delete that file to \
+             found a new cluster"
+        )))
 }
 
 /// Parses the token, alone or within the full line that was printed with it.
