@@ -20,7 +20,7 @@ pub fn allow(wanted: u64) -> Result<(), CliError> {
         return Ok(());
     }
     if highest < wanted {
-        let why = format!("these connections need {wanted} open files, and this process may have {highest}");
+        let why = format!("these connections need {wanted} open files, but the limit for this process is {highest}");
         return Err(CliError::failed(why).hint("raise the limit with `ulimit -Hn` as an administrator"));
     }
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(highest), maximum: Some(highest) });

@@ -44,8 +44,8 @@ impl Credentials {
     pub(super) fn new(saved: &SavedToken) -> Result<Self, CliError> {
         let token: Token = saved.token.parse().map_err(|error| CliError::usage(format!("{error}")))?;
         if token.kind != TokenKind::Client {
-            let hint =
-                "use it there, with `sensorctl join`; `sensorctl token read` on any gateway makes one for clients";
+            let hint = "use it with `sensorctl join` on the new gateway; `sensorctl token read` on any gateway \
+                        makes one for clients";
             return Err(CliError::usage("this token is for joining a new gateway").hint(hint));
         }
         let keys = Arc::new(RwLock::new(saved.keys.iter().copied().collect()));

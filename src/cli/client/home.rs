@@ -127,9 +127,10 @@ impl Home {
         let path = self.cluster_dir(name).join("cluster.json");
         read_json(&path)?.ok_or_else(|| {
             if self.contexts().is_ok_and(|contexts| contexts.remote.contains_key(name)) {
-                let why = format!("{name} runs on other machines, and this command works on programs of this one");
+                let why =
+                    format!("{name} runs on other machines, but this command only manages processes on this machine");
                 return CliError::usage(why)
-                    .hint("do it on the machine itself; or name a cluster of this machine with --name");
+                    .hint("run it on the gateway's machine, or choose a local cluster with --name");
             }
             let known = self.clusters();
             let hint = if known.is_empty() {

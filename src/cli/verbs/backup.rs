@@ -157,7 +157,10 @@ async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
     match client.try_command(Method::GET, "/v1/roster/backup", None::<&()>, TIMEOUT).await {
         Ok(roster) => Ok(Some(roster)),
         Err(error) if error.is("not_found") => {
-            print_note("this gateway's version gives no roster: a cluster that is restored from this file may be open");
+            print_note(
+                "this gateway is too old to back up the member list: a cluster restored from this file may \
+                 accept any gateway or client",
+            );
             Ok(None)
         }
         Err(RequestError::Refused(_)) => {

@@ -66,10 +66,7 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                     ok: clocks < 1000,
                     what: format!("the clocks of two gateways differ by at most {clocks} ms"),
                 });
-                let versions: std::collections::BTreeSet<&str> =
-                    status.nodes.iter().map(|node| node.version.as_str()).filter(|it| !it.is_empty()).collect();
-                let what = format!("versions in use: {}", versions.iter().copied().collect::<Vec<_>>().join(", "));
-                findings.push(Finding { warning: false, check: "versions", ok: versions.len() <= 1, what });
+                findings.push(versions(&status));
                 let what = if status.healthy { "healthy".to_owned() } else { status.reasons.join("; ") };
                 findings.push(Finding { warning: false, check: "cluster", ok: status.healthy, what });
                 findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
@@ -85,6 +82,27 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
     let report = Report { schema: "sensorctl/doctor/v1", ok: findings.iter().all(|finding| finding.ok), findings };
     output::print(cx.format, &report, &report.findings, COLUMNS)?;
     if report.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
+}
+
+/// Checks that all gateways run the same version, and lists the gateways of each version if they do not.
+fn versions(status: &Status) -> Finding {
+    let mut gateways = BTreeMap::<&str, Vec<&str>>::new();
+    for node in status.nodes.iter().filter(|node| !node.version.is_empty()) {
+        gateways.entry(node.version.as_str()).or_default().push(node.id.as_str());
+    }
+    let ok = gateways.len() <= 1;
+    let mut listed: Vec<String> = Vec::new();
+    for (version, mut ids) in gateways {
+        let more = if ids.len() > LISTED_MAX { format!(" and {} more", ids.len() - LISTED_MAX) } else { String::new() };
+        ids.truncate(LISTED_MAX);
+        listed.push(if ok { version.to_owned() } else { format!("{version} ({}{more})", ids.join(", ")) });
+    }
+    let remedy = if ok {
+        ""
+    } else {
+        "; install the same build on all gateways, then run `sensorctl restart NAME` for each that you changed"
+    };
+    Finding { warning: false, check: "versions", ok, what: format!("versions in use: {}{remedy}", listed.join(", ")) }
 }
 
 /// Warns if a single failure would cost the top group its quorum, or if a configuration file is not loaded.
@@ -115,7 +133,7 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
         warning(
             "admin",
             open.collect(),
-            "every user, proxy and port forward may administer on",
+            "any local user, proxy or forwarded port has admin access on",
             "run `sensorctl secure admin`",
         ),
         warning("files", files.collect(), "every user can read", "run `chmod o-rwx` on each"),
@@ -129,7 +147,7 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
     warnings.into_iter().flatten().collect()
 }
 
-/// Maximum sensors listed; `sensors` and `fuse --explain` list all.
+/// Maximum names listed in a finding; `sensors` and `fuse --explain` list all sensors.
 const LISTED_MAX: usize = 8;
 
 /// Which sensors are faulty, or contradict those that measure the same thing.
@@ -211,7 +229,7 @@ fn history(found: &HistoryUse) -> Finding {
 /// Links and clients need a descriptor each.
 fn open_files() -> Finding {
     let (now, _) = open_files::limits();
-    let what = format!("{now} files may be open; a gateway with clients may need 2000 (`ulimit -n`)");
+    let what = format!("the limit on open files is {now}; a gateway with clients may need 2000 (`ulimit -n`)");
     Finding { warning: false, check: "open files", ok: now >= 1024, what }
 }
 
@@ -222,7 +240,12 @@ fn home(cx: &Context) -> Finding {
         Some(Err(error)) => {
             Finding { warning: false, check: "home", ok: false, what: format!("{}: {error}", dir.display()) }
         }
-        _ => Finding { warning: false, check: "home", ok: true, what: "local clusters can be written".to_owned() },
+        _ => Finding {
+            warning: false,
+            check: "home",
+            ok: true,
+            what: "the directory for local clusters is writable".to_owned(),
+        },
     }
 }
 

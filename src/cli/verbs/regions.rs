@@ -104,7 +104,7 @@ async fn until_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(
     let is_done = |status: &Status| status.regions.iter().any(|it| it.id == region.as_str() && it.non_voting != votes);
     until(client, TIMEOUT, is_done).await.map(drop).map_err(|_| {
         CliError::unreachable(format!("the setting is saved, but the vote of region {region} has not changed yet"))
-            .hint("that needs most voting regions, with this version; `sensorctl status` shows them")
+            .hint("a majority of the voting regions must be up and run this version; `sensorctl status` shows them")
     })
 }
 

@@ -34,8 +34,9 @@ pub struct RestartArgs {
 pub async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError> {
     let client = cx.client_for(args.gateway.as_deref().or(cx.node.as_deref()))?;
     if client.target.addrs.len() > 1 {
-        return Err(CliError::usage("which gateway is to restart?")
-            .hint("name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` does all"));
+        return Err(CliError::usage("which gateway should be restarted?").hint(
+            "name it: sensorctl restart NAME; on one machine, `sensorctl cluster restart --all` restarts all of them",
+        ));
     }
     let (path, timeout) =
         if args.in_turn { ("/v1/restart?in_turn=true", TURN_TIMEOUT) } else { ("/v1/restart", TIMEOUT) };

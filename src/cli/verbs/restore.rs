@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::backup_file::{read, read_file};
+use crate::backup_file::{BackupError, read, read_file};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
@@ -16,6 +16,7 @@ use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
 use crate::verbs::membership;
 use sensorctl_core::id::{GroupId, RegionId};
+use sensorctl_core::ledger::document::DocumentError;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
@@ -39,12 +40,21 @@ pub struct RestoreArgs {
 pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     let file = args.file.display();
     std::fs::File::open(&args.file).map_err(|error| CliError::because(format!("cannot read {file}"), &error))?;
-    let damaged = |why| CliError::failed(format!("{file} is not a complete backup: {why}"));
+    let damaged = |why: BackupError| match why {
+        BackupError::Document(DocumentError::Malformed(_))
+        | BackupError::NoCheckpoint
+        | BackupError::LineTooLong(1) => {
+            CliError::failed(format!("{file} is not a sensorctl backup, or its beginning is damaged"))
+                .hint("pass a file written by `sensorctl backup`")
+        }
+        why => CliError::failed(format!("{file} is not a complete backup: {why}")),
+    };
     let contents = read_file(&args.file, |_, _| Ok(())).map_err(damaged)?;
     let (document, body) = read(&contents.checkpoint).map_err(damaged)?;
     let (Some(_), GroupId::Region(region)) = (body, &document.header().group) else {
-        return Err(CliError::failed(format!("{file} has no readings"))
-            .hint(format!("`sensorctl cluster recover --from {file}` begins with a checkpoint alone")));
+        return Err(CliError::failed(format!("{file} has no readings")).hint(format!(
+            "to recover from a checkpoint without readings, run `sensorctl cluster recover --from {file}`"
+        )));
     };
     if args.history_only {
         return wait_for(add_history(cx, &args, region, &contents.regions, document.header().taken_at.time.wall()));
@@ -82,7 +92,7 @@ async fn add_history(
         if let Some(period) = lost::period(dir) {
             let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
             print_note(&format!(
-                "readings from {from} to {to} may have been on the lost disk alone; queries report this gap"
+                "readings from {from} to {to} may have existed only on the lost disk; queries report this gap"
             ));
         }
         Ok(())

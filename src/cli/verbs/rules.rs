@@ -205,7 +205,10 @@ fn print_kept(retained: &[String]) {
     }
     let (listed, others) = retained.split_at(retained.len().min(LISTED_MAX));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    print_note(&format!("kept what commands or the page have saved: {}{more}. --prune removes it", listed.join(", ")));
+    print_note(&format!(
+        "kept rules that were saved by commands or the web page: {}{more}. --prune removes them",
+        listed.join(", ")
+    ));
 }
 
 fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {

@@ -93,8 +93,8 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
             return Ok(());
         }
         SecureVerb::Links { undo: true } if now.api_closed => {
-            return Err(CliError::failed("the API is closed, and needs closed links")
-                .hint("open that first: sensorctl secure api --undo"));
+            return Err(CliError::failed("links between gateways cannot be opened while the API is closed")
+                .hint("open the API first: sensorctl secure api --undo"));
         }
         SecureVerb::Links { undo: true } => WantedAccess { links_closed: false, api_closed: false },
         SecureVerb::Api { undo: false, yes } => {
@@ -114,7 +114,7 @@ pub async fn run(cx: &Context, args: SecureArgs) -> Result<(), CliError> {
     print_note(match (wanted.links_closed, wanted.api_closed) {
         (true, true) => "the API is closed: clients on other machines need a token, see sensorctl token read",
         (true, false) => "the API is open: whoever reaches it can read and write",
-        (false, _) => "the cluster is open: whoever reaches it belongs to it",
+        (false, _) => "the cluster is open: any gateway that can reach it can join",
     });
     Ok(())
 }
@@ -214,7 +214,7 @@ async fn wait_for_all(client: &Client, status: &Status, condition: impl Fn(&Acce
     if !missing.is_empty() {
         let names: Vec<&str> = missing.into_keys().collect();
         print_note(&format!(
-            "not confirmed yet; these gateways follow when they are reached or upgraded: {}",
+            "not confirmed yet; these gateways apply the change once they are reached or upgraded: {}",
             names.join(", ")
         ));
     }

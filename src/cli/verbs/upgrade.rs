@@ -35,6 +35,8 @@ pub async fn run(cx: &Context, args: UpgradeArgs) -> Result<(), CliError> {
             .hint("upgrade and restart all gateways, and try again"));
     }
     client.command::<serde_json::Value>(Method::POST, "/v1/upgrade/finish", None::<&()>, TIMEOUT).await?;
-    print_note("the upgrade is finished: all gateways write the newest layout, also those that come back later");
+    print_note(
+        "the upgrade is finished: all gateways use the newest storage layout, including those that come back later",
+    );
     Ok(())
 }

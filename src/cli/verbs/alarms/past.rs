@@ -78,7 +78,7 @@ struct Row {
 pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     if config::rules::load(&args.file).is_ok_and(|file| file.tables.iter().any(|table| !table.regions.is_empty())) {
         let hint = "try a copy without `regions`; `-o wide` shows in which region each alarm would have rung";
-        return Err(CliError::new(Kind::Config, "rules with `regions` cannot be tried").hint(hint));
+        return Err(CliError::new(Kind::Config, "rules with `regions` cannot be tried against the history").hint(hint));
     }
     let (rules, fused) = alarms::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     let (gateways, rules): (Vec<_>, Vec<_>) = rules.into_iter().partition(Checked::watches_gateways);

@@ -57,7 +57,7 @@ pub(super) async fn declare(cx: &Context, args: &CalibrateArgs) -> Result<(), Cl
     let line = |Changed { sensor, record_ended }: &Changed| {
         let record = record_ended.as_ref().map(|date| format!("; its calibration record ends at {date}"));
         format!(
-            "{sensor} has no mark from its next reading on, and learns a new baseline{}",
+            "{sensor} is no longer marked as faulty from its next reading on, and learns a new baseline{}",
             record.unwrap_or_default()
         )
     };
@@ -74,7 +74,7 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
         return Ok(vec![pattern.to_owned()]);
     }
     if let Some(silent) = found.forwarded.iter().find(|other| other.node.is_none()) {
-        let why = format!("nobody answers in {}; nothing was changed", silent.region);
+        let why = format!("no gateway answers in region {}; nothing was changed", silent.region);
         return Err(CliError::unreachable(why).hint("name the sensor as NODE:CHANNEL"));
     }
     match &names[..] {
@@ -93,7 +93,9 @@ async fn matching(client: &Client, pattern: &str) -> Result<Vec<String>, CliErro
 /// If it has records, and the rules cannot be changed.
 pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Result<(), CliError> {
     let Some((before, after)) = records(client, old).await?.zip(records(client, new).await?) else {
-        print_note(&format!("this gateway runs an older version: a calibration record of {old} does not follow it"));
+        print_note(&format!(
+            "this gateway runs an older version: calibration records of {old} are not copied to the new name"
+        ));
         return Ok(());
     };
     for rule in before.rules.iter().filter(|rule| !after.rules.contains(rule)) {
@@ -108,7 +110,10 @@ pub(crate) async fn follow_rename(client: &Client, old: &str, new: &str) -> Resu
     }
     let tables = before.records.into_iter().map(|record| record_keys(new, &record.into()));
     rules::set_sensor_keys(client, tables).await.map_err(|error| {
-        CliError::new(error.kind, format!("not renamed, since its calibration cannot follow: {}", error.message))
+        CliError::new(
+            error.kind,
+            format!("not renamed, since its calibration records cannot be copied: {}", error.message),
+        )
     })?;
     print_note(&format!("{new} has the calibration records of {old}"));
     Ok(())

@@ -138,7 +138,8 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     report.print(cx.format)?;
     let tables: Vec<SensorRule> = report.sensors.into_iter().filter_map(|row| row.record).collect();
     if tables.is_empty() {
-        let hint = "choose with --since and --until a time in which all measured side by side; if they report rarely, add --every 1h";
+        let hint = "use --since and --until to choose a period when all sensors measured side by side; if they \
+                    report rarely, add --every 1h";
         return Err(CliError::failed("no sensor could be calibrated").hint(hint));
     }
     if args.dry_run {
@@ -147,7 +148,7 @@ pub async fn run(cx: &Context, args: CalibrateArgs) -> Result<(), CliError> {
     rules::set_sensor_keys(&client, tables.iter().map(|table| record_keys(&table.sensors, &json!(table)))).await?;
     if cx.format.is_for_people() {
         if args.from.is_none() {
-            print_note("the records hold from now on; --from also corrects the past");
+            print_note("the calibration applies from now on; use --from to correct earlier readings too");
         }
         print_note("after moving the sensors to their places, run `sensorctl calibrate PATTERN --moved`");
     }
@@ -216,7 +217,7 @@ fn past_moment(text: &str) -> Result<Timestamp, PastTimeError> {
 fn note(fitted: &Fitted) -> Option<String> {
     let model = match fitted.model {
         Model::Unchanged => Some("no correction is better than its raw values".to_owned()),
-        Model::Offset => Some("offset only: the data prove no gain".to_owned()),
+        Model::Offset => Some("offset only: the data show no significant gain error".to_owned()),
         Model::Gain => None,
     };
     let outliers = (fitted.outliers > 0).then(|| format!("outliers left out: {}", fitted.outliers));
@@ -253,13 +254,17 @@ async fn groups(client: &Client, args: &CalibrateArgs) -> Result<Estimates, CliE
     }
     let found = &mut answer.estimates;
     if found.is_empty() {
-        let why = format!("no group or channel {} has such sensors", args.group);
+        let is_filtered = args.quantity.is_some() || args.region.is_some();
+        let filter = if is_filtered { " with the given --quantity or --region" } else { "" };
+        let why = format!("found no group or channel {}{filter}", args.group);
         return Err(CliError::failed(why).hint("`sensorctl fuse` lists the groups with their quantities and regions"));
     }
     found.retain(|row| row.region.is_some() && row.derived.is_none() && matches!(&*row.kind, "amount" | "direction"));
     if found.is_empty() {
         let why = format!("{} is a derived value, or has only states, counters and alarms", args.group);
-        return Err(CliError::failed(why).hint("calibrate a group of amounts or directions"));
+        return Err(
+            CliError::failed(why).hint("choose a group of measured values, such as temperatures or wind directions")
+        );
     }
     if found.iter().any(|row| row.contributions.is_empty()) {
         let why = format!("{} has too many sensors to list", args.group);

@@ -66,7 +66,8 @@ impl Report {
                 print_note(&format!("error of their mean against {against}: {raw} raw, {corrected} cross-validated"));
             }
             _ => print_note(
-                "errors are against the mean of the peers: an error that they share stays. --against removes it",
+                "errors are against the mean of the peers: a bias that they all share is not corrected. Use \
+                 --against with a reference sensor to remove it",
             ),
         }
         Ok(())

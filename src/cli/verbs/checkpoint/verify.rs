@@ -103,7 +103,7 @@ pub enum LedgerError {
     WrongHash { index: u64, found: Hash, listed: String },
     #[error("checkpoint {index}: {error}")]
     Document { index: u64, error: DocumentError },
-    #[error("checkpoint {index} says it is {}", stated.get())]
+    #[error("checkpoint {index} has the wrong index in its header: {}", stated.get())]
     WrongIndex { index: u64, stated: Index },
     #[error("readings of checkpoint {index} hash to {}, not to {}", found.short(), expected.short())]
     WrongBody { index: u64, found: Hash, expected: Hash },

@@ -37,7 +37,9 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     while Instant::now() < deadline {
         let Ok(mut unreplicated) = Unreplicated::stored_on(&leaving, &remaining).await else {
-            eprintln!("{id} does not list its history: what no other gateway holds is removed with it");
+            eprintln!(
+                "cannot list the history on {id}: readings that no other gateway holds are lost when it is removed"
+            );
             return Ok(());
         };
         for other in &remaining {
@@ -49,7 +51,7 @@ pub(super) async fn wait(client: &Client, id: &str) -> Result<(), CliError> {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(CliError::failed(format!("{id} holds history that no other gateway has yet"))
-        .hint("try again later, or give that history up with --force"))
+        .hint("try again later, or pass --force to remove it and lose that history"))
 }
 
 impl Unreplicated {

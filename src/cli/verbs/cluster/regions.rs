@@ -64,7 +64,10 @@ fn any_client(cx: &Context, requested: &ClusterName) -> Result<Client, CliError>
 fn client(cluster: &LocalCluster) -> Result<Client, CliError> {
     let addrs: Vec<String> = process::running(cluster).iter().map(|(node, _)| node.api.clone()).collect();
     if cluster.in_process || addrs.is_empty() {
-        return Err(CliError::failed(format!("cluster {} does not run as processes", cluster.name)));
+        return Err(CliError::failed(format!(
+            "cluster {} is stopped, or was started with --in-process; start it without that option",
+            cluster.name
+        )));
     }
     Ok(Client::new(Target { addrs, cluster: Some(cluster.name.clone()) }))
 }
@@ -112,8 +115,11 @@ pub(super) async fn add(cx: &Context, args: AddRegionArgs) -> Result<(), CliErro
 /// Fails early on problems that waiting cannot fix.
 async fn may_be_added(client: &Client, known: &Status, region: &str) -> Result<(), CliError> {
     if known.mode != "hierarchical" {
-        return Err(CliError::failed(format!("cluster {} is flat", known.cluster.name))
-            .hint("`sensorctl cluster grow` gives it a top level first"));
+        return Err(CliError::failed(format!(
+            "cluster {} is flat: it has a single region and no top level",
+            known.cluster.name
+        ))
+        .hint("`sensorctl cluster grow` gives it a top level first"));
     }
     if known.regions.iter().any(|known| known.id == region) {
         return Err(CliError::failed(format!("region {region} exists")));

@@ -129,9 +129,9 @@ fn check(cx: &Context, files: &[PathBuf]) -> Result<(), CliError> {
                 print_note(&format!("{file}: a valid {kind}"))
             }
         } else if *kind == "rules" {
-            print_note(&format!("{file}: valid rules, but look at the lines above"))
+            print_note(&format!("{file}: valid rules, but see the warnings above"))
         } else {
-            print_note(&format!("{file}: this {kind} can start, but look at the lines above"))
+            print_note(&format!("{file}: this {kind} can start, but see the warnings above"))
         }
     }
     outcome

@@ -267,7 +267,7 @@ pub fn notes(row: &EstimateRow) -> String {
     let mut notes = Vec::new();
     match row.status.as_str() {
         INCONSISTENT => {
-            notes.push("INCONSISTENT: the sensors contradict each other, and who is right cannot be told".to_owned())
+            notes.push("INCONSISTENT: the sensors contradict each other, and it is unclear which are right".to_owned())
         }
         "insufficient" => notes.push(no_estimate_reason(row).to_owned()),
         _ => {}

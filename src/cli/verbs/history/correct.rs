@@ -115,13 +115,14 @@ impl Selection<'_> {
                     pages.missing()
                 ))
                 .hint(
-                    "start it, or end the period before that time; `sensorctl remove NAME` is for one that is gone",
+                    "start a gateway that stores them, or choose a period without them; if it is gone for good, \
+                     run `sensorctl remove NAME`",
                 ));
             }
             page.rows.retain(self.is_selected);
             if let Some(row) = page.rows.iter().rfind(|row| row.count.is_some()) {
                 let message = format!(
-                    "of {} at {} only means are kept, which cannot be corrected",
+                    "the raw readings of {} at {} are no longer stored, and their averages cannot be corrected",
                     row.channel,
                     time::date_time(&row.time)
                 );
@@ -152,7 +153,10 @@ impl Selection<'_> {
         };
         self.each(client, count).await?;
         if all.is_empty() {
-            Err(CliError::failed(format!("the history has no such readings of {}; nothing was changed", self.pattern)))
+            Err(CliError::failed(format!(
+                "the history has no matching readings of {}; nothing was changed",
+                self.pattern
+            )))
         } else {
             Ok(all.into_values().collect())
         }
@@ -172,7 +176,11 @@ impl Corrector<'_> {
         let body = Correction { what: self.what.to_owned(), id: self.ids.get(node).copied(), ..part };
         let via = if body.gone.is_some() { String::new() } else { format!("/via/{node}") };
         let path = format!("{via}/v1/history/corrections");
-        let done: Corrected = self.client.command(Method::POST, &path, Some(&body), TIMEOUT).await?;
+        let done = self.client.command::<Corrected>(Method::POST, &path, Some(&body), TIMEOUT).await;
+        let done = done.map_err(|error| {
+            let message = format!("cannot correct the readings of gateway {node}: {}", error.message);
+            CliError { message, ..error }
+        })?;
         self.ids.insert(node.to_owned(), done.id);
         Ok(())
     }
@@ -320,13 +328,14 @@ async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> R
     let refuse = async |rows: Vec<HistoryRow>| {
         let Some(row) = rows.first() else { return Ok(()) };
         let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));
-        Err(CliError::failed(message).hint("strike that out first, or choose another name"))
+        Err(CliError::failed(message)
+            .hint("remove that reading first with `sensorctl history strike`, or choose another name"))
     };
     selection.each(client, refuse).await
 }
 
 fn unfinished(error: CliError) -> CliError {
-    error.hint("the correction is not finished; run the command again once the gateway answers")
+    error.hint("the correction is not finished; check the gateways with `sensorctl status`, then run the command again")
 }
 
 fn report(cx: &Context, what: &str, channels: &[Affected], is_dry: bool) -> Result<(), CliError> {

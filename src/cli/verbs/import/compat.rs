@@ -63,7 +63,9 @@ async fn safest_ack(cx: &Context) -> Result<&'static str, CliError> {
     let response =
         client.command::<StreamReply>(Method::POST, "/v1/readings/stream?ack=mirrored", None::<&()>, DISK_TIMEOUT);
     if response.await.is_err_and(|error| error.message.contains("is not one of")) {
-        print_note("this gateway runs an older version: until the next full hour the rows are on its disk alone");
+        print_note(
+            "this gateway runs an older version: until the next full hour the rows are stored only on its own disk",
+        );
         return Ok("disk");
     }
     Ok("mirrored")

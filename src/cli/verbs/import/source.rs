@@ -27,7 +27,7 @@ pub(super) struct Source {
 pub(super) enum RefusedRow {
     #[error(transparent)]
     Unreadable(UnreadableRow),
-    #[error("line {line}: its time has not come yet: see --timezone and --date-order")]
+    #[error("line {line}: its time is in the future: check --timezone and --date-order")]
     Future { line: u64 },
     #[error("line {line}: {channel} has another value for this time too")]
     Conflict { line: u64, channel: Channel },
@@ -104,8 +104,7 @@ impl Source {
 
     /// What the user should know before anything is written.
     pub(crate) fn remarks(&self) -> Vec<String> {
-        let zone =
-            self.assumed_zone().map(|zone| format!("times without a zone are taken for those of {zone} (--timezone)"));
+        let zone = self.assumed_zone().map(|zone| format!("times without a zone are read as {zone} time (--timezone)"));
         let left_out = self.left_out();
         let more = left_out.len().saturating_sub(LISTED_MAX);
         let listed = left_out.iter().take(LISTED_MAX).map(|column| format!("left out {}: {}", column.name, column.why));

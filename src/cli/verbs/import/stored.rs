@@ -79,7 +79,7 @@ pub(super) async fn confirm(
         "the table replaces stored readings with other values: {} ({total} in all)",
         listed.join(", ")
     ));
-    print_note("the originals stay on record; the table of another sensor needs --prefix");
+    print_note("the originals stay on record; if this table is from a different sensor, import it with --prefix");
     if is_wanted || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(overlap);
     }

@@ -99,7 +99,7 @@ fn a_recording_is_in_utc_and_keeps_its_missing_values() {
     let (_file, source) = opened("timestamp,node,sensor,value\n2024-03-01 10:00,a,t,NaN\n", &[]);
     let rows = all(&mut source.unwrap());
     assert_eq!((rows[0].time_ms, rows[0].reading.quality), (1_709_287_200_000, Quality::Bad));
-    for (time, why) in [("45352.5", "neither a date"), ("2999-01-01", "has not come yet")] {
+    for (time, why) in [("45352.5", "neither a date"), ("2999-01-01", "is in the future")] {
         assert!(checked(&format!("timestamp,node,sensor,value\n{time},a,t,1\n"), &[]).unwrap_err().contains(why));
     }
 }

@@ -98,8 +98,10 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
         if !args.force
             && let Some(other) = elsewhere.iter().find(|row| channels.contains(&row.channel))
         {
-            let why =
-                format!("the source runs, but {} has {} too, which would count in {room}", other.node, other.channel);
+            let why = format!(
+                "the source runs, but {} has {} too, which would also become part of the room {room}",
+                other.node, other.channel
+            );
             return Err(
                 CliError::failed(why).hint("give this device another name; if both are in the room, add --force")
             );

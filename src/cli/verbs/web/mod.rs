@@ -78,12 +78,13 @@ pub async fn run(cx: &Context, args: WebArgs) -> Result<(), CliError> {
 async fn share(client: &Client, acknowledge: bool) -> Result<(), CliError> {
     // A gateway without this route would ignore the parameter.
     if acknowledge && client.get_if_known::<serde_json::Value>("/v1/rules/effective", TIMEOUT).await?.is_none() {
-        return Err(CliError::failed("this gateway's version only makes links that read").hint("upgrade it"));
+        return Err(CliError::failed("this gateway's version only makes read-only links").hint("upgrade it"));
     }
     let path = format!("/v1/invitations?acknowledge={acknowledge}");
     let issued: Invitation = client.command(Method::POST, &path, None::<&()>, TIMEOUT).await?;
     let api = issued.api.ok_or_else(|| {
-        CliError::failed("this gateway has no address for others").hint("set `api` in [node] of its configuration")
+        CliError::failed("this gateway has no API address that other machines can reach")
+            .hint("set `api` in [node] of its configuration")
     })?;
     if api.parse().is_ok_and(|api: SocketAddr| api.ip().is_loopback()) {
         print_note(&format!(

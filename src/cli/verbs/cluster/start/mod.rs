@@ -59,7 +59,7 @@ pub struct StartArgs {
 
 pub fn run(cx: &Context, args: StartArgs) -> Result<(), CliError> {
     if args.in_process && args.detach {
-        let why = "--detach leaves processes running, and --in-process has no process besides this one";
+        let why = "--detach cannot be used with --in-process: the gateways would stop when this command exits";
         return Err(CliError::usage(why).hint(
             "leave out --in-process; or leave out --detach, let the shell run the command in the background \
              (`… --in-process &`), and wait with `sensorctl wait`",
