@@ -44,7 +44,7 @@ impl Program {
 
     /// Replaces this process with the installed executable, using the same arguments. Returns only on failure.
     pub fn begin_anew(&self, port: Option<BorrowedFd<'_>>) -> io::Error {
-        let Some(path) = &self.path else { return io::Error::other("the system does not say where the program is") };
+        let Some(path) = &self.path else { return io::Error::other("the path of the running program is unknown") };
         let mut args = std::env::args_os();
         let name = args.next().unwrap_or_else(|| OsString::from("sensorctl"));
         let mut command = Command::new(path);

@@ -32,7 +32,7 @@ enum Length {
 /// Why the parameters of a request describe no spans.
 #[derive(Debug, thiserror::Error)]
 pub enum SpansError {
-    #[error("every is not a duration; write 5m, 1h, 1d, 1w or 1mo")]
+    #[error("`every` is not a duration; write 5m, 1h, 1d, 1w or 1mo")]
     Length,
     /// The error of [`zone_named`].
     #[error("{0}")]

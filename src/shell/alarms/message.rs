@@ -240,7 +240,9 @@ pub fn sentence(id: &str, region: &str, alarm: &Alarm, names: &Names) -> String 
         (State::Over, Some(Ending::RuleRemoved)) => {
             ("is no longer watched, since its rule was removed".to_owned(), "last ")
         }
-        (State::Over, Some(Ending::Replaced)) => ("is replaced by one with a value".to_owned(), "last "),
+        (State::Over, Some(Ending::Replaced)) => {
+            ("is replaced by a new alarm, since the missing group now has a value".to_owned(), "last ")
+        }
         (State::Over, Some(Ending::Past)) => (format!("is about the past{severity}"), ""),
         (State::Over, Some(_)) => ("is no longer watched, since its subject is gone".to_owned(), "last "),
         _ => (format!("rings{severity}"), ""),

@@ -145,7 +145,7 @@ pub(super) fn warnings(raw: &RawNode, sends: &[SendConfig], mut add: impl FnMut(
         }
         if let Some(time) = receivers::time_without(&alarm.send, sends) {
             let why =
-                format!("has no receiver in this file on {time}: an alarm then waits until the hours of one begin");
+                format!("has no receiver in this file on {time}: an alarm then waits until a receiver's `hours` begin");
             add(&["alarm", &index.to_string(), "send"], why);
         }
         if let Some(why) = alarm.group.as_deref().and_then(|group| unknown_group(group, raw)) {

@@ -133,7 +133,7 @@ pub(super) fn node(mut raw: RawNode, at: &Locator<'_>, folders: Folders<'_>) -> 
         f.add(
             "node",
             "protocol",
-            format!("is [{lowest}, {highest}]; write the lowest version spoken, 1 or more, and the highest"),
+            format!("is [{lowest}, {highest}]; write the lowest and the highest protocol version, both 1 or more"),
         );
     }
     if raw.cluster.name.is_empty() || raw.cluster.name.len() > 64 {
@@ -293,7 +293,7 @@ fn addresses(raw: &mut RawNode, f: &mut Findings<'_, '_>) {
     if !node.advertise.is_empty() {
         f.address("node", "advertise", &mut node.advertise);
     } else if node.listen.starts_with("0.0.0.0") || node.listen.starts_with("[::]") {
-        f.add("node", "advertise", "must say where peers reach this node, since node.listen is every address");
+        f.add("node", "advertise", "must say where peers reach this node, since node.listen is a wildcard address");
     }
     for addr in &mut raw.cluster.bootstrap {
         f.address("cluster", "bootstrap", addr);
@@ -307,7 +307,7 @@ fn data_dir(text: &str, folder: &Path, f: &mut Findings<'_, '_>) -> Option<PathB
     }
     let path = paths::resolve(text, folder).map_err(|why| f.add("node", "data_dir", why)).ok()?;
     if text.starts_with(['~', '$']) && path == folder.join(text) {
-        let why = format!("is the folder {}, which is there; write its whole path", path.display());
+        let why = format!("is the folder {}, taken literally since it exists; write its whole path", path.display());
         f.warn(&["node", "data_dir"], "node.data_dir", &why);
     }
     Some(path)
@@ -348,7 +348,7 @@ fn access(raw: &RawNode, folder: Option<&Path>, f: &mut Findings<'_, '_>) -> Acc
         f.warn(&["access", "token"], "access.token", &why);
     }
     if token.is_some() && raw.node.data_dir == IN_MEMORY {
-        let why = "needs a data directory: without one the gateway would use it up, and need another at each start";
+        let why = "needs a data directory: without one the gateway needs a new token at each start";
         f.add("access", "token", why);
     }
     for wrong in a.embed_in.iter().filter(|origin| !is_origin(origin)) {
@@ -420,7 +420,7 @@ fn consensus(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         f.add(
             s,
             "election_timeout",
-            format!("is {timeout}; keep it at five consensus.heartbeat_interval ({heartbeat}) or more"),
+            format!("is {timeout}; keep it at five times consensus.heartbeat_interval ({heartbeat}) or more"),
         );
     }
     params
@@ -439,8 +439,10 @@ fn top(raw: &RawNode, f: &mut Findings<'_, '_>) -> ConsensusParams {
         ..ConsensusParams::top()
     };
     if params.election_timeout < 5 * params.heartbeat_interval {
-        let why =
-            format!("is {least}; keep it at five hierarchy.heartbeat_interval ({}) or more", h.heartbeat_interval);
+        let why = format!(
+            "is {least}; keep it at five times hierarchy.heartbeat_interval ({}) or more",
+            h.heartbeat_interval
+        );
         f.add(s, "election_timeout", why);
     }
     if most.0 < least.0 + least.0 / 10 || most.0 > 4 * least.0 {

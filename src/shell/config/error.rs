@@ -103,10 +103,22 @@ fn mistakes<T: DeserializeOwned>(file: &Table, at: &Locator<'_>, first: (Path, S
         found.push(first);
     }
     found.sort_by_key(|(path, _)| at.start(path));
-    let mut findings: Vec<String> =
-        found.iter().map(|(path, why)| format!("{}: {}", at.place(path), words(why))).collect();
+    let mut findings: Vec<String> = found
+        .iter()
+        .map(|(path, why)| format!("{}: {}", at.place(path), single_brackets(path, why).unwrap_or_else(|| words(why))))
+        .collect();
     findings.dedup();
     findings
+}
+
+/// The message for a list of tables that was written as one table, such as `[sources]`.
+fn single_brackets(path: &[String], why: &str) -> Option<String> {
+    const LISTS: [&str; 8] = ["sources", "alarm", "send", "outputs", "units", "group", "sensor", "derived"];
+    let keys: Vec<&str> = path.iter().map(String::as_str).filter(|step| step.parse::<usize>().is_err()).collect();
+    let name = keys.join(".");
+    let is_list = name == "nodes" || keys.last().is_some_and(|key| LISTS.contains(key));
+    (is_list && why.starts_with("invalid type: map, expected a sequence"))
+        .then(|| format!("{name} is a list of tables; write [[{name}]], with double brackets"))
 }
 
 /// Checks a setting, or each nested one, in an otherwise empty file built by `wrap`. Sources are skipped. If `check`
@@ -189,7 +201,29 @@ pub(super) fn words(message: &str) -> String {
         return format!("unknown {kind} `{found}`{}", did_you_mean(found, &known));
     }
     let message = message.lines().collect::<Vec<_>>().join(" ");
+    if let Some((found, expected)) = message.rsplit_once(", expected ")
+        && let Some(number) = number_words(expected)
+    {
+        return format!("{found}, expected {number}");
+    }
     message.replace("expected a sequence", "expected a list in [ ]").replace("expected a map", "expected a table")
+}
+
+/// Describes a Rust number type by the values that it accepts.
+fn number_words(rust_type: &str) -> Option<&'static str> {
+    match rust_type {
+        "u8" => Some("a whole number from 0 to 255"),
+        "u16" => Some("a whole number from 0 to 65535"),
+        "u32" => Some("a whole number from 0 to 4294967295"),
+        "u64" | "usize" => Some("a whole number, 0 or more"),
+        "a nonzero usize" => Some("a whole number, 1 or more"),
+        "i8" => Some("a whole number from -128 to 127"),
+        "i16" => Some("a whole number from -32768 to 32767"),
+        "i32" => Some("a whole number from -2147483648 to 2147483647"),
+        "i64" | "isize" => Some("a whole number"),
+        "f32" | "f64" => Some("a number"),
+        _ => None,
+    }
 }
 
 /// A hint at the nearest known word, or at all of them if they are few.

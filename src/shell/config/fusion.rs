@@ -23,7 +23,8 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     {
         let positive = key != "coverage" || value > 0.0;
         if !(0.0..=max).contains(&value) || !positive {
-            add(&[key], format!("is {value}; it must be between 0 and {max}"));
+            let range = if key == "coverage" { "above 0 and at most" } else { "between 0 and" };
+            add(&[key], format!("is {value}; it must be {range} {max}"));
         }
     }
     if !r.battery_min.is_finite() || r.battery_min < 0.0 {
@@ -42,6 +43,8 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> (Rul
     };
     let rules = match Rules::new(params) {
         Ok(rules) => rules,
+        // `walk` or `coverage` is out of range, which was reported above.
+        Err(error) if error.rule == "fusion" => Rules::default(),
         Err(error) => {
             let (key, index) = position_of(&error.rule, r);
             add(&[key, &index.to_string()], format!("is refused: {error}"));

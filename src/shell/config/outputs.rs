@@ -175,7 +175,10 @@ pub(super) fn check(raw: &RawNode, folder: &Path, mut add: impl FnMut(&[&str], S
         if let Some(Err(error)) = (!output.sensors.is_empty()).then(|| Pattern::parse(&output.sensors)) {
             add("sensors", format!("is refused: {error}"));
         } else if !output.sensors.is_empty() && !raw.history.keep {
-            add("sensors", "needs the history, from which they are sent; set history.keep = true".to_owned());
+            add(
+                "sensors",
+                "requires the history, because readings are sent from it; set history.keep = true".to_owned(),
+            );
         }
         for (key, is_set) in
             [("credentials_file", !output.credentials_file.is_empty()), ("stream", output.stream.is_some())]

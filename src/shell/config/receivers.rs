@@ -291,7 +291,7 @@ fn check_web(send: &SendConfig, add: &mut impl FnMut(&str, &str)) {
         }
     }
     if send.body.is_empty() && !send.body_resolved.is_empty() {
-        add("body_resolved", "needs body, for alarms that ring");
+        add("body_resolved", "requires `body`, the template for active alarms");
     }
     if is_pagerduty && send.token_file.is_empty() {
         add("token_file", "is missing; PagerDuty needs the integration key of a service in a file");

@@ -77,7 +77,7 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     ConfigError::from_findings(found)?;
     let bytes = render(&tables).len();
     if bytes > TEXT_BYTES_MAX {
-        let hint = "let one rule stand for many with `*` or `{room}`, or remove old calibration records";
+        let hint = "combine similar rules with `*` or `{room}`, or remove old calibration records";
         return Err(ConfigError::new(format!(
             "{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}"
         )));

@@ -325,7 +325,7 @@ pub fn interval(interval: Span) -> Finding {
 pub fn channel(name: &str) -> Finding {
     let why = match Channel::new(name) {
         Ok(channel) if !channel.is_system() => return None,
-        Ok(_) => format!("is {name}; names that begin with @ are the system's"),
+        Ok(_) => format!("is {name}; names that begin with @ are reserved"),
         Err(error) => format!("is refused: {error}"),
     };
     Some(("channel", why))

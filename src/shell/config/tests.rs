@@ -34,6 +34,19 @@ fn all_parse_errors_are_reported_at_once() {
 }
 
 #[test]
+fn a_common_mistake_gets_one_plain_message() {
+    for (text, end) in [
+        ("[history]\nsize_max = \"1 kB\"\n", "expected a whole number, 0 or more"),
+        ("[fusion]\nwalk = \"far\"\n", "expected a number"),
+        ("[sources]\nkind = \"system\"\n", "write [[sources]], with double brackets"),
+        ("[fusion]\ncoverage = -1.0\n", "it must be above 0 and at most 1000"),
+    ] {
+        let found = error(&format!("{MINIMAL}{text}"));
+        assert!(found.ends_with(end) && !found.contains('\n'), "{found}");
+    }
+}
+
+#[test]
 fn a_wrong_type_is_named_with_its_line() {
     let text = format!("{MINIMAL}[gossip]\npush_delay = 2\n");
     assert!(

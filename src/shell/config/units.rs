@@ -75,7 +75,7 @@ pub(super) fn check(raw: &RawNode, mut add: impl FnMut(&[&str], String)) -> Unit
         for text in &rule.channels {
             match Pattern::parse(text) {
                 Ok(_) if text.contains(':') => {
-                    add("channels", format!("has {text:?}; a rule is for this gateway, so write the channel alone"));
+                    add("channels", format!("has {text:?}; unit rules are local, so omit the gateway name"));
                 }
                 Ok(pattern) => rules.push((pattern, rule.clone())),
                 Err(error) => add("channels", format!("is refused: {error}")),

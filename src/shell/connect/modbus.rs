@@ -386,7 +386,7 @@ impl Link {
             Ok(Err(code)) => return Ok(Err(code.into())),
             Ok(Ok(_)) => format!("device {unit} sent a response of the wrong length"),
             Err(Error::Protocol(ProtocolError::HeaderMismatch { .. })) => {
-                format!("the answer is that of another device or request than the one to device {unit}")
+                format!("the response to a request to device {unit} belongs to another device or request")
             }
             Err(Error::Protocol(_)) => format!("device {unit} sent a response that does not match the request"),
             Err(Error::Transport(error)) if error.kind() == std::io::ErrorKind::InvalidData => {

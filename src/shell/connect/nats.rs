@@ -115,7 +115,7 @@ enum RoundError {
     JetStreamSilent,
     #[error("JetStream says: {description}")]
     JetStream { description: String },
-    #[error("the server says: {why}; allow it, so that nothing is lost while a stream has no leader")]
+    #[error("the server says: {why}; grant this permission, so that nothing is lost while a stream has no leader")]
     LookupDenied { why: String },
     #[error("the server says: {0}")]
     Server(String),

@@ -397,7 +397,7 @@ impl Dates {
                             Some(format!("--date-order {} for {}", ORDER_NAMES[*i], date.strftime("%-d %B %Y")))
                         };
                         let advice = fits.iter().filter_map(choice).collect::<Vec<_>>().join(", or ");
-                        Err(format!("{text} may be more than one date, and no other row tells which: say {advice}"))
+                        Err(format!("{text} may be more than one date, and no other row tells which: pass {advice}"))
                     }
                 }
             }
@@ -433,7 +433,8 @@ impl Passes {
             }
             AmbiguousOffset::Gap { before, .. } => {
                 return Err(format!(
-                    "{} was skipped there, when clocks were set forward; if the logger's clock never is, pass --timezone {before}",
+                    "{} was skipped in this time zone when clocks were set forward; if the logger ignores \
+                     daylight saving time, pass --timezone {before}",
                     local.strftime("%Y-%m-%d %H:%M")
                 ));
             }

@@ -18,7 +18,7 @@ pub(crate) fn fields(form: &str) -> Vec<(String, String)> {
 
 /// An upload that does not say which station has sent it.
 #[derive(Debug, thiserror::Error)]
-#[error("an upload names its station by none of PASSKEY, ID, id and wsid")]
+#[error("an upload has no station id: expected PASSKEY, ID, id or wsid")]
 pub(crate) struct UnnamedStation;
 
 /// Reads the fields of an upload into channels below `prefix`.

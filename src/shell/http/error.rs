@@ -151,13 +151,17 @@ impl From<RefusedCommand> for Failure {
 fn remedy(why: &RefusedCommand) -> Option<String> {
     match why {
         RefusedCommand::NoLeader => Some("`sensorctl status` shows when there is a leader".to_owned()),
-        RefusedCommand::IsVoter(node) => Some(format!("take it out first: sensorctl cluster remove-node {node}")),
-        RefusedCommand::RulesChanged => Some("`sensorctl rules history` shows who; then try again".to_owned()),
+        RefusedCommand::IsVoter(node) => {
+            Some(format!("remove it from the voters first: sensorctl cluster remove-node {node}"))
+        }
+        RefusedCommand::RulesChanged => {
+            Some("`sensorctl rules history` shows who changed the rules; then try again".to_owned())
+        }
         RefusedCommand::UnknownAlarm(_) => Some("`sensorctl alarms` lists all alarms".to_owned()),
         RefusedCommand::UnknownNode(_) => Some("`sensorctl status` lists all nodes".to_owned()),
         RefusedCommand::UnknownChannel(key) => Some(format!("`sensorctl get '{}:*'` lists its channels", key.origin)),
         RefusedCommand::UnknownRegion(_) => Some("`sensorctl regions` lists them".to_owned()),
-        RefusedCommand::HasMajority(_) => Some("if it commits nothing all the same, try again in a minute".to_owned()),
+        RefusedCommand::HasMajority(_) => Some("if it still commits no checkpoints, try again in a minute".to_owned()),
         RefusedCommand::NoCandidate(region) => {
             Some(format!("start one, or add one: `sensorctl token gateway --region {region}`"))
         }
@@ -169,7 +173,9 @@ fn remedy(why: &RefusedCommand) -> Option<String> {
             Some("write to another gateway; `sensorctl token gateway` there lets this machine join again".to_owned())
         }
         RefusedCommand::Unheard(_) => Some("start them, and try again".to_owned()),
-        RefusedCommand::LinksOpen => Some("`sensorctl secure links` closes those, and comes first".to_owned()),
+        RefusedCommand::LinksOpen => {
+            Some("run `sensorctl secure links` first to secure the links between gateways".to_owned())
+        }
         _ => None,
     }
 }

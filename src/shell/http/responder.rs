@@ -53,7 +53,7 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
                 tasks.spawn(respond(node.clone(), service.clone(), query, requests));
                 continue;
             }
-            (Ask::Start { .. }, None) => format!("it answers {OPEN_MAX} requests of other gateways already"),
+            (Ask::Start { .. }, None) => format!("it is already handling {OPEN_MAX} requests from other gateways"),
             (Ask::Part(_), None) => "the gateway has discarded this response".to_owned(),
         };
         node.answer_query(&query, Outcome::Failed(why)).await;

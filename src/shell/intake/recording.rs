@@ -67,7 +67,7 @@ pub fn read_rows(
         (true, _) => Ok(()),
         (false, true) => Err("it has a header and no rows".to_owned()),
         (false, false) => Err(format!(
-            "no row is of {}, which `nodes` names; there are {}",
+            "no row matches {}, listed in `nodes`; the recording has {}",
             list(config.nodes.keys().map(String::as_str).collect()),
             list(others.iter().map(String::as_str).collect())
         )),

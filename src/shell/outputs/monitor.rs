@@ -58,7 +58,7 @@ impl Monitor {
     /// The target accepts nothing. That is reported if it lasts.
     pub(crate) fn on_failure(&self, why: &str) {
         let lag = self.update(|status| status.lag_ms).map(|ms| duration(Duration::from_millis(ms)));
-        let waiting = lag.map(|lag| format!("; values wait, the oldest of {lag} ago")).unwrap_or_default();
+        let waiting = lag.map(|lag| format!("; values are queued, the oldest for {lag}")).unwrap_or_default();
         self.record_failure(why);
         self.report(Problem::Failing, &format!("cannot be reached: {why}{waiting}"));
     }

@@ -93,7 +93,8 @@ fn classify(reply: &Reply) -> Outcome {
     if reply.status.is_success() && (reply.status != StatusCode::OK || is_receipt) {
         return Outcome::Accepted;
     }
-    let with_hint = || format!("{}; it takes older ones if out_of_order_time_window is longer there", reply.summary());
+    let with_hint =
+        || format!("{}; to accept older samples, raise out_of_order_time_window on the server", reply.summary());
     if reply.objects(&["in the future"]) {
         Outcome::Refused(Refusal::Invalid, reply.summary())
     } else if reply.objects(&["out of bounds", "too old"]) {

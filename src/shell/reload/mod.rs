@@ -58,7 +58,7 @@ struct Running {
 /// Why nothing was reloaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
-    #[error("this gateway was not started from a file of its own")]
+    #[error("this gateway was not started from its own configuration file")]
     NoFile,
     #[error("this gateway is stopping")]
     Stopped,

@@ -23,7 +23,7 @@ const JSON_BYTES_MAX: usize = 1 << 20;
 enum PageError {
     #[error(transparent)]
     Fetch(FetchError),
-    #[error("the device sends more than {} MiB; name a shorter page", JSON_BYTES_MAX >> 20)]
+    #[error("the device sends more than {} MiB; use a url with a smaller response", JSON_BYTES_MAX >> 20)]
     TooLarge,
     #[error("the device sends HTML or XML; name the address of its JSON")]
     Markup,

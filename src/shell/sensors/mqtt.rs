@@ -146,12 +146,15 @@ impl Source<'_> {
                     Incoming::Subscribed { filter, is_granted } if unanswered.contains(&*filter) => {
                         unanswered.remove(&*filter);
                         if !is_granted {
-                            self.feed.skip(&filter, "the broker refuses the subscription, so no units come from there");
+                            self.feed
+                                .skip(&filter, "the broker refuses the subscription, so announced units are missed");
                         }
                     }
                     Incoming::Subscribed { filter, is_granted: false } if followed.contains(&filter) => {
-                        self.feed
-                            .skip(&filter, "the broker refuses the subscription, so its device never goes offline");
+                        self.feed.skip(
+                            &filter,
+                            "the broker refuses the subscription, so its device cannot be detected as offline",
+                        );
                     }
                     Incoming::Subscribed { filter, is_granted } => {
                         _ = if is_granted { refused.remove(&filter) } else { refused.insert(filter) };

@@ -145,7 +145,7 @@ impl Selection {
 }
 
 fn unreadable(why: &str) -> String {
-    format!("the exporter writes what cannot be read: {why}")
+    format!("the exporter's output cannot be read: {why}")
 }
 
 fn reading(sample: &Sample, now: Wall) -> Reading {

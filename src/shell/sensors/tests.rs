@@ -472,7 +472,7 @@ fn a_recording_is_read_as_spreadsheets_and_loggers_write_it() {
     fs::write(&path, "timestamp,node,sensor,value\n1,mote-1,t,1\n1,mote-2,t,1\n").unwrap();
     let nodes = BTreeMap::from([("mote-01".to_owned(), "lab".to_owned())]);
     let error = read_rows(&path, &ReplaySource { nodes, ..Default::default() }, |_| true).unwrap_err();
-    assert_eq!(error, "no row is of mote-01, which `nodes` names; there are mote-1, mote-2");
+    assert_eq!(error, "no row matches mote-01, listed in `nodes`; the recording has mote-1, mote-2");
     for (text, why) in [
         (
             &b"TOA5,CR1000\nTIMESTAMP,RECORD,AirTC\n"[..],

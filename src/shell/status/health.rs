@@ -106,7 +106,7 @@ impl Health {
                 "the fleet's time"
             };
             reasons.push(format!(
-                "the wall clock is {} {} {reference} and is not used: set it right",
+                "the wall clock is {} {} {reference} and is not used: correct the system time",
                 duration(Duration::from_millis(offset.unsigned_abs())),
                 if offset > 0 { "behind" } else { "ahead of" }
             ));
@@ -114,9 +114,9 @@ impl Health {
         reasons.extend(condition.forks.iter().map(|(group, fork)| {
             format!(
                 "checkpoint {} ({}) of {group} was committed and is held here, and the other gateways have lost it: most \
-                 of them run on older copies of their data. This gateway decides nothing with them any more. To keep \
-                 their history, stop it, delete its data directory and start it again; to keep this one, `sensorctl \
-                 checkpoint export {}` here, and `sensorctl cluster recover` with that file",
+                 of them run on older copies of their data. This gateway no longer takes part in their consensus. \
+                 To keep their history, stop it, delete its data directory and start it again; to keep this one, \
+                 `sensorctl checkpoint export {}` here, and `sensorctl cluster recover` with that file",
                 fork.ours.index,
                 fork.ours.hash.short(),
                 fork.ours.index
@@ -139,10 +139,11 @@ impl Health {
                 .push(format!("its disk is full, and it will stop at the next write: free space on the disk of {dir}"));
         }
         if let Some(why) = &condition.history {
-            reasons.push(format!("its history is paused, and goes on by itself once it can be written: {why}"));
+            reasons.push(format!("its history is paused, and resumes once it can be written: {why}"));
         }
         if condition.history_refuses {
-            reasons.push("it refuses writes until its history has stored those that wait: check its disk".to_owned());
+            reasons
+                .push("it refuses writes until its history has stored the queued readings: check its disk".to_owned());
         }
         if condition.history_dropped > 0 {
             let count = condition.history_dropped;
@@ -152,8 +153,9 @@ impl Health {
         let delay = self.intake.delay();
         if delay > INTAKE_DELAY_MAX {
             let delay = duration(delay);
-            reasons
-                .push(format!("readings of its sources come {delay} late: they are more than this gateway can take"));
+            reasons.push(format!(
+                "readings of its sources come {delay} late: they arrive faster than this gateway can process them"
+            ));
         }
         if let Some((_, count, origin)) = condition.refused_entries.iter().find(|(why, ..)| *why == "future") {
             let mut known = self.future_refusals.lock().expect("the lock is not poisoned");

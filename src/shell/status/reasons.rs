@@ -114,7 +114,7 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
         match view.members.iter().find(|member| member.node == voter.node) {
             None => reasons.push(format!("voter {} has not been seen", voter.node)),
             Some(member) if member.store != voter.store => reasons.push(format!(
-                "voter {} lost its data directory: it observes until the leader has replaced its vote",
+                "voter {} lost its data directory: it cannot vote until the leader has updated the voters",
                 voter.node
             )),
             Some(_) => {}
@@ -135,8 +135,8 @@ fn of_cluster(node: &NodeHandle, view: &View, now: Now) -> Vec<String> {
     if !view.in_region && view.top.is_some() && own_region.is_some() {
         let region = &params.region;
         reasons.push(format!(
-            "no gateway has given {} the checkpoints of region {region}: start the others there. If they are lost for good: \
-             `sensorctl regions recover {region}`",
+            "{} has not received the checkpoints of region {region}: start the region's other gateways. \
+             If they are lost for good: `sensorctl regions recover {region}`",
             params.node
         ));
         return reasons;
@@ -271,7 +271,7 @@ fn fragile_top(view: &View, first: &BTreeMap<RegionId, Vec<NodeId>>) -> Option<S
         .filter(|region| !first.contains_key(&region.id))
         .max_by_key(|region| has_lost_majority(view, region));
     let advice = site.map(|site| format!("; a site needs no vote: `sensorctl regions vote {} off`", site.id));
-    Some(format!("{FRAGILE_TOP}: they need each of {}{}", names.join(", "), advice.unwrap_or_default()))
+    Some(format!("{FRAGILE_TOP}: each of the regions {} must stay up{}", names.join(", "), advice.unwrap_or_default()))
 }
 
 fn age_of(checkpoint: &CheckpointView, now: Now) -> Duration {
@@ -290,9 +290,9 @@ fn not_metered(view: &View, region: &RegionView) -> Option<String> {
         () if with.is_empty() || (region.metered && without.is_empty()) => return None,
         () if !names.is_empty() => format!("set node.uplink = \"metered\" on {} as well", names.join(", ")),
         () if !view.quiet => "upgrade the gateways that run an older version".to_owned(),
-        () => "it still votes among the regions, and one region must go on doing so".to_owned(),
+        () => "a metered region cannot vote at the top level, and at least one region must".to_owned(),
     };
-    Some(format!("region {} is not metered, against node.uplink of {}: {why}", region.id, with[0].node))
+    Some(format!("region {} is not metered, although node.uplink of {} says so: {why}", region.id, with[0].node))
 }
 
 /// How old the newest checkpoint may be, if one is taken this often.

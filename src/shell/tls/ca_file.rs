@@ -51,7 +51,7 @@ pub enum TrustError {
     #[error("ca_file cannot be used: {error}")]
     Verifier { error: rustls::client::VerifierBuilderError },
     #[error(
-        "no authority is known that could vouch for the server; install the package ca-certificates, or name a \
+        "no CA certificates were found to verify the server; install the package ca-certificates, or name a \
          file in ca_file"
     )]
     NoAuthorities,

@@ -40,7 +40,7 @@ pub fn read(path: &Path) -> Result<CertifiedKey, String> {
         format!("names {file}, which has no private key, or one with a password; add the key to it, without a password")
     })?;
     CertifiedKey::from_der(certificates, key, &provider()).map_err(|error| {
-        format!("names {file}, whose key is not that of its first certificate, or is damaged: {error}")
+        format!("names {file}, whose key does not match its first certificate, or is damaged: {error}")
     })
 }
 

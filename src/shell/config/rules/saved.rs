@@ -86,7 +86,8 @@ pub(crate) fn superseded(file: &[Table], retained: &[Table]) -> Vec<String> {
         let name = table.name();
         let date = retained.iter().filter(|other| other.name() == name).find_map(|other| other.keys.get("date"))?;
         Some(format!(
-            "the record of {name:?} holds only until the saved one of {date}; give it a later `date` to use it now"
+            "the calibration of {name:?} is superseded by the one saved for {date}; give it a later `date` \
+             to use it now"
         ))
     };
     undated.filter_map(warning).collect()

@@ -53,8 +53,8 @@ impl Source for HttpSource {
 
     fn findings(&self) -> Vec<Finding> {
         let of_topic = self.pick.iter().find(|pick| pick.channel.contains('{'));
-        let of_topic =
-            of_topic.map(|pick| ("pick", format!("has {:?}; only MQTT has topics to fill in", pick.channel)));
+        let of_topic = of_topic
+            .map(|pick| ("pick", format!("has {:?}; topic placeholders work only in MQTT sources", pick.channel)));
         let is_twice =
             |(index, pick): &(usize, &Pick)| self.pick[..*index].iter().any(|other| other.channel == pick.channel);
         let twice = self.pick.iter().enumerate().find(is_twice);
@@ -105,7 +105,9 @@ impl WebSettings<'_> {
 
     pub(super) fn login(&self) -> Finding {
         let (key, why) = match [self.user, self.password_file, self.token_file].map(|text| !text.is_empty()) {
-            [true, _, true] | [_, true, true] => ("token_file", "conflicts with a user or a password; write one login"),
+            [true, _, true] | [_, true, true] => {
+                ("token_file", "conflicts with a user or a password; use only one way to log in")
+            }
             [true, false, _] => ("password_file", "is missing; name the file that holds the user's password"),
             [false, true, _] => ("user", "is missing; password_file requires it"),
             _ => return None,

@@ -48,7 +48,7 @@ pub struct UnreadableRow {
 pub(super) enum UnreadableCause {
     #[error("{}", no_time(text))]
     NoTime { text: String },
-    #[error("{text} is before 1970, when a history begins")]
+    #[error("{text} is before 1970, the earliest time that can be stored")]
     BeforeEpoch { text: String },
     #[error(transparent)]
     SensorName(SensorNameError),
@@ -83,7 +83,7 @@ pub enum RowError {
     SecondHeader,
     #[error(
         "{name} is {here:?} here and {first:?} above, and both would go to one channel: \
-         say --sensor-column {name:?} to keep them apart"
+         pass --sensor-column {name:?} to keep them apart"
     )]
     MixedSensors { name: String, here: String, first: String },
     #[error("{columns} would make more than {CHANNELS_MAX} channels: leave out the column if it names no sensors")]

@@ -17,7 +17,7 @@ pub(super) type Captures<'a> = Vec<(&'a str, String)>;
 pub(crate) enum PatternError {
     #[error("{text:?} is not a valid pattern: {reason}")]
     Glob { text: String, reason: &'static str },
-    #[error("{text:?} has more than three parts of any length")]
+    #[error("{text:?} has more than three multi-level wildcards")]
     TooManyWildcards { text: String },
     #[error("{text:?}: a name in braces must be a whole topic level")]
     MisplacedCapture { text: String },

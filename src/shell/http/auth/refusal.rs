@@ -55,7 +55,9 @@ impl Refusal {
                 "remove it, make another with `sensorctl token`, and send that to https:// at the same address",
             ),
             Self::Unreadable(error) => (unauthorized, error.to_string(), another),
-            Self::ForGateways => (unauthorized, "this token lets in gateways, not clients".to_owned(), another),
+            Self::ForGateways => {
+                (unauthorized, "this token is for joining gateways, not for API clients".to_owned(), another)
+            }
             Self::Unknown => {
                 (unauthorized, "this token is not valid here: it was removed, or has expired".to_owned(), another)
             }

@@ -97,7 +97,7 @@ pub(super) async fn send(
             Err(QueryError::Failed(why)) => why,
         }
     } else {
-        "it runs an older version, which is asked only over HTTP, and only to read".to_owned()
+        "it runs an older version, which accepts only read requests, and only over HTTP".to_owned()
     };
     if request.method == Method::GET
         && let Some(addr) = info.api

@@ -45,11 +45,13 @@ pub(super) async fn correct(
         )));
     }
     if now.as_millis().checked_sub(id).is_none_or(|age| age > DURATION_MS_MAX) {
-        return Err(Failure::bad_request("id is not of a correction of the last 24 hours; leave it out to begin one"));
+        return Err(Failure::bad_request(
+            "`id` matches no correction from the last 24 hours; omit it to start a new one",
+        ));
     }
     let gone = match gone {
         Some(_) if !write.is_empty() => {
-            return Err(Failure::bad_request("nothing is written for a gateway that is gone"));
+            return Err(Failure::bad_request("readings cannot be written for a gateway that is gone; omit `write`"));
         }
         Some(name) => Some(of_this_region(&api, &name).await?),
         None => None,
@@ -84,7 +86,7 @@ pub(super) async fn correct(
     }
     if let Some(gone) = gone {
         let late =
-            |_| Failure::busy(format!("the gateways that keep the past of {gone} have not stored the correction"));
+            |_| Failure::busy(format!("the gateways that hold the history of {gone} have not stored the correction"));
         tokio::time::timeout(TIMEOUT, copied(&api, &gone)).await.map_err(late)??;
     }
     Ok(Json(Corrected { schema: "sensorctl/correction/v1".to_owned(), id }))

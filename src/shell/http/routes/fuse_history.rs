@@ -67,7 +67,7 @@ pub(super) async fn band(
         .map_err(|error| Failure::bad_request(error.to_string()))?;
     let every = spans.millis();
     if length / every > TIMES_MAX {
-        let message = format!("every is so short that there are more than {TIMES_MAX} estimates");
+        let message = format!("`every` is too short: it would give more than {TIMES_MAX} estimates");
         return Err(Failure::bad_request(message).hint("make it longer, or ask for a shorter time"));
     }
     let wanted = EstimateFilter { quantity: query.quantity, region: query.region, group: query.group };

@@ -63,7 +63,7 @@ pub(super) async fn make(
     let now = api.node.clock().now();
     let secret = Token::new(Kind::Client, &api.keyring.key(), []).secret();
     if !api.links.add(secret.id(), permission, now.mono) {
-        let why = format!("{LINKS_MAX} links wait to be opened, which is the limit");
+        let why = format!("{LINKS_MAX} login links are still unused, which is the limit");
         return Err(Failure::new(StatusCode::TOO_MANY_REQUESTS, "too_many", why).hint("wait five minutes"));
     }
     Ok(link_reply(format!("/login#{}", secret.letters()), Some((now.wall + LINK_VALID).as_millis())))
@@ -87,7 +87,7 @@ pub(super) async fn enter(
         let (status, kind, why) = if caller.may_try_again() {
             (StatusCode::FORBIDDEN, "forbidden", "this link was used already, or is older than five minutes")
         } else {
-            (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many wrong links came from this address")
+            (StatusCode::TOO_MANY_REQUESTS, "too_many", "too many invalid login links came from this address")
         };
         return Err(Failure::new(status, kind, why).hint(another));
     };

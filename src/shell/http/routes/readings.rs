@@ -137,7 +137,7 @@ fn unconfirmed(error: AskError, node: &NodeId, ack: Ack) -> Failure {
         Ack::Memory => return error.into(),
         Ack::Disk => "its disk has not confirmed it".to_owned(),
         Ack::Mirrored => "its disk and that of another gateway have not both confirmed it".to_owned(),
-        Ack::Peers(peers) => format!("{peers} others have not confirmed it"),
+        Ack::Peers(peers) => format!("fewer than {peers} other gateways have confirmed it"),
         Ack::Checkpoint => "no majority has confirmed it".to_owned(),
     };
     match error {

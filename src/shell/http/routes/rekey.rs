@@ -41,7 +41,7 @@ pub(super) async fn rekey(State(api): State<Api>) -> Result<Json<Value>, Failure
     let off = view.members.iter().filter(|member| member.liveness != Liveness::Alive).map(|member| &member.node);
     let off = off.filter(|node| roster.keys_of(node).next().is_some()).collect();
     if let Some(lost) = would_be_lost(&roster, me, &off, api.node.clock().now().wall) {
-        let why = format!("{lost} is offline, and would recognize no gateway when it returns");
+        let why = format!("{lost} is offline, and would not know the key of any other gateway when it returns");
         return Err(refused(why).hint(format!("start {lost} first; or, if it is gone: sensorctl remove {lost}")));
     }
     let next = Identity::make_next(dir)

@@ -130,9 +130,9 @@ impl<'a> Change<'a> {
             Ok(ApiErrorBody { error }) => {
                 error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)
             }
-            Err(_) => Failure::busy(format!(
-                "the answer of {leader} has not come; `sensorctl rules history` shows what was done"
-            )),
+            Err(_) => {
+                Failure::busy(format!("no answer came from {leader}; `sensorctl rules history` shows what was done"))
+            }
         })
     }
 

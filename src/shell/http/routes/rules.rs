@@ -161,7 +161,9 @@ pub(super) async fn edit(
         return Err(Failure::bad_request(format!("`table` is {kind:?}; it must be {GROUP}, {SENSOR} or {ALARM}")));
     }
     if remove && (create || kind == SENSOR) {
-        return Err(Failure::bad_request(format!("`remove` takes an {ALARM} or a {GROUP}, and excludes `create`")));
+        return Err(Failure::bad_request(format!(
+            "`remove` takes an {ALARM} or a {GROUP}, and cannot be combined with `create`"
+        )));
     }
     if more.len() > EDITS_MAX {
         return Err(Failure::bad_request(format!("`more` has {} rules; at most {EDITS_MAX} fit", more.len())));

@@ -40,7 +40,7 @@ pub(super) async fn begin(
     let mut next = change.base.next(change.base.tables.clone(), change.at, change.by.clone(), what);
     if next.silences.len() >= SILENCES_MAX {
         let why = format!("there are {SILENCES_MAX} silences, and no more are allowed");
-        return Err(Failure::bad_request(why).hint("end some, or let one stand for many with `*`"));
+        return Err(Failure::bad_request(why).hint("end some, or combine several into one with `*`"));
     }
     next.silences.push(silence);
     change.commit(next, (Method::POST, "/v1/silences", &wanted, Role::Admin)).await.map(Json)

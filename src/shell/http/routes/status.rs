@@ -113,14 +113,15 @@ fn notes(api: &Api, view: &View) -> Vec<String> {
     let outdated = is_older.then(|| {
         let me = &params.node;
         format!(
-            "another program is installed than {me} runs, sensorctl {}: `sensorctl restart --in-turn --node {me}`",
+            "{me} still runs the old program (sensorctl {}); to start the installed one: \
+             `sensorctl restart --in-turn --node {me}`",
             params.software
         )
     });
     let goes_back = api.node.storage().can_go_back().then(|| {
         let me = &params.node;
         format!(
-            "{me} can still go back to the version before, and writes more to its disk for that. When all is well: \
+            "{me} can still be rolled back to the previous version, which costs extra disk writes. To end that: \
              `sensorctl upgrade finish`"
         )
     });

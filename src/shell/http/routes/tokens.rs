@@ -59,7 +59,7 @@ pub(super) async fn make(
                 return Err(Failure::bad_request("a token for gateways is valid for a year at most".to_owned()));
             }
             if wanted.metered && wanted.region.is_none() {
-                return Err(Failure::bad_request("a metered uplink is that of a region: name one with `region`"));
+                return Err(Failure::bad_request("a metered uplink applies to a whole region: name one with `region`"));
             }
             let until = now + Duration::from_millis(valid);
             let grant = Grant::Newcomers {

@@ -119,7 +119,7 @@ impl<'a> Models<'a> {
             let Some(kind) = sunspec::kind(id) else {
                 feed.skip(
                     &format!("SunSpec model {id}"),
-                    &format!("it is not known; its registers begin at holding {first}"),
+                    &format!("this model is not supported; its registers begin at holding {first}"),
                 );
                 continue;
             };
