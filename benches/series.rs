@@ -43,7 +43,7 @@ fn synthetic(channels: usize, every_ms: usize) -> Series {
     (0..channels).map(&mut channel).collect()
 }
 
-/// The recorded office in blocks of an hour.
+/// The office data set, split into one-hour blocks.
 fn office(path: PathBuf) -> Vec<Series> {
     let mut hours: BTreeMap<u64, Series> = BTreeMap::new();
     let mut csv = csv::Reader::from_reader(GzDecoder::new(File::open(path).expect("the recording can be opened")));

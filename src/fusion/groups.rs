@@ -7,7 +7,7 @@ use crate::estimate::{Contribution, Estimate, OUTLIER, Status, estimate, explain
 use crate::members::Members;
 use crate::params::{Edition, Rules};
 use crate::partial::{EXACT_MAX, Member, Partial, Rejected, Sensor, Share, Terms};
-use crate::places::{Held, held, member, places};
+use crate::places::{MemberWithUnit, held, member, places};
 use crate::units;
 use sensorctl_values::id::{Channel, NodeId, RegionId};
 use sensorctl_values::reading::Reading;
@@ -43,7 +43,7 @@ impl Groups {
         let unit = reading.unit.as_deref();
         let edition = self.rules.params().edition;
         let placed = places(&self.rules, region, node, channel, reading);
-        let mut members: Vec<(GroupKey, Held)> =
+        let mut members: Vec<(GroupKey, MemberWithUnit)> =
             placed.map(|(group, rule)| (group.to_key(), held(&own, unit, rule, edition))).collect();
         let fused = members.len();
         // A derived value has the sensors of its inputs, so that it comes and goes with them.

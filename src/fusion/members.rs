@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use crate::partial::Sensor;
-use crate::places::Held;
+use crate::places::MemberWithUnit;
 
 /// Members in the order of their sensors. They are boxed, since a tree node has room for eleven.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ enum Repr {
 }
 
 #[derive(Clone, Debug)]
-struct BySensor(Box<Held>);
+struct BySensor(Box<MemberWithUnit>);
 
 impl Default for Members {
     fn default() -> Self {
@@ -29,7 +29,7 @@ impl Default for Members {
 
 impl Members {
     /// Adds a member, or replaces that of the same sensor.
-    pub(crate) fn insert(&mut self, held: Held) {
+    pub(crate) fn insert(&mut self, held: MemberWithUnit) {
         let new = BySensor(Box::new(held));
         self.0 = match std::mem::take(self).0 {
             Repr::One(old) if old != new => Repr::Tree(BTreeSet::from([old, new])),
@@ -51,14 +51,14 @@ impl Members {
         }
     }
 
-    pub(crate) fn get(&self, sensor: &Sensor) -> Option<&Held> {
+    pub(crate) fn get(&self, sensor: &Sensor) -> Option<&MemberWithUnit> {
         match &self.0 {
             Repr::One(one) => (one.0.member.sensor == *sensor).then_some(&one.0),
             Repr::Tree(tree) => Some(&tree.get(sensor)?.0),
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Held> + Clone {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &MemberWithUnit> + Clone {
         let (one, tree) = match &self.0 {
             Repr::One(one) => (Some(one), Default::default()),
             Repr::Tree(tree) => (None, tree.iter()),
@@ -67,7 +67,7 @@ impl Members {
     }
 
     /// The member, if there is exactly one.
-    pub(crate) fn only(&self) -> Option<&Held> {
+    pub(crate) fn only(&self) -> Option<&MemberWithUnit> {
         if self.len() == 1 { self.iter().next() } else { None }
     }
 

@@ -103,7 +103,7 @@ pub fn is_meant(wanted: &str, quantity: &str) -> bool {
 
 /// A member with the unit that its numbers are in.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Held {
+pub struct MemberWithUnit {
     pub member: Member,
     pub unit: Option<String>,
 }
@@ -150,14 +150,14 @@ pub fn member(rules: &Rules, region: &RegionId, sensor: Sensor, reading: &Readin
 }
 
 /// Adapts a member in `unit` to a rule's group, converting it to the rule's unit if there is one.
-pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> Held {
+pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, edition: Edition) -> MemberWithUnit {
     // A calibration's measured shared sigma overrides the group's stated one, and a reference has none.
     let in_group = |member: Member| {
         let of_group = if member.reference { None } else { rule.and_then(|rule| rule.shared_sigma) };
         Member { shared_sigma: member.shared_sigma.or(of_group), ..member }
     };
     let Some(wanted) = rule.and_then(|rule| rule.unit.as_deref()) else {
-        return Held { member: in_group(member.clone()), unit: unit.map(str::to_owned) };
+        return MemberWithUnit { member: in_group(member.clone()), unit: unit.map(str::to_owned) };
     };
     let conversion = match edition {
         Edition::FIRST => units::first::between(unit, wanted),
@@ -174,10 +174,10 @@ pub fn held(member: &Member, unit: Option<&str>, rule: Option<&GroupRule>, editi
             Member { value: None, fault: Some(fault), ..member.clone() }
         }
     };
-    Held { member: in_group(member), unit: Some(wanted.to_owned()) }
+    MemberWithUnit { member: in_group(member), unit: Some(wanted.to_owned()) }
 }
 
-impl Held {
+impl MemberWithUnit {
     /// The member converted to another unit, if that has the same dimension.
     pub fn in_unit(&self, unit: Option<&str>) -> Member {
         let other = unit.filter(|unit| self.unit.as_deref() != Some(unit));

@@ -79,11 +79,11 @@ impl EstimateFilter {
 pub struct Fuser {
     node: NodeHandle,
     smoothing: f64,
-    state: Arc<AsyncMutex<Option<Following>>>,
+    state: Arc<AsyncMutex<Option<Subscribed>>>,
 }
 
 /// The state while subscribed.
-struct Following {
+struct Subscribed {
     /// `None` while all readings must be read from the node, since changes were missed.
     changes: Option<Changes>,
     /// The rules that have made the groups.
@@ -196,20 +196,20 @@ impl Fuser {
     }
 
     /// Applies pending changes, or all readings on the first call. Returns the node's wall time.
-    async fn catch_up(&self, state: &mut Option<Following>) -> Result<Wall, AskError> {
+    async fn catch_up(&self, state: &mut Option<Subscribed>) -> Result<Wall, AskError> {
         let now = self.node.clock().now().mono;
         let rules = self.node.rules().get();
         let following = state.get_or_insert_with(|| {
             self.stop_when_idle();
-            Following::new(rules.clone(), now)
+            Subscribed::new(rules.clone(), now)
         });
         following.requested_at = now;
         if !Arc::ptr_eq(&following.rules, &rules) {
             *following =
-                Following { smoothers: std::mem::take(&mut following.smoothers), ..Following::new(rules, now) };
+                Subscribed { smoothers: std::mem::take(&mut following.smoothers), ..Subscribed::new(rules, now) };
         }
         following.drain();
-        following.file(&self.node.params().region);
+        following.apply_changes(&self.node.params().region);
         if following.changes.is_none() {
             self.read_all(following).await?;
         }
@@ -222,7 +222,7 @@ impl Fuser {
     }
 
     /// Brings the groups up to date with all readings of the node, and subscribes to changes.
-    async fn read_all(&self, following: &mut Following) -> Result<(), AskError> {
+    async fn read_all(&self, following: &mut Subscribed) -> Result<(), AskError> {
         // Subscribe first, so that a concurrent change is read twice rather than missed.
         let changes = self.node.watch(|_| true);
         let readings = |node: &Node, _| {
@@ -275,7 +275,7 @@ impl Fuser {
     }
 }
 
-impl Following {
+impl Subscribed {
     fn new(rules: Arc<Rules>, now: Mono) -> Self {
         Self {
             changes: None,
@@ -304,7 +304,7 @@ impl Following {
 
     /// Applies the collected changes, or unsubscribes if a gateway's region differs from the one that its readings were
     /// grouped under.
-    fn file(&mut self, own: &RegionId) {
+    fn apply_changes(&mut self, own: &RegionId) {
         let fresh = std::mem::take(&mut self.fresh).into_values();
         let (system, readings): (Vec<_>, Vec<_>) = fresh.partition(|change| change.0.channel.is_system());
         for change in system {

@@ -30,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Overload begins when the root's lag, accumulated each second, reaches this.
 const LATENESS_MAX: Duration = Duration::from_millis(200);
 /// Any lag counts as this much, because the pauses of P15 keep the measured lag small by delaying readings.
-const LATENESS_COUNTED: Duration = Duration::from_millis(100);
+const LAG_PENALTY: Duration = Duration::from_millis(100);
 /// More copies per reading than this mean that trees are still forming. That phase usually ends by itself, and the
 /// shared tree would prolong it.
 const LEARNING_COPIES: u64 = 2;
@@ -110,7 +110,7 @@ impl OverloadDetector {
         let since = std::mem::replace(&mut self.behind.1, now);
         let seconds = now.since(since).min(INTERVAL).as_secs_f64();
         let discount = if copies > rate * LEARNING_COPIES { LEARNING_DISCOUNT } else { 1 };
-        let counted = by.clamp(LATENESS_COUNTED, INTERVAL) / discount;
+        let counted = by.clamp(LAG_PENALTY, INTERVAL) / discount;
         self.lateness = if by.is_zero() {
             self.lateness.mul_f64(1.0 - seconds / 2.0)
         } else {

@@ -56,7 +56,7 @@ impl Node {
         }
     }
 
-    /// Handles a fact of liveness.
+    /// Handles an event from the failure detector.
     fn on_watched(&mut self, cx: &mut Cx<'_>, fact: liveness::Fact) {
         if let (liveness::Fact::Changed { node, .. }, Some(top)) = (&fact, self.top()) {
             if top.leader() == Some(node) {

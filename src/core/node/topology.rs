@@ -23,7 +23,7 @@ use crate::view::Liveness;
 
 /// Number of preferred regions: the first regions, which campaign first and to whose leaders all other leaders keep a
 /// link.
-const PREFERRED: usize = 3;
+const PREFERRED_REGIONS: usize = 3;
 
 /// Above this many regions, non-preferred ones campaign later, and observers do not fetch every global document.
 const FEW_REGIONS: usize = 8;
@@ -113,12 +113,12 @@ impl<'a> Topology<'a> {
         self.hierarchy.is_some_and(|hierarchy| hierarchy.group().is_leader())
     }
 
-    /// The first `PREFERRED` voting regions.
+    /// The first `PREFERRED_REGIONS` voting regions.
     pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
         let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
         let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));
-        let first: Vec<RegionId> = first.take(PREFERRED).cloned().collect();
-        if first.is_empty() { voters.regions().keys().take(PREFERRED).cloned().collect() } else { first }
+        let first: Vec<RegionId> = first.take(PREFERRED_REGIONS).cloned().collect();
+        if first.is_empty() { voters.regions().keys().take(PREFERRED_REGIONS).cloned().collect() } else { first }
     }
 
     /// Our region's rank among the voting regions.

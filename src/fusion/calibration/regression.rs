@@ -11,7 +11,7 @@ const OUTLIER_SIGMAS: f64 = 6.0;
 /// Minimum distance of an outlier from the robust line, as a fraction of the targets' range.
 const OUTLIER_RANGE: f64 = 0.25;
 /// Approximate number of pairs sampled for the robust line.
-const SAMPLED: usize = 150;
+const SAMPLED_PAIRS: usize = 150;
 /// Minimum ratio of range to noise for fitting a gain.
 const RANGE_TO_NOISE: f64 = 10.0;
 /// Minimum correlation for a sensor to count as tracking varying targets.
@@ -35,7 +35,7 @@ impl Pair {
 
 /// Leaves out the pairs that are far from the line that most follow, as when a sensor was still warming up.
 pub(super) fn without_outliers(pairs: &[Pair], is_angle: bool) -> Vec<Pair> {
-    let sampled: Vec<&Pair> = pairs.iter().step_by(pairs.len().div_ceil(SAMPLED)).collect();
+    let sampled: Vec<&Pair> = pairs.iter().step_by(pairs.len().div_ceil(SAMPLED_PAIRS)).collect();
     let slope = |a: &Pair, b: &Pair| (b.correction - a.correction) / (b.target() - a.target());
     let slopes = sampled.iter().enumerate().flat_map(|(i, a)| sampled[..i].iter().map(|b| slope(a, b)));
     let slope = if is_angle { 0.0 } else { median_of(slopes.filter(|slope| slope.is_finite())).unwrap_or(0.0) };

@@ -48,22 +48,22 @@ pub(super) fn judge(value: f64, nature: Nature, last_accepted: Option<f64>) -> O
 fn nothing_measured(value: f64, nature: Nature, jumped: bool) -> Option<&'static str> {
     match nature {
         Nature::Temperature(to_celsius) => thermometer(to_celsius.value(value))
-            .or(register(value))
+            .or(register_sentinel(value))
             .or(missing(value).filter(|_| outside(value, -99.0))),
         // Not sentinels here: 99.9 is the maximum of a DHT22, and 99 is the maximum of many displays.
-        Nature::Humidity => register(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
+        Nature::Humidity => register_sentinel(value).or(missing(value).filter(|_| !HUMIDITY.contains(&value))),
         // 999 hPa and 65535 lx are true values; a sudden 65535 ppm is not.
-        Nature::Steady => register(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
+        Nature::Steady => register_sentinel(value).filter(|_| jumped).or(missing(value).filter(|_| value <= -888.0)),
         Nature::Ambient | Nature::Jumps { signed: false } => {
             if value < 0.0 {
-                register(value).or(missing(value))
+                register_sentinel(value).or(missing(value))
             } else {
                 None
             }
         }
         Nature::Jumps { signed: true } => {
             if value.abs() > 1e9 {
-                register(value)
+                register_sentinel(value)
             } else {
                 None
             }
@@ -87,7 +87,7 @@ fn thermometer(celsius: f64) -> Option<&'static str> {
 }
 
 /// Sentinel values of registers.
-fn register(value: f64) -> Option<&'static str> {
+fn register_sentinel(value: f64) -> Option<&'static str> {
     // Vaisala HMW90 user's guide, table 41: 0x8000 is "not available", 0x7FFF "32767 or larger". Zigbee: 0x8000 is an
     // invalid temperature, 0xFFFF an invalid humidity. SunSpec: 0x8000, 0xFFFF, 0x80000000 and 0xFFFFFFFF are "not
     // implemented". Most devices put one or two digits behind the point.

@@ -4,7 +4,7 @@
 //! fault: only jumps that last one or two readings are.
 
 use crate::diagnosis::pace::Passed;
-use crate::diagnosis::{CONFIRMED, RECENT};
+use crate::diagnosis::{CONFIRMING_REPEATS, RECENT};
 
 /// After a gap of this many typical reading intervals, any value is accepted.
 const LONG_SILENCE: f64 = 20.0;
@@ -48,7 +48,7 @@ impl Jumps {
             other: value,
             suspect_value: value,
             suspect_count: 0,
-            since_jump: CONFIRMED,
+            since_jump: CONFIRMING_REPEATS,
             spikes: 0.6,
         }
     }
@@ -76,7 +76,7 @@ impl Jumps {
                 other: self.level,
                 slope: 0.0,
                 suspect_count: 0,
-                since_jump: CONFIRMED,
+                since_jump: CONFIRMING_REPEATS,
                 ..*self
             };
         }
@@ -105,31 +105,31 @@ impl Jumps {
         let known = near(value, self.other) && self.other != self.level;
         let again = self.suspect_count > 0 && foretold(self.suspect_value, self.suspect_value - self.level);
         // If a sensor's jumps are mostly spikes, a new jump is suspect even if it goes to a known level.
-        let known_well = known && (self.spikes < 0.5 || self.since_jump < CONFIRMED);
-        let last_accepted = again || known_well || self.suspect_count + 1 >= CONFIRMED;
+        let known_well = known && (self.spikes < 0.5 || self.since_jump < CONFIRMING_REPEATS);
+        let last_accepted = again || known_well || self.suspect_count + 1 >= CONFIRMING_REPEATS;
         if !last_accepted {
             self.suspect_count += 1;
             self.suspect_value = value;
             return (Step::Suspect, 0);
         }
         // Detect a return from a level that lasted only one or two readings.
-        let back = if known && self.since_jump < CONFIRMED { self.since_jump } else { 0 };
+        let back = if known && self.since_jump < CONFIRMING_REPEATS { self.since_jump } else { 0 };
         if back > 0 {
             self.learn(true);
         }
         self.other = self.level;
         self.slope = if again { value - self.suspect_value } else { 0.0 };
         self.level = value;
-        self.since_jump = if back > 0 { CONFIRMED } else { 1 + self.suspect_count };
+        self.since_jump = if back > 0 { CONFIRMING_REPEATS } else { 1 + self.suspect_count };
         self.suspect_count = 0;
         (Step::Switched, back)
     }
 
     /// Counts another reading at the same level.
     fn count_steady(&mut self) {
-        if self.since_jump < CONFIRMED {
+        if self.since_jump < CONFIRMING_REPEATS {
             self.since_jump += 1;
-            if self.since_jump == CONFIRMED {
+            if self.since_jump == CONFIRMING_REPEATS {
                 self.learn(false);
             }
         }

@@ -38,7 +38,7 @@ use sensorctl_values::time::Wall;
 
 #[doc(hidden)]
 pub use crate::diagnosis::baseline::Baseline;
-pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
+pub use crate::diagnosis::faults::{FAULT_CLEAR_SCORE, FAULT_SET_SCORE, Fault};
 #[doc(hidden)]
 pub use crate::diagnosis::peers::{Comparison, Levels};
 
@@ -120,16 +120,16 @@ const RECENT: f32 = 4.0;
 /// Readings over which the score of a fault, and the time between two readings, are averaged.
 const MEMORY: f32 = 8.0;
 /// Repetitions that rule out chance: of readings at a new level, of a difference, or of out-of-order readings.
-const CONFIRMED: u8 = 3;
+const CONFIRMING_REPEATS: u8 = 3;
 /// Minimum size of a jump, as a multiple of the baseline noise.
 const JUMP_NOISE: f64 = 10.0;
 /// Minimum size of a jump, as a multiple of the sensor's stated uncertainty.
-const JUMP_CLAIMED: f64 = 5.0;
+const JUMP_SIGMAS_MIN: f64 = 5.0;
 /// Each spike moves the spike score this fraction of the way to 1. The fault becomes active after three spikes in a
 /// short time, or at a rate of one in seven readings.
-const SPIKE_COUNTS: f64 = 0.25;
+const SPIKE_SCORE: f64 = 0.25;
 /// The score decays by this fraction with each reading without a spike.
-const SPIKE_FORGOTTEN: f64 = 1.0 / 24.0;
+const SPIKE_SCORE_DECAY: f64 = 1.0 / 24.0;
 /// Jumps that follow each other within this many readings are noise too.
 const JUMPS_APART: u8 = 1;
 
@@ -166,7 +166,7 @@ pub struct Diagnosis {
 /// What a diagnosis has learned over days, for keeping it across a restart.
 #[doc(hidden)]
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Learned {
+pub struct SensorModel {
     unit: Option<Box<str>>,
     last: f64,
     ends: [f32; 2],
@@ -206,8 +206,8 @@ impl Diagnosis {
 
     /// Restores the state for a sensor's first reading after a restart. Starts afresh if the unit has changed.
     #[doc(hidden)]
-    pub fn resume(observation: &Observation<'_>, learned: Learned) -> Self {
-        let Learned { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
+    pub fn resume(observation: &Observation<'_>, learned: SensorModel) -> Self {
+        let SensorModel { unit, last, ends: [least, greatest], steps, scatter, runs, baseline, basis, mut scores } =
             learned;
         if observation.unit != unit.as_deref() && !is_same_unit(observation.unit, unit.as_deref()) {
             return Self::new(observation);
@@ -218,11 +218,11 @@ impl Diagnosis {
 
     /// The learned state; `None` if a few readings would rebuild it.
     #[doc(hidden)]
-    pub fn learned(&self) -> Option<Learned> {
+    pub fn learned(&self) -> Option<SensorModel> {
         let Self { last, least, greatest, steps, scatter, runs, baseline, basis, scores, .. } = *self;
         let unit = self.unit.clone();
         let ends = [least, greatest];
-        (basis != 0 || self.lasting_fault().is_some()).then_some(Learned {
+        (basis != 0 || self.lasting_fault().is_some()).then_some(SensorModel {
             unit,
             last,
             ends,
@@ -465,7 +465,7 @@ impl Diagnosis {
     /// Detects jumps and noise. Returns whether the value is suspect.
     fn learn_jump(&mut self, at: Wall, value: f64, claimed: f64, passed: &Passed) -> bool {
         let step = self.steps.likely(value);
-        let smallest = self.nature.smallest_jump(value).max(JUMP_CLAIMED * claimed);
+        let smallest = self.nature.smallest_jump(value).max(JUMP_SIGMAS_MIN * claimed);
         let baseline = match (self.scatter.usual(), smallest > 0.0) {
             _ if self.seen <= u32::from(WARM_UP) => f64::INFINITY,
             (None, false) => f64::INFINITY,
@@ -475,8 +475,8 @@ impl Diagnosis {
         if jump != Step::Suspect {
             let score = self.scores.of(Fault::Spike);
             let score = match spikes {
-                0 => score * (1.0 - SPIKE_FORGOTTEN),
-                _ => (0..spikes).fold(score, |score, _| score + (1.0 - score) * SPIKE_COUNTS),
+                0 => score * (1.0 - SPIKE_SCORE_DECAY),
+                _ => (0..spikes).fold(score, |score, _| score + (1.0 - score) * SPIKE_SCORE),
             };
             self.scores.set(Fault::Spike, score, at);
         }

@@ -1,6 +1,6 @@
 //! How much time passes between readings, although a sensor's clock may be wrong.
 
-use crate::diagnosis::{CONFIRMED, MEMORY};
+use crate::diagnosis::{CONFIRMING_REPEATS, MEMORY};
 use sensorctl_values::time::Wall;
 
 /// A sensor's clock may be this much ahead of the gateway's.
@@ -8,7 +8,7 @@ const AHEAD_MAX_MS: i64 = 60_000;
 /// Readings older than this are not merely delayed: the sensor's clock was never set.
 const OLD_MAX_MS: i64 = 366 * 86_400_000;
 /// An equal value within this fraction of the typical interval is a duplicate.
-const REPEATED: f32 = 0.125;
+const DUPLICATE_WITHIN: f32 = 0.125;
 
 /// When a sensor last reported, and its reporting interval.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,13 +39,13 @@ impl Pace {
     pub(super) fn next(&mut self, time: Wall, arrived: Wall, same_value: bool) -> Option<Passed> {
         let time = possible(time, arrived);
         let measured = time.millis_after(self.time);
-        if measured < 0 && self.late < CONFIRMED {
+        if measured < 0 && self.late < CONFIRMING_REPEATS {
             self.late += 1;
             return None;
         }
         let waited = arrived.millis_after(self.arrived).max(0);
         let ms = if measured > 0 { measured } else { waited } as f32;
-        if same_value && ms < REPEATED * self.typical_ms {
+        if same_value && ms < DUPLICATE_WITHIN * self.typical_ms {
             return None;
         }
         *self = Self { time, arrived, typical_ms: self.typical_ms, late: 0 };

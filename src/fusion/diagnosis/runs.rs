@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::circle::shortest;
-use crate::diagnosis::CONFIRMED;
+use crate::diagnosis::CONFIRMING_REPEATS;
 use sensorctl_values::time::Wall;
 
 /// After this many changes without a step, a sensor is assumed to have none.
@@ -42,12 +42,12 @@ impl Steps {
 
     /// The step, once it is known.
     pub(super) fn known(&self) -> Option<f64> {
-        (self.seen >= CONFIRMED).then_some(self.smallest)
+        (self.seen >= CONFIRMING_REPEATS).then_some(self.smallest)
     }
 
     /// Whether the value has changed often enough to tell how the sensor moves.
     pub(crate) fn has_varied(&self) -> bool {
-        self.seen >= CONFIRMED || self.changes >= CHANGES
+        self.seen >= CONFIRMING_REPEATS || self.changes >= CHANGES
     }
 
     /// The known upper bound of the step. If unknown, the coarsest that fits `value`: 21.5 may come from a sensor with

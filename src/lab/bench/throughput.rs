@@ -66,7 +66,7 @@ struct Report {
     /// Whether the gateways kept a history.
     history: bool,
     host: Host,
-    floods: Vec<Flooded>,
+    floods: Vec<FloodResult>,
     hot: Vec<Hot>,
     /// Medians over all repetitions.
     updates_per_s: f64,
@@ -79,13 +79,13 @@ struct Report {
 #[derive(Serialize)]
 #[serde(tag = "what", rename_all = "lowercase")]
 enum Item<'a> {
-    Flood(&'a Flooded),
+    Flood(&'a FloodResult),
     Hot(&'a Hot),
 }
 
 /// One flood: many keys are written once, as fast as the gateway accepts them.
 #[derive(Clone, Debug, Serialize)]
-struct Flooded {
+struct FloodResult {
     /// Updates per second, until the last gateway held the last update.
     updates_per_s: f64,
     /// Updates per second, until the gateway that was written to had accepted the last update.
@@ -122,7 +122,7 @@ enum Line<'a> {
 
 impl Line<'_> {
     /// The median over all floods.
-    fn of_floods(&self, pick: fn(&Flooded) -> f64) -> Option<f64> {
+    fn of_floods(&self, pick: fn(&FloodResult) -> f64) -> Option<f64> {
         match self {
             Self::Floods(report) => median(report.floods.iter().map(pick)),
             Self::Hot(_) => None,
@@ -244,7 +244,7 @@ impl Bench {
         &mut self,
         args: &ThroughputArgs,
         bar: &ProgressBar,
-    ) -> Result<(Vec<Flooded>, Vec<Hot>), CliError> {
+    ) -> Result<(Vec<FloodResult>, Vec<Hot>), CliError> {
         let mut floods = Vec::new();
         let mut hot = Vec::new();
         // Measure the hot key first: checkpoints of many keys would add unrelated work.
@@ -266,14 +266,14 @@ impl Bench {
         Ok((floods, hot))
     }
 
-    async fn flood(&mut self, args: &ThroughputArgs) -> Result<Flooded, CliError> {
+    async fn flood(&mut self, args: &ThroughputArgs) -> Result<FloodResult, CliError> {
         let batch = args.batch as usize;
         let payload = args.payload as usize;
         let flood = Flood { writer: 0, keys: args.keys, before: self.before, batch, payload };
         self.before += 1;
         self.pool.send_all(&WorkerCommand::Flood { flood }).await?;
         let shares = self.pool.answers(FLOOD_TIMEOUT, flood_share).await?;
-        Ok(Flooded::of(flood, &shares))
+        Ok(FloodResult::of(flood, &shares))
     }
 
     async fn write_hot_key(&mut self, args: &ThroughputArgs) -> Result<Hot, CliError> {
@@ -305,7 +305,7 @@ impl Bench {
     }
 }
 
-impl Flooded {
+impl FloodResult {
     fn of(flood: Flood, shares: &[FloodShare]) -> Self {
         let begun = shares.iter().find_map(|share| share.begun_us).unwrap_or(0);
         let arrival_time = |of: &dyn Fn(usize) -> bool| {

@@ -40,7 +40,7 @@ pub(super) struct Violation {
 }
 
 /// Maximum violations reported per oracle; more would be redundant.
-const REPORTED: usize = 5;
+const REPORTED_VIOLATIONS_MAX: usize = 5;
 
 /// After this time, a write that other gateways have acknowledged is certainly on the disk of its own gateway too.
 const SETTLED_US: u64 = 10_000_000;
@@ -65,7 +65,7 @@ const ORACLES: [(&str, Oracle); 6] = [
 /// Finds all violations in a history.
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let violations = |(oracle, find): (&'static str, Oracle)| {
-        find(history).into_iter().take(REPORTED).map(move |detail| Violation { oracle, detail })
+        find(history).into_iter().take(REPORTED_VIOLATIONS_MAX).map(move |detail| Violation { oracle, detail })
     };
     ORACLES.into_iter().flat_map(violations).collect()
 }

@@ -37,7 +37,7 @@ pub(super) struct SweepArgs {
 /// Larger scenarios, and those that simulate days, run only if they are named, since each of their seeds takes long.
 const SMALL_NODES_MAX: usize = 12;
 /// One in this many seeds runs twice, to check that both runs are equal.
-const COMPARED: u64 = 16;
+const DETERMINISM_CHECK_EVERY: u64 = 16;
 
 fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     let bounds = text.split_once("..").and_then(|(a, b)| Some(a.parse().ok()?..b.parse().ok()?));
@@ -102,7 +102,7 @@ fn sweep(scenario: &Scenario, name: &str, args: &SweepArgs) -> Result<SweepRepor
                     let report = run_watched(&plan, Trace::default(), &mut |at| {
                         bar.set_message(message(&broken, Some(format!("seed {seed}: {}", progress_text(at)))));
                     });
-                    if seed.is_multiple_of(COMPARED) && simulate(&plan, Trace::default()) != report {
+                    if seed.is_multiple_of(DETERMINISM_CHECK_EVERY) && simulate(&plan, Trace::default()) != report {
                         *differs.lock().expect("the lock is not poisoned") = Some(seed);
                     }
                     if report.violation.is_some() {

@@ -30,7 +30,7 @@ enum Place {
 }
 
 /// The earliest samples that were found so far.
-struct Found {
+struct EarliestSamples {
     /// The flag is true for the chain of the sensor's own gateway, which takes precedence.
     parts: Vec<((bool, Place), Source, Vec<Sample>)>,
     len: usize,
@@ -39,7 +39,7 @@ struct Found {
     to: Wall,
 }
 
-impl Found {
+impl EarliestSamples {
     fn add(&mut self, chain: &NodeId, position: Place, source: Source, mut samples: Vec<Sample>) {
         samples.truncate(samples.partition_point(|sample| sample.time < self.to));
         if !samples.is_empty() {
@@ -169,7 +169,7 @@ impl History {
         wanted: SeriesFilter<'_>,
         count: usize,
     ) -> (Series, Wall) {
-        let mut found = Found { parts: Vec::new(), len: 0, count, to };
+        let mut found = EarliestSamples { parts: Vec::new(), len: 0, count, to };
         blocks.sort_by_key(|entry| entry.from);
         for entry in blocks {
             if entry.from >= found.to {

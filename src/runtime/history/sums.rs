@@ -264,7 +264,7 @@ fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
 
 /// One chain's rollup block for an hour or day, and the blocks that it does not cover.
 #[derive(Default)]
-struct Known {
+struct RollupBlocks {
     sums: Option<Entry>,
     newer: Vec<Entry>,
     is_pruned: bool,
@@ -275,7 +275,8 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
     let length = if time.kind == Kind::Hour { DAY } else { HOUR };
     let first = time.from.as_millis() / length;
     let last = time.to.as_millis().saturating_sub(1) / length;
-    let mut slots: BTreeMap<u64, BTreeMap<u32, Known>> = (first..=last).map(|slot| (slot, BTreeMap::new())).collect();
+    let mut slots: BTreeMap<u64, BTreeMap<u32, RollupBlocks>> =
+        (first..=last).map(|slot| (slot, BTreeMap::new())).collect();
     let mut blocks: Vec<_> = index.overlapping(time.from, time.to, chain).collect();
     blocks.sort_unstable_by_key(|(key, _)| *key);
     for ((chain, _), entry) in blocks {

@@ -78,7 +78,7 @@ impl Near {
 
 /// A store's watermarks.
 #[derive(Debug, Default)]
-pub(super) struct Marks {
+pub(super) struct Watermarks {
     /// The newest watermark, persisted or not.
     newest: Hlc,
     far: Hlc,
@@ -87,7 +87,7 @@ pub(super) struct Marks {
     is_each_written: bool,
 }
 
-impl Marks {
+impl Watermarks {
     /// Persists every watermark from now on.
     pub(crate) fn write_each(&mut self) {
         self.is_each_written = true;
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn the_persisted_watermark_is_an_upper_bound_and_rarely_written() {
-        let mut marks = Marks::default();
+        let mut marks = Watermarks::default();
         let mut needs_write = |second| marks.take_at(moment(second - 90), at(second), &mut Vec::new());
         assert_eq!((100..300).filter(|second| needs_write(*second)).collect::<Vec<u64>>(), [100, 161, 222, 283]);
         assert!(needs_write(250), "a mark that is taken back takes the far one with it");
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_forward_clock_jump_is_persisted() {
-        let mut marks = Marks::default();
+        let mut marks = Watermarks::default();
         let mut changes = Vec::new();
         assert!(marks.take_at(moment(10), at(100), &mut changes));
         assert!(!marks.take_at(moment(20), at(111), &mut changes));
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn watermarks_piggyback_on_other_writes_before_they_expire() {
-        let mut marks = Marks::default();
+        let mut marks = Watermarks::default();
         let mut changes = Vec::new();
         marks.piggyback(&mut changes);
         assert!(changes.is_empty());
@@ -205,7 +205,7 @@ mod tests {
         let far = seal(&at(70));
         let start = |at: Moment| {
             let near = seal(&Near { at, mark: Hlc::new(Wall::from_millis(10_000), 0) });
-            Marks::recover(Some(&far), Some(&near)).unwrap().unwrap()
+            Watermarks::recover(Some(&far), Some(&near)).unwrap().unwrap()
         };
         assert_eq!(start(Moment { boot: "another run".into(), ms: 0 }), at(70));
         if let Some(now) = Moment::now() {
@@ -213,7 +213,7 @@ mod tests {
             assert_eq!(start(Moment { ms: now.ms - 60_000, ..now.clone() }), at(70), "never above the far one");
             assert_eq!(start(Moment { ms: now.ms + 60_000, ..now }), at(70), "a moment that has not been");
         }
-        assert_eq!(Marks::recover(Some(&far), Some(b"rubbish!!")).unwrap(), Some(at(70)));
-        assert!(Marks::recover(Some(b"rubbish!!"), None).is_err());
+        assert_eq!(Watermarks::recover(Some(&far), Some(b"rubbish!!")).unwrap(), Some(at(70)));
+        assert!(Watermarks::recover(Some(b"rubbish!!"), None).is_err());
     }
 }

@@ -35,7 +35,7 @@ use std::time::Duration;
 use redb::Database;
 
 use journal::Journal;
-use marks::Marks;
+use marks::Watermarks;
 use memory::Memory;
 
 pub use guard::abort_on_panic;
@@ -67,7 +67,7 @@ struct Writing {
     journal: Option<Journal>,
     layout: u32,
     depth: Depth,
-    marks: Marks,
+    marks: Watermarks,
     /// For how long all documents are kept; `None` is for ever.
     documents_kept: Option<Duration>,
 }
@@ -78,7 +78,7 @@ impl Storage {
             journal: None,
             layout: tables::FORMAT_VERSION,
             depth: Depth::Disk,
-            marks: Marks::default(),
+            marks: Watermarks::default(),
             documents_kept: None,
         };
         Self { medium: Arc::new(medium), writing: Arc::new(Mutex::new(writing)), lock, dir }

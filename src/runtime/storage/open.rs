@@ -9,7 +9,7 @@ use redb::{Database, DatabaseError, ReadableDatabase, ReadableTable, StorageErro
 
 use crate::storage::guard::guarded;
 use crate::storage::journal::Journal;
-use crate::storage::marks::Marks;
+use crate::storage::marks::Watermarks;
 use crate::storage::tables::{Corrupt, seal, unseal};
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Medium, Storage, tables};
@@ -167,7 +167,7 @@ impl Storage {
         recovered.cluster = cluster.map(|v| unseal::<ClusterId>("cluster id", v.value())).transpose()?;
         let far = meta.get(tables::CLOCK_MARK).map_err(|error| open_failure(dir, error))?;
         let near = meta.get(tables::CLOCK_NEAR).map_err(|error| open_failure(dir, error))?;
-        let mark = Marks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value()))?;
+        let mark = Watermarks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value()))?;
         recovered.clock_mark = mark.unwrap_or_default();
         let seen = meta.get(tables::LAST_SEEN).map_err(|error| open_failure(dir, error))?;
         // Addresses are hints: damaged ones are learned anew, and no reason to set a store aside.

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::entropy;
-use crate::storage::marks::Marks;
+use crate::storage::marks::Watermarks;
 use crate::storage::open::OpenError;
 use crate::storage::tables::seal;
 use crate::storage::{ReadError, Storage, WriteError, open, tables};
@@ -124,7 +124,8 @@ impl Storage {
         let far = meta.get(tables::CLOCK_MARK).map_err(|error| store(error.into()))?;
         let near = meta.get(tables::CLOCK_NEAR).map_err(|error| store(error.into()))?;
         let corrupt = |error: tables::Corrupt| ReadError::Corrupt { what: error.what.clone(), why: error.why.clone() };
-        Marks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value())).map_err(corrupt)
+        Watermarks::recover(far.as_ref().map(|far| far.value()), near.as_ref().map(|near| near.value()))
+            .map_err(corrupt)
     }
 
     fn set_identity(&self, id: StoreId) -> Result<(), WriteError> {

@@ -19,7 +19,7 @@ use crate::fusion::Fuser;
 use crate::intake::diagnosis::store::{Saved, Store};
 use crate::offload::offload;
 use sensorctl_core::fusion::diagnosis::{
-    Baseline, Comparison, Diagnosis, Fault, Learned, Levels, Limits, Observation, Verdict,
+    Baseline, Comparison, Diagnosis, Fault, Levels, Limits, Observation, SensorModel, Verdict,
 };
 use sensorctl_core::fusion::groups::quantity;
 use sensorctl_core::fusion::kind::Kind;
@@ -59,7 +59,7 @@ struct Shared {
 struct Sensors {
     by_channel: BTreeMap<Channel, Box<Sensor>>,
     /// Restored state of sensors that have not reported since the start.
-    stored: BTreeMap<Channel, Learned>,
+    stored: BTreeMap<Channel, SensorModel>,
     /// Stored sensors whose channels have not been seen in the node yet, and until when they are waited for.
     awaited: BTreeMap<Channel, Mono>,
     /// Whether a lasting fault has begun or ended, or a sensor has gone, since the last save.

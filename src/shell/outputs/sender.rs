@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use sensorctl_core::time::Mono;
 
 /// Time allowed for retained messages to arrive.
-const SETTLED: Duration = Duration::from_secs(1);
+const RETAINED_WAIT: Duration = Duration::from_secs(1);
 /// Interval at which the sender renews its claim.
-pub(super) const REPEATED: Duration = Duration::from_secs(10);
+pub(super) const CLAIM_INTERVAL: Duration = Duration::from_secs(10);
 /// A sender that is silent for this long is gone: a broker that was down cannot report that.
 const SILENT: Duration = Duration::from_secs(30);
 /// A gateway that sees more of the cluster than the sender takes over after this time.
@@ -70,15 +70,15 @@ impl Table {
     pub(super) fn claims(&mut self, hears: usize, now: Mono) -> Option<Claim> {
         let own = Claim { gateway: self.me.clone(), hears };
         let Some((claim, published)) = &self.claim else {
-            return (now.since(self.connected) >= SETTLED).then_some(own);
+            return (now.since(self.connected) >= RETAINED_WAIT).then_some(own);
         };
         if claim.gateway == self.me {
-            return (*claim != own || now.since(*published) >= REPEATED).then_some(own);
+            return (*claim != own || now.since(*published) >= CLAIM_INTERVAL).then_some(own);
         }
         let is_gone = self.online.get(&claim.gateway) == Some(&false) || now.since(*published) >= SILENT;
         self.better_since = (hears > claim.hears).then(|| self.better_since.unwrap_or(now));
         let is_better = self.better_since.is_some_and(|since| now.since(since) >= TAKEOVER_DELAY);
-        ((is_gone && now.since(self.connected) >= SETTLED) || is_better).then_some(own)
+        ((is_gone && now.since(self.connected) >= RETAINED_WAIT) || is_better).then_some(own)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::formats::json::read_line;
 use crate::formats::lines::Line;
 use crate::formats::payload::Decoded;
 use crate::intake::{Sensed, SourceQuery};
-use crate::sensors::tracker::{AHEAD_MAX_MS, Known, Tracker};
+use crate::sensors::tracker::{AHEAD_MAX_MS, TrackedSensor, Tracker};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::{Mono, Wall};
 use sensorctl_runtime::clock::Clock;
@@ -250,7 +250,7 @@ impl Feed {
     }
 
     /// Reports sensors as gone, unless already reported.
-    pub(super) async fn offline(&self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str) {
+    pub(super) async fn offline(&self, has_gone: impl Fn(&Channel, &TrackedSensor) -> bool, why: &str) {
         let readings = self.tracker().fail(|channel, known| !known.is_bad && has_gone(channel, known), why, self.now());
         self.send_bad(readings).await;
     }

@@ -16,7 +16,7 @@ use crate::formats::profile::{Availability, Content, Envelope, Origin, Profiles,
 use crate::formats::topics::Pick;
 use crate::formats::{payload, topics};
 use crate::sensors::feed::Feed;
-use crate::sensors::tracker::{CHANNELS_MAX, Known, is_within};
+use crate::sensors::tracker::{CHANNELS_MAX, TrackedSensor, is_within};
 use sensorctl_core::id::Hash;
 use sensorctl_core::reading::Quality;
 use sensorctl_core::time::Wall;
@@ -239,9 +239,10 @@ impl Messages {
         }
         if !is_online {
             // A zigbee2mqtt device name may begin with another device's name.
-            let is_own =
-                |known: &Known| known.device == name || known.bridge.is_none() && is_within(&known.device, &name);
-            let gets_value = |known: &Known| known.device == message.topic && !message.is_retained;
+            let is_own = |known: &TrackedSensor| {
+                known.device == name || known.bridge.is_none() && is_within(&known.device, &name)
+            };
+            let gets_value = |known: &TrackedSensor| known.device == message.topic && !message.is_retained;
             feed.offline(|_, known| is_own(known) && !known.sleeps && !gets_value(known), "it is offline").await;
         }
     }

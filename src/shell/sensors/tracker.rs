@@ -28,7 +28,7 @@ pub(super) const AHEAD_MAX_MS: i64 = 20;
 /// What is known of a channel. Sources whose devices name their channels store it.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Known {
+pub(super) struct TrackedSensor {
     /// The name under which its device is reported offline.
     pub device: String,
     pub bridge: Option<String>,
@@ -81,7 +81,7 @@ struct Stated {
     last: (Option<f64>, Wall),
 }
 
-impl Known {
+impl TrackedSensor {
     /// A reading without a value. It keeps all metadata that groups match the sensor by.
     fn fail(&mut self, why: &str, now: Wall) -> Reading {
         self.is_bad = true;
@@ -135,14 +135,14 @@ impl Known {
 /// The channels of one source.
 #[derive(Default)]
 pub(super) struct Tracker {
-    known: BTreeMap<Channel, Known>,
+    known: BTreeMap<Channel, TrackedSensor>,
     claims: Claims,
     /// Whether the persisted channels are out of date.
     is_changed: bool,
 }
 
 impl Tracker {
-    pub(super) fn restore(mut known: BTreeMap<Channel, Known>, claims: Claims, now: Wall) -> Self {
+    pub(super) fn restore(mut known: BTreeMap<Channel, TrackedSensor>, claims: Claims, now: Wall) -> Self {
         for (channel, known) in &mut known {
             known.heard = Wall::from_millis(now.as_millis().saturating_sub(1));
             claims.claim(channel, known.vote.as_ref(), known.sensor.as_ref());
@@ -161,7 +161,7 @@ impl Tracker {
     }
 
     /// The channels that have had a reading since the source started.
-    pub(super) fn fed(&self) -> impl Iterator<Item = (&Channel, &Known)> {
+    pub(super) fn fed(&self) -> impl Iterator<Item = (&Channel, &TrackedSensor)> {
         self.known.iter().filter(|(_, known)| known.is_fed)
     }
 
@@ -181,7 +181,12 @@ impl Tracker {
     }
 
     /// The bad readings that report sensors as gone.
-    pub(super) fn fail(&mut self, has_gone: impl Fn(&Channel, &Known) -> bool, why: &str, now: Wall) -> Readings {
+    pub(super) fn fail(
+        &mut self,
+        has_gone: impl Fn(&Channel, &TrackedSensor) -> bool,
+        why: &str,
+        now: Wall,
+    ) -> Readings {
         let gone = self.known.iter_mut().filter(|(channel, known)| has_gone(channel, known));
         gone.map(|(channel, known)| (channel.clone(), known.fail(why, now))).collect()
     }
@@ -293,7 +298,7 @@ impl Tracker {
     /// up all channels.
     fn make_room(&mut self, now: Wall) -> Option<()> {
         if self.known.len() >= CHANNELS_MAX {
-            let limit_ms = |known: &Known| SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
+            let limit_ms = |known: &TrackedSensor| SILENCE_MS.max(2000 * i64::from(known.interval_s.unwrap_or(0)));
             let silent = self.known.iter().filter(|(_, known)| now.millis_after(known.heard) >= limit_ms(known));
             let oldest = silent.min_by_key(|(_, known)| known.heard)?.0.clone();
             self.known.remove(&oldest);
@@ -304,7 +309,7 @@ impl Tracker {
 }
 
 /// Whether a value has the position of a known one, in a list that has changed.
-fn has_moved(known: &Known, value: &Measured) -> bool {
+fn has_moved(known: &TrackedSensor, value: &Measured) -> bool {
     let are_positions = !known.shape.is_empty() && !value.shape.is_empty();
     are_positions && known.shape != value.shape && known.sensor.as_ref() == Some(&value.key)
 }

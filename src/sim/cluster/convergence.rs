@@ -24,7 +24,7 @@ const VIEWS_CHECKED_MAX: usize = 128;
 /// With more regions than this, observers fetch no global documents (H16).
 const FEW_REGIONS: usize = 8;
 /// Number of gateways described in the report of a broken rule.
-const DESCRIBED: usize = 12;
+const DESCRIBED_GATEWAYS_MAX: usize = 12;
 
 impl Cluster {
     /// True if a member takes part in a group.
@@ -250,7 +250,7 @@ impl Cluster {
             let top = top.unwrap_or_default();
             format!("{} {} term {} checkpoint {at:?}{top}", member.id, view.group.role.as_str(), view.group.term)
         };
-        let all: Vec<String> = (0..self.members.len().min(DESCRIBED)).map(one).collect();
+        let all: Vec<String> = (0..self.members.len().min(DESCRIBED_GATEWAYS_MAX)).map(one).collect();
         all.join(", ")
     }
 }

@@ -28,7 +28,7 @@ use std::sync::Arc;
 /// In a cluster with more gateways than this, the merge oracle watches only some of them: all would take too long.
 const LARGE: usize = 256;
 /// Number of gateways that the merge oracle watches in such a cluster.
-const WATCHED: usize = 32;
+const WATCHED_GATEWAYS: usize = 32;
 /// In a region with more observers than this, each of them first contacts two random gateways of its region instead of
 /// all voters.
 const MANY_OBSERVERS: usize = 16;
@@ -41,7 +41,7 @@ impl Cluster {
     pub(super) fn populate(&mut self) {
         let scenario = self.plan.scenario.clone();
         if scenario.nodes() > LARGE {
-            self.oracles.merges.limit(WATCHED);
+            self.oracles.merges.limit(WATCHED_GATEWAYS);
         }
         let names = initial_names(&scenario);
         let initial = self.initial_voters();

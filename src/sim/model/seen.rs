@@ -1,13 +1,13 @@
 //! The states reached so far: a hash table of fingerprints, with 16 bytes for each and at least a quarter of it free.
 
 /// A set of fingerprints. They are random enough that their low bits serve as the slot index.
-pub(super) struct Seen {
+pub(super) struct FingerprintSet {
     /// Zero means free. The length is a power of two.
     slots: Vec<u128>,
     len: usize,
 }
 
-impl Seen {
+impl FingerprintSet {
     pub(super) fn new() -> Self {
         Self { slots: vec![0; 1 << 12], len: 0 }
     }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn insert_reports_whether_a_fingerprint_is_new() {
-        let (mut seen, mut rng, mut other) = (Seen::new(), Rng::new(1), Rng::new(1));
+        let (mut seen, mut rng, mut other) = (FingerprintSet::new(), Rng::new(1), Rng::new(1));
         let draw = |rng: &mut Rng| u128::from(rng.bits()) << 64 | u128::from(rng.bits());
         assert!((0..50_000).all(|_| seen.insert(draw(&mut rng))), "through several doublings");
         assert!((0..50_000).all(|_| !seen.insert(draw(&mut other))));

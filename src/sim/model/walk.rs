@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use crate::model::member::{Claim, ModelNode, StepResult};
 use crate::model::registry::{Fingerprints, Payload, Registry};
-use crate::model::seen::Seen;
+use crate::model::seen::FingerprintSet;
 use crate::model::{Bounds, ModelReport};
 use crate::oracles::is_quorum;
 use sensorctl_core::hard_state::{HardState, Position};
@@ -17,7 +17,7 @@ use sensorctl_core::message::agreement::{CheckpointAck, ElectionVote};
 /// Number of states between two reports of progress.
 const REPORT_EVERY: u64 = 1 << 16;
 /// Maximum cached step results. The cache is cleared when full, to bound memory.
-const REMEMBERED: usize = 12_000_000;
+const CACHED_STEPS_MAX: usize = 12_000_000;
 
 /// A state of the whole model. Gateways, messages and histories are given by their numbers.
 #[derive(Clone)]
@@ -99,7 +99,7 @@ struct Walk<'a> {
     /// For each state of a gateway, the results of its steps.
     outcomes: Vec<BTreeMap<u32, Rc<[Outcome]>>>,
     remembered: usize,
-    seen: Seen,
+    seen: FingerprintSet,
     report: ModelReport,
 }
 
@@ -116,7 +116,7 @@ impl<'a> Walk<'a> {
             history_numbers: BTreeMap::new(),
             outcomes: Vec::new(),
             remembered: 0,
-            seen: Seen::new(),
+            seen: FingerprintSet::new(),
             report: ModelReport { complete: true, ..ModelReport::default() },
         }
     }
@@ -352,7 +352,7 @@ impl<'a> Walk<'a> {
             Step::Add => unreachable!("the result depends on other gateways too"),
         };
         let outcomes: Rc<[Outcome]> = self.outcomes(number, result).into();
-        if self.remembered >= REMEMBERED {
+        if self.remembered >= CACHED_STEPS_MAX {
             self.outcomes.iter_mut().for_each(BTreeMap::clear);
             self.remembered = 0;
         }

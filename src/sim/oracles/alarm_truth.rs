@@ -12,7 +12,7 @@ use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::time::Wall;
 
 /// An excursion must be notified if the process that measured it ran for this long after its end, or still runs.
-const SURVIVED: Duration = Duration::from_secs(30);
+const UPTIME_AFTER_EXCURSION: Duration = Duration::from_secs(30);
 /// Clocks differ by less than this.
 const SKEW_MAX: Duration = Duration::from_secs(1);
 
@@ -105,7 +105,7 @@ impl AlarmTruth {
                 let to = run.last()?.time;
                 let is_due = run[0].is_beyond_limit
                     && from + length < to
-                    && (end.process == Some(running) || to + SURVIVED < end.time);
+                    && (end.process == Some(running) || to + UPTIME_AFTER_EXCURSION < end.time);
                 let covers =
                     |known: &Notified| known.since <= to + SKEW_MAX && known.until.is_none_or(|until| from <= until);
                 if is_due && !alarms.is_some_and(|alarms| alarms.values().any(covers)) {

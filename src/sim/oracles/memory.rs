@@ -33,7 +33,7 @@ const DOCUMENTS: usize = 64;
 /// Bodies kept in memory.
 const BODIES: usize = 6;
 /// Messages of one group that wait for the disk: a vote, an acceptance, and commits.
-const HELD: usize = 8;
+const MESSAGES_AWAITING_DISK_MAX: usize = 8;
 
 /// Compares what one gateway holds with the bounds.
 ///
@@ -64,7 +64,7 @@ pub fn within(size: ClusterSize, footprint: &Footprint) -> OracleResult {
         ("gaps in ledgers", footprint.gaps, 0),
         ("unanswered requests", footprint.requests, 0),
         ("unwritten entries", footprint.unwritten, channels + nodes),
-        ("held messages", footprint.held, HELD * groups),
+        ("held messages", footprint.held, MESSAGES_AWAITING_DISK_MAX * groups),
         // For each requester, its newest request of each of four kinds, and the response.
         ("relayed questions", footprint.relayed, 8 * nodes),
     ];

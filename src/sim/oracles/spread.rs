@@ -18,7 +18,7 @@ const COPIES_MIN: f64 = 0.95;
 
 /// Number of readings after which the tree of an origin is learned, that is, the links by which its updates are sent.
 /// The first reading goes over all links. By the second, the gateways know which links are not needed.
-const LEARNED: u32 = 2;
+const WARM_UP_READINGS: u32 = 2;
 
 /// An entry that arrives later than this after it was written, in milliseconds, did not come along the tree.
 const LATE_MS: i64 = 500;
@@ -94,7 +94,7 @@ impl Spread {
     }
 
     fn has_learned(&self, origin: &NodeId) -> bool {
-        self.wrote.get(origin).is_some_and(|readings| *readings > LEARNED)
+        self.wrote.get(origin).is_some_and(|readings| *readings > WARM_UP_READINGS)
     }
 
     /// An entry of another gateway has arrived. `now` is the correct time.

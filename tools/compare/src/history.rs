@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 const START: Duration = Duration::from_secs(30);
 const USAGE: &str = "usage: tools/compare/run history [--recording FILE.csv.gz] [--minutes N] [--channels N]";
 
-struct Asked {
+struct Options {
     recording: Option<PathBuf>,
     minutes: u64,
     channels: usize,
@@ -49,8 +49,8 @@ pub fn run(sensorctl: &str, args: impl Iterator<Item = String>) -> Result<String
     Ok(text)
 }
 
-fn asked(mut args: impl Iterator<Item = String>) -> Result<Asked, String> {
-    let mut asked = Asked { recording: None, minutes: 5, channels: 1000 };
+fn asked(mut args: impl Iterator<Item = String>) -> Result<Options, String> {
+    let mut asked = Options { recording: None, minutes: 5, channels: 1000 };
     while let Some(name) = args.next() {
         let value = args.next().ok_or(USAGE)?;
         let number = || value.parse::<u64>().map_err(|_| format!("{name} {value}: not a number; {USAGE}"));
@@ -216,7 +216,7 @@ fn gateway(sensorctl: &str, dir: &Path, name: &str, history: bool) -> Result<(Ru
 }
 
 /// Gives all the same readings. Returns what Prometheus and both gateways have used in that time.
-fn used(sensorctl: &str, asked: &Asked, dir: &Path) -> Result<Vec<Usage>, String> {
+fn used(sensorctl: &str, asked: &Options, dir: &Path) -> Result<Vec<Usage>, String> {
     let values = Arc::new(Mutex::new(Values::new(asked.channels)));
     let exporter = TcpListener::bind("127.0.0.1:0").map_err(words)?;
     let (target, shown) = (exporter.local_addr().map_err(words)?, values.clone());

@@ -46,7 +46,7 @@ pub(super) struct TryArgs {
 }
 
 #[derive(Serialize)]
-struct Tried {
+struct BacktestReport {
     schema: &'static str,
     since: String,
     until: String,
@@ -114,7 +114,7 @@ pub(super) async fn run(cx: &Context, args: TryArgs) -> Result<(), CliError> {
     let rang = rang.into_iter().map(|(_, row)| row).collect();
     let unmatched = rules.iter().enumerate().filter(|(at, _)| !past.matched.contains(at));
     let unmatched = unmatched.map(|(_, rule)| rule.rule().name.clone()).collect();
-    let tried = Tried {
+    let tried = BacktestReport {
         schema: "sensorctl/alarms-try/v1",
         since: rfc3339(wall(since)),
         until: rfc3339(end),
@@ -233,7 +233,7 @@ impl<'a> Past<'a> {
     }
 }
 
-fn show(cx: &Context, tried: &Tried, last: &Span) -> Result<(), CliError> {
+fn show(cx: &Context, tried: &BacktestReport, last: &Span) -> Result<(), CliError> {
     let count = tried.rang.len();
     if count > 0 || !cx.format.is_for_people() {
         output::print(cx.format, tried, &tried.rang, COLUMNS)?;

@@ -282,9 +282,8 @@ async fn read_reference(
     let mut found = period.read(client, pattern, is_angle).await?;
     let Some((name, series)) = found.pop_first() else {
         let why = format!("the reference {pattern} has no good reading in that time");
-        return Err(
-            CliError::failed(why).hint(format!("`sensorctl get {pattern} --since 30d --every 1d` shows when it has"))
-        );
+        return Err(CliError::failed(why)
+            .hint(format!("`sensorctl get {pattern} --since 30d --every 1d` shows on which days it has readings")));
     };
     match found.keys().next() {
         Some(other) => Err(CliError::usage(format!("{pattern} matches both {name} and {other}"))

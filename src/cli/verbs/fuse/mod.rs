@@ -144,7 +144,7 @@ fn print(cx: &Context, args: &FuseArgs, estimates: &Estimates) -> Result<(), Cli
 fn hint(estimates: &[EstimateRow]) {
     if estimates.len() > 1 && estimates.iter().all(|row| row.n + row.stale < 2) {
         eprintln!(
-            "each of these is one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
+            "each of these estimates has one sensor: only gateways that have the same channel are fused by default. To fuse others, write \
              a [[fusion.group]] with their channels"
         );
     } else if estimates.iter().any(is_uncalibrated) {

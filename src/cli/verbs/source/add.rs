@@ -13,7 +13,7 @@ use toml::Table;
 
 use super::settings::{SettingsArgs, complete, render};
 use super::trial::{API_TIMEOUT, Trial, WaitArgs, api_in, port_of};
-use super::{Row, Tried, config_error, show};
+use super::{Row, TrialReport, config_error, show};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
@@ -78,12 +78,12 @@ pub(super) async fn run(cx: &Context, args: &AddArgs) -> Result<(), CliError> {
             if let Some(port) = port {
                 print_note(&format!("waiting for devices on {port}; Ctrl-C ends the wait, and keeps the source"));
             }
-            let tried = Tried::new(vec![trial.watch(client).await?]);
+            let tried = TrialReport::new(vec![trial.watch(client).await?]);
             show(cx, &tried)?;
             tried
         }
         _ => {
-            let tried = Tried::new(vec![trial.run(&UnitRules::load(&edit.path).map_err(config_error)?).await]);
+            let tried = TrialReport::new(vec![trial.run(&UnitRules::load(&edit.path).map_err(config_error)?).await]);
             show(cx, &tried)?;
             if !delivers(&tried) && !args.force {
                 let error = CliError::new(Kind::Unhealthy, "the source delivers no value, so it was not added");
@@ -124,7 +124,7 @@ async fn readings_elsewhere(client: &Client) -> Result<Vec<ReadingRow>, CliError
     Ok(readings)
 }
 
-fn delivers(tried: &Tried) -> bool {
+fn delivers(tried: &TrialReport) -> bool {
     tried.sources.iter().flat_map(|source| &source.readings).any(|row| row.value.is_some())
 }
 

@@ -48,7 +48,7 @@ pub struct TryArgs {
 
 /// The results of trying all sources.
 #[derive(Serialize)]
-struct Tried {
+struct TrialReport {
     schema: &'static str,
     ok: bool,
     sources: Vec<Source>,
@@ -105,12 +105,12 @@ async fn try_file(cx: &Context, args: &TryArgs) -> Result<(), CliError> {
             None => Ok(trial.run(&units).await),
         }
     };
-    let tried = Tried::new(join_all(configs.iter().map(one)).await.into_iter().collect::<Result<_, _>>()?);
+    let tried = TrialReport::new(join_all(configs.iter().map(one)).await.into_iter().collect::<Result<_, _>>()?);
     show(cx, &tried)?;
     if tried.ok { Ok(()) } else { Err(CliError::silent(Kind::Unhealthy)) }
 }
 
-impl Tried {
+impl TrialReport {
     fn new(sources: Vec<Source>) -> Self {
         Self { schema: "sensorctl/source-try/v1", ok: sources.iter().all(|source| source.ok), sources }
     }
@@ -120,7 +120,7 @@ fn config_error(error: ConfigError) -> CliError {
     CliError::new(Kind::Config, error.to_string())
 }
 
-fn show(cx: &Context, tried: &Tried) -> Result<(), CliError> {
+fn show(cx: &Context, tried: &TrialReport) -> Result<(), CliError> {
     let rows: Vec<Row> = tried.sources.iter().flat_map(|source| source.readings.clone()).collect();
     output::print_rows(cx.format, tried, (FIELDS, &rows), |wide| output::table(&columns(), &rows, wide))?;
     if !cx.format.is_for_people() {

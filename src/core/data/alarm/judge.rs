@@ -22,7 +22,7 @@ pub const ALARMS_MAX: usize = 512;
 const RESERVED_PER_RULE: usize = 4;
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
 /// receivers there is no limit.
-pub const KEPT: Duration = Duration::from_secs(2 * 3600);
+pub const UNSENT_RETENTION: Duration = Duration::from_secs(2 * 3600);
 
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
 const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
@@ -238,7 +238,7 @@ impl Alarm {
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
         let Some(ended) = self.news_at.or(self.over) else { return false };
         let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
-        unsent.any(|(to, _)| receivers.contains(to) || now < ended + KEPT)
+        unsent.any(|(to, _)| receivers.contains(to) || now < ended + UNSENT_RETENTION)
             || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 
@@ -283,7 +283,7 @@ impl Alarms {
                     alarm.missing = None;
                     step(alarm, &rules[at], finding, now, last)
                 }
-                // The missing subject is present, and has its own finding.
+                // The sensor or group that was missing is back and violates the rule, so it gets its own alarm.
                 None if is_found && wrong.contains(&at) => end(alarm, Some(Ending::Replaced), now),
                 None if is_found => {
                     let is_kept = end(alarm, None, now);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::judge::State;
-use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
+use crate::alarm::post::{ABROAD_MAX, DeliveryReceipt, DeliveryReceipts, Letters, Notification};
 use crate::alerting::evaluator::Unconfirmed;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
@@ -37,7 +37,7 @@ pub(super) struct Dispatcher {
     retried: BTreeSet<DeliveryId>,
     receipts: BTreeMap<DeliveryId, Receipt>,
     /// The receipts that the alarm's region has not recorded yet.
-    unnoted: BTreeSet<DeliveryId>,
+    unrecorded: BTreeSet<DeliveryId>,
     pub receivers: Receivers,
     /// Whether a firing alarm of another region is waiting for a failing receiver. That region may be dead, and unable
     /// to report this itself.
@@ -57,7 +57,7 @@ struct DeliveryId {
 
 #[derive(Debug)]
 struct Receipt {
-    mark: Mark,
+    mark: DeliveryReceipt,
     last_needed: Option<Mono>,
 }
 
@@ -149,14 +149,14 @@ impl Dispatcher {
         if id.is_unconfirmed && id.region.is_none() {
             return;
         }
-        self.unnoted.insert(id);
-        if self.unnoted.len() <= PUBLISHED_AT_ONCE_MAX || self.in_flight.is_empty() {
-            facts.push(Fact::Publish { channel: system::TOLD, value: Value::of(&self.marks()) });
+        self.unrecorded.insert(id);
+        if self.unrecorded.len() <= PUBLISHED_AT_ONCE_MAX || self.in_flight.is_empty() {
+            facts.push(Fact::Publish { channel: system::TOLD, value: Value::of(&self.unrecorded_receipts()) });
         }
     }
 
     /// Restores the receipts that this gateway published before its start.
-    pub(crate) fn recall(&mut self, earlier: Marks) {
+    pub(crate) fn recall(&mut self, earlier: DeliveryReceipts) {
         for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
             for mark in marks {
                 let id = DeliveryId {
@@ -172,7 +172,7 @@ impl Dispatcher {
 
     /// Finds the receipts that their region has not recorded yet, and drops obsolete ones.
     fn update_receipts(&mut self, now: Mono, inputs: &Inputs<'_>, due: &[Notification]) {
-        self.unnoted.clear();
+        self.unrecorded.clear();
         if self.receipts.is_empty() {
             return;
         }
@@ -190,7 +190,7 @@ impl Dispatcher {
                 }
             };
             if is_unnoted {
-                self.unnoted.insert(id.clone());
+                self.unrecorded.insert(id.clone());
                 receipt.last_needed = Some(now);
                 return true;
             }
@@ -201,21 +201,22 @@ impl Dispatcher {
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         // Agreed receipts may stay in the entry. Unconfirmed ones could be misattributed to the next leaderless period.
-        let has_unconfirmed = || inputs.replica.system(inputs.me()).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
-        if !self.unnoted.is_empty() || has_unconfirmed() {
-            inputs.publish_if_changed(&self.marks(), facts);
+        let has_unconfirmed =
+            || inputs.replica.system(inputs.me()).is_some_and(|it: DeliveryReceipts| !it.unconfirmed.is_empty());
+        if !self.unrecorded.is_empty() || has_unconfirmed() {
+            inputs.publish_if_changed(&self.unrecorded_receipts(), facts);
         }
     }
 
     /// The unrecorded receipts that fit into an entry, the newest first: a site that is cut off records none for a long
     /// time.
-    fn marks(&self) -> Marks {
-        let mut unnoted: Vec<_> =
-            self.unnoted.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
-        unnoted.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
-        let fitting = Marks::first(&unnoted.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
-        let mut marks = Marks::default();
-        for ((id, _), mark) in unnoted.into_iter().zip(fitting.marks) {
+    fn unrecorded_receipts(&self) -> DeliveryReceipts {
+        let mut unrecorded: Vec<_> =
+            self.unrecorded.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
+        unrecorded.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
+        let fitting = DeliveryReceipts::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
+        let mut marks = DeliveryReceipts::default();
+        for ((id, _), mark) in unrecorded.into_iter().zip(fitting.marks) {
             if id.is_unconfirmed {
                 marks.unconfirmed.push(mark);
             } else {

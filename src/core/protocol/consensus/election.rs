@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, Leading, Part};
+use crate::consensus::{AfterWrite, Campaign, Documents, Fact, Group, LastAnswer, LeaderState, Part};
 use crate::cx::Cx;
 use crate::hard_state::Position;
 use crate::id::{GroupId, Hash, NodeId, Round, Term, Voter};
@@ -104,7 +104,7 @@ impl Group {
     fn become_leader(&mut self, cx: &mut Cx<'_>) {
         let now = cx.now.mono;
         self.leader = Some(self.me.node.clone());
-        self.part = Part::Leader(Box::new(Leading {
+        self.part = Part::Leader(Box::new(LeaderState {
             acks: BTreeSet::new(),
             settled: false,
             current: false,
@@ -409,7 +409,7 @@ impl Group {
     }
 
     /// The recipients of a leader's heartbeats: voters and learners.
-    pub(super) fn recipients(&self, leading: &Leading) -> BTreeSet<Voter> {
+    pub(super) fn recipients(&self, leading: &LeaderState) -> BTreeSet<Voter> {
         let voters = self.active_voter_sets();
         let all = voters.iter().flat_map(Voters::iter).chain(&leading.learners);
         all.filter(|voter| **voter != self.me).cloned().collect()

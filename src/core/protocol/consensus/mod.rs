@@ -144,7 +144,7 @@ enum AfterWrite {
 enum Part {
     Follower,
     Candidate(Campaign),
-    Leader(Box<Leading>),
+    Leader(Box<LeaderState>),
 }
 
 /// A campaign to become leader.
@@ -159,7 +159,7 @@ struct Campaign {
 
 /// Leader-only state.
 #[derive(Clone, Debug)]
-struct Leading {
+struct LeaderState {
     /// Voters that have acknowledged the accepted document in this term (C6).
     acks: BTreeSet<Voter>,
     /// True once the accepted document is committed in our term, so that the next one may be proposed (C5).

@@ -174,7 +174,7 @@ fn answer(question: &AgreementMessage, voter: Voter) -> Option<AgreementMessage>
     })
 }
 
-/// Gives the top group what a relay has carried to it.
+/// Delivers a relayed consensus message to the top-level group.
 fn deliver(cx: &mut Cx<'_>, top: &mut Hierarchy, archive: &mut Archive, said: Carried) {
     let Carried::Agreement(message) = said else { panic!("{said:?}") };
     top.group_mut(cx, LEADS).on_message(cx, archive, &message);

@@ -290,7 +290,7 @@ impl History {
             };
             if last.life >= copy.settled && copy.ask_due <= now {
                 copy.ask_due = now + self.params.keep_interval;
-                // The gateway responds to this request only if it has restarted since.
+                // No segment of that run has a higher number, so the origin responds only if it has restarted.
                 ask(Part::After(TailPosition { number: u64::MAX, ..*last }));
             }
             if let Some(number) = self.fetching.newest_with(chain, 1 + COPIES).filter(|it| *it > copy.compared) {

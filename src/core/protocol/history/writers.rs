@@ -23,7 +23,7 @@ const WAIT_MAX: Duration = Duration::from_secs(200);
 /// The durability that a write requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Safety {
-    /// On this gateway's disk. That is also required if the region has fewer replicas than `copies`.
+    /// Whether the write must reach this gateway's disk. It also must if the region has fewer replicas than `copies`.
     pub own_disk: bool,
     /// Number of replicas required. There are at most two.
     pub copies: usize,

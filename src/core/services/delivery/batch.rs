@@ -99,7 +99,7 @@ impl Batch {
                 Err(Unavailable::Repairing) => return None,
                 Ok(_) | Err(Unavailable::Gone) => batch.lost += block.count,
             }
-            let sent = sent_as_pieces(task, seal, &selection);
+            let sent = sent_as_segments(task, seal, &selection);
             for (source, mut samples) in readings {
                 samples.retain(|sample| !contains(sent.get(&source), sample));
                 count += samples.len();
@@ -118,7 +118,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
     if task.progress.lowest_within(&selection.times) >= seal.covers {
         return;
     }
-    let sent = sent_as_pieces(task, seal, selection);
+    let sent = sent_as_segments(task, seal, selection);
     if sent.is_empty() {
         return;
     }
@@ -143,7 +143,7 @@ pub(super) fn record_sent_spans(task: &mut ChainTask, seal: &Seal, store: &impl 
 }
 
 /// The readings of a seal that the target got before they were sealed, as far as their segments are remembered.
-fn sent_as_pieces(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> Series {
+fn sent_as_segments(task: &ChainTask, seal: &Seal, selection: &Selection<'_>) -> Series {
     let progress = &task.progress;
     let mut sent = Series::new();
     for segment in &task.sealed {

@@ -18,7 +18,7 @@ struct Group {
 
 /// A sensor's diagnosis: the number of marked readings, the first reason, and the first active fault with its hour.
 #[derive(Clone, Default)]
-struct Marks {
+struct Outcome {
     marked: u64,
     first: Option<(f64, Verdict)>,
     stood: Option<(f64, Verdict)>,
@@ -26,11 +26,11 @@ struct Marks {
 
 /// Diagnoses one reading per minute from each sensor of a group. The peers' value is the median of all sensors, and its
 /// uncertainty follows from their scatter.
-fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Marks> {
+fn play(group: &mut Group, hours: std::ops::Range<u64>, seed: u64) -> Vec<Outcome> {
     let mut rng = Rng::new(seed);
     let limits = Limits { sigma: group.sigma, ..LIMITS };
     let mut watched: Vec<Option<Diagnosis>> = vec![None; group.sensors.len()];
-    let mut all = vec![Marks::default(); group.sensors.len()];
+    let mut all = vec![Outcome::default(); group.sensors.len()];
     for minute in hours.start * 60..hours.end * 60 {
         let hour = minute as f64 / 60.0;
         let values: Vec<f64> = group.sensors.iter_mut().map(|signal| signal(hour, &mut rng)).collect();

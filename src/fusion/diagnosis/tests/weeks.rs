@@ -22,7 +22,7 @@ struct Place {
     groups: Groups,
     levels: Levels,
     diagnoses: [Option<Diagnosis>; 3],
-    stored: [Option<Learned>; 3],
+    stored: [Option<SensorModel>; 3],
     readings: u64,
     rng: Rng,
 }

@@ -99,7 +99,7 @@ pub(super) async fn headers(
             return Ok(Json(answer));
         }
     }
-    Err(silent(&chain))
+    Err(no_replica_answers(&chain))
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -158,7 +158,7 @@ pub(super) async fn payload(
     if is_gone {
         Err(Failure::gone(format!("the readings of block {number} of {node} are no longer kept")))
     } else {
-        Err(silent(&chain))
+        Err(no_replica_answers(&chain))
     }
 }
 
@@ -203,7 +203,7 @@ fn path(chain: &Voter) -> String {
     format!("{}/{}", chain.node, chain.store)
 }
 
-fn silent(chain: &Voter) -> Failure {
+fn no_replica_answers(chain: &Voter) -> Failure {
     let message = format!("no gateway that stores the blocks of {} answers", chain.node);
     Failure::new(StatusCode::GATEWAY_TIMEOUT, "timeout", message)
 }

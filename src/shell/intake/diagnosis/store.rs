@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
-use sensorctl_core::fusion::diagnosis::{Learned, Levels};
+use sensorctl_core::fusion::diagnosis::{Levels, SensorModel};
 use sensorctl_core::id::Channel;
 use sensorctl_core::time::Mono;
 use sensorctl_runtime::{file, task};
@@ -26,7 +26,7 @@ const OVERHEAD_BYTES: u64 = 16_384;
 /// What the file holds.
 #[derive(Default, Serialize)]
 pub(super) struct Saved {
-    pub sensors: BTreeMap<Channel, Learned>,
+    pub sensors: BTreeMap<Channel, SensorModel>,
     pub levels: Levels,
 }
 

@@ -14,7 +14,7 @@ use crate::sensors::feed::Feed;
 use crate::sensors::file::chunk::Chunk;
 use crate::sensors::file::positions::{FilePosition, Positions, wall};
 use crate::sensors::file::rotated;
-use crate::sensors::file::rotated::Found;
+use crate::sensors::file::rotated::ExistingFile;
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::task;
 
@@ -35,7 +35,7 @@ const ROOM: Duration = Duration::from_millis(10);
 
 /// A file, and how far it was read.
 pub(super) struct Reading {
-    pub found: Found,
+    pub found: ExistingFile,
     /// The length and SHA-256 of the file's first bytes.
     pub head: (u64, String),
     /// Bytes read.
@@ -62,7 +62,7 @@ struct Backlog {
 
 impl Reading {
     /// Starts at this offset.
-    pub(super) async fn new(found: Found, position: u64) -> Self {
+    pub(super) async fn new(found: ExistingFile, position: u64) -> Self {
         let head = head(&found.path).await;
         let lines = Lines::default();
         let again = VecDeque::new();
@@ -91,14 +91,14 @@ impl Reading {
     }
 
     /// Whether the file has been replaced or rewritten.
-    pub(super) fn is_other(&self, found: &Found) -> bool {
+    pub(super) fn is_other(&self, found: &ExistingFile) -> bool {
         let is_latest = self.position == found.length && found.length <= LATEST_BYTES_MAX;
         let is_rewritten = is_latest && self.changed.is_some_and(|changed| changed != found.modified);
         self.found.id != found.id || self.position > found.length || is_rewritten
     }
 
     /// Whether another file begins as this one did.
-    pub(crate) async fn begins_like(&self, found: &Found) -> bool {
+    pub(crate) async fn begins_like(&self, found: &ExistingFile) -> bool {
         let path = found.path.clone();
         let length = self.head.0;
         let head = task::spawn_blocking(move || rotated::head(&path, length)).await;

@@ -11,7 +11,7 @@ use sensorctl_core::id::Hash;
 
 /// An existing file.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct ExistingFile {
     pub path: PathBuf,
     /// Device and inode.
     pub id: (u64, u64),
@@ -19,7 +19,7 @@ pub(super) struct Found {
     pub modified: SystemTime,
 }
 
-impl Found {
+impl ExistingFile {
     /// Looks for a file.
     pub(crate) async fn inspect_path(path: &Path) -> io::Result<Self> {
         Self::new(path, &tokio::fs::metadata(path).await?)
@@ -55,11 +55,11 @@ pub(crate) fn files_since(
     path: &Path,
     positions: &[FilePosition],
     is_other: bool,
-) -> Vec<(Found, Option<FilePosition>)> {
-    let inspect = |path: &Path| Found::new(path, &fs::metadata(path).ok()?).ok();
+) -> Vec<(ExistingFile, Option<FilePosition>)> {
+    let inspect = |path: &Path| ExistingFile::new(path, &fs::metadata(path).ok()?).ok();
     let current = inspect(path);
     let rotated = rotated(path);
-    let mut files: Vec<(Found, Option<FilePosition>)> = Vec::new();
+    let mut files: Vec<(ExistingFile, Option<FilePosition>)> = Vec::new();
     for position in positions {
         let candidate = if is_other { None } else { current.as_ref() };
         let known = candidate.into_iter().chain(&rotated);
@@ -71,7 +71,7 @@ pub(crate) fn files_since(
     }
     let last = files.last().map(|(file, _)| (file.path != path, file.modified));
     if let Some((true, modified)) = last {
-        let mut later: Vec<Found> = rotated.into_iter().filter(|file| file.modified > modified).collect();
+        let mut later: Vec<ExistingFile> = rotated.into_iter().filter(|file| file.modified > modified).collect();
         later.retain(|file| files.iter().all(|(taken, _)| taken.path != file.path));
         later.sort_by_key(|file| file.modified);
         files.extend(later.into_iter().map(|file| (file, None)));
@@ -83,7 +83,7 @@ pub(crate) fn files_since(
 }
 
 /// Sibling files named like this one plus a number or date, newest first.
-fn rotated(path: &Path) -> Vec<Found> {
+fn rotated(path: &Path) -> Vec<ExistingFile> {
     let Some(name) = path.file_name() else { return Vec::new() };
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let is_rotated = |other: &[u8]| {
@@ -92,8 +92,8 @@ fn rotated(path: &Path) -> Vec<Found> {
     };
     let beside = fs::read_dir(dir).into_iter().flatten().flatten();
     let beside = beside.filter(|entry| is_rotated(entry.file_name().as_encoded_bytes()));
-    let mut files: Vec<Found> =
-        beside.filter_map(|entry| Found::new(&entry.path(), &entry.metadata().ok()?).ok()).collect();
+    let mut files: Vec<ExistingFile> =
+        beside.filter_map(|entry| ExistingFile::new(&entry.path(), &entry.metadata().ok()?).ok()).collect();
     files.sort_by_key(|file| std::cmp::Reverse(file.modified));
     files
 }
@@ -105,7 +105,7 @@ mod tests {
     /// The names of the files that are to be read, and from where.
     fn names(path: &Path, saved_position: &FilePosition, is_other: bool) -> Vec<(String, u64)> {
         let files = files_since(path, std::slice::from_ref(saved_position), is_other);
-        let name = |file: &Found| file.path.file_name().unwrap().to_str().unwrap().to_owned();
+        let name = |file: &ExistingFile| file.path.file_name().unwrap().to_str().unwrap().to_owned();
         files
             .iter()
             .map(|(file, saved_position)| {
@@ -120,7 +120,7 @@ mod tests {
         let at = |name: &str| dir.path().join(name);
         let path = at("log");
         fs::write(&path, "first\nsecond\n").unwrap();
-        let inspect_path = |path: &Path| Found::new(path, &fs::metadata(path).unwrap()).unwrap();
+        let inspect_path = |path: &Path| ExistingFile::new(path, &fs::metadata(path).unwrap()).unwrap();
         let saved_position =
             FilePosition { id: inspect_path(&path).id, head: head(&path, 6).unwrap(), offset: 6, chunks: Vec::new() };
         assert_eq!(names(&path, &saved_position, false), [("log".into(), 6)]);

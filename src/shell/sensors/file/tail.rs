@@ -13,7 +13,7 @@ use crate::config::sources::FileSource;
 use crate::sensors::feed::Feed;
 use crate::sensors::file::positions::{FilePosition, Positions};
 use crate::sensors::file::reading::Reading;
-use crate::sensors::file::rotated::{Found, files_since};
+use crate::sensors::file::rotated::{ExistingFile, files_since};
 use sensorctl_runtime::task;
 
 /// How far a source has read.
@@ -65,7 +65,7 @@ impl<'a> Tail<'a> {
     /// # Errors
     /// Why the file cannot be read.
     pub(super) async fn read(&mut self) -> io::Result<bool> {
-        let found = match Found::inspect_path(&self.path).await {
+        let found = match ExistingFile::inspect_path(&self.path).await {
             Ok(found) => found,
             Err(error) => {
                 // A file that appears later is read from its start.
@@ -106,7 +106,7 @@ impl<'a> Tail<'a> {
     }
 
     /// Resumes where the previous run ended. The first run starts as configured.
-    async fn begin(&mut self, found: Found) {
+    async fn begin(&mut self, found: ExistingFile) {
         let positions = self.positions.of(self.name);
         if positions.is_empty() {
             let position = if self.from_start { 0 } else { found.length };
@@ -156,7 +156,11 @@ impl<'a> Tail<'a> {
         self.keep(positions, false).await;
     }
 
-    async fn files_since(&self, positions: Vec<FilePosition>, is_other: bool) -> Vec<(Found, Option<FilePosition>)> {
+    async fn files_since(
+        &self,
+        positions: Vec<FilePosition>,
+        is_other: bool,
+    ) -> Vec<(ExistingFile, Option<FilePosition>)> {
         let path = self.path.clone();
         // A task that is cancelled at shutdown returns nothing.
         task::spawn_blocking(move || files_since(&path, &positions, is_other)).await.unwrap_or_default()

@@ -24,7 +24,7 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::gossip::push::busy::Busy;
 use crate::gossip::push::lag::Lag;
-use crate::gossip::push::outbox::Mark;
+use crate::gossip::push::outbox::Flags;
 use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::shared::SharedTree;
 use crate::hlc::Hlc;
@@ -453,8 +453,8 @@ impl Push {
     pub(super) fn offer(&mut self, key: &Key, scope: Scope, offer: Offer, skip: impl Fn(LinkId) -> bool) {
         let number = self.number(&key.origin);
         let (from, mark) = match offer {
-            Offer::Own { confirm } => (None, Mark { confirm, ..Mark::default() }),
-            Offer::From { link, repaired } => (Some(link), Mark { repaired, ..Mark::default() }),
+            Offer::Own { confirm } => (None, Flags { confirm, ..Flags::default() }),
+            Offer::From { link, repaired } => (Some(link), Flags { repaired, ..Flags::default() }),
         };
         // An entry that bypassed the tree will reach the parent anyway (P14).
         let parent = if mark.repaired { self.origins[number as usize].parent } else { None };

@@ -15,7 +15,7 @@ const IDLE_CAPACITY: usize = 8;
 
 /// Flags that are sent with an entry.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct Flags {
     /// The peer is to confirm that it holds the entry.
     pub confirm: bool,
     /// The entry has left its tree on the way to us (P14).
@@ -24,7 +24,7 @@ pub(super) struct Mark {
     pub shared: bool,
 }
 
-impl Mark {
+impl Flags {
     /// The flags of an entry on the shared tree.
     pub(super) const SHARED: Self = Self { confirm: false, repaired: false, shared: true };
 }
@@ -41,9 +41,9 @@ pub(super) struct Outbox {
 #[derive(Debug, Default)]
 struct Queue {
     /// The rest of this round. A key without a mark was removed.
-    round: VecDeque<(Key, Option<Mark>)>,
+    round: VecDeque<(Key, Option<Flags>)>,
     /// Keys that are not in `round`, and smaller than its last one.
-    next: BTreeMap<Key, Mark>,
+    next: BTreeMap<Key, Flags>,
     len: usize,
 }
 
@@ -53,7 +53,7 @@ impl Outbox {
     }
 
     /// Adds a key.
-    pub(super) fn add(&mut self, key: &Key, mark: Mark) {
+    pub(super) fn add(&mut self, key: &Key, mark: Flags) {
         self.half(&key.channel).add(key, mark);
     }
 
@@ -92,7 +92,7 @@ impl Outbox {
             let first = entries.len();
             let is_one_round = half.next.is_empty();
             while bytes < bytes_max
-                && let Some((key, Mark { confirm, repaired, shared })) = half.pop()
+                && let Some((key, Flags { confirm, repaired, shared })) = half.pop()
             {
                 // The entry may be forgotten by now.
                 let Some(entry) = replica.held(&key) else { continue };
@@ -117,7 +117,7 @@ impl Outbox {
 }
 
 impl Queue {
-    fn add(&mut self, key: &Key, mark: Mark) {
+    fn add(&mut self, key: &Key, mark: Flags) {
         if self.round.back().is_none_or(|(last, _)| last < key) {
             self.len += 1;
             return self.round.push_back((key.clone(), Some(mark)));
@@ -131,7 +131,7 @@ impl Queue {
             Some(at) => self.round[at].1.get_or_insert_with(new),
             None => self.next.entry(key.clone()).or_insert_with(new),
         };
-        *waiting = Mark { confirm: waiting.confirm || mark.confirm, ..mark };
+        *waiting = Flags { confirm: waiting.confirm || mark.confirm, ..mark };
     }
 
     fn remove(&mut self, key: &Key) {
@@ -146,7 +146,7 @@ impl Queue {
         self.finish_round();
     }
 
-    fn pop(&mut self) -> Option<(Key, Mark)> {
+    fn pop(&mut self) -> Option<(Key, Flags)> {
         loop {
             let (key, mark) = self.round.pop_front()?;
             self.len -= usize::from(mark.is_some());
@@ -171,7 +171,7 @@ impl Queue {
         self.round.binary_search_by(|(existing, _)| existing.cmp(key)).ok()
     }
 
-    fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Mark)> {
+    fn of_origin(&self, origin: &NodeId) -> impl Iterator<Item = (&Key, &Flags)> {
         let first = Key::new(origin.clone(), Channel::new("%").expect("the smallest name of a channel"));
         let round = self.round.range(self.round.partition_point(|(key, _)| *key < first)..);
         let round = round.take_while(move |(key, _)| key.origin == *origin);
@@ -206,7 +206,7 @@ mod tests {
                         None => prop_assert!(expected.is_empty()),
                     },
                     _ => {
-                        outbox.add(&key, Mark { confirm: step == 4, ..Mark::default() });
+                        outbox.add(&key, Flags { confirm: step == 4, ..Flags::default() });
                         *expected.entry(key).or_default() |= step == 4;
                     }
                 }

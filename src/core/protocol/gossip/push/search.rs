@@ -12,7 +12,7 @@ use crate::time::Mono;
 /// for the origin.
 pub(super) const GRAFT_FANOUT: usize = 3;
 /// An entry that seems older than this may come from an origin whose clock is behind.
-const LAG_TRUSTED: Duration = Duration::from_secs(4);
+const PLAUSIBLE_LAG_MAX: Duration = Duration::from_secs(4);
 
 impl Push {
     /// A link is gone: looks for new parents of the origins that came over it, or were asked for on it. If there were
@@ -183,6 +183,6 @@ impl Origin {
     /// forward the origin. An older entry, such as one from the two seconds before a silent parent is dropped, proves
     /// nothing.
     fn was_asked_before(&self, now: Mono, lag: Duration) -> bool {
-        self.requested_at + lag.min(LAG_TRUSTED) < now
+        self.requested_at + lag.min(PLAUSIBLE_LAG_MAX) < now
     }
 }

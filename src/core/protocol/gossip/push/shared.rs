@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::gossip::push::outbox::Mark;
+use crate::gossip::push::outbox::Flags;
 use crate::gossip::push::push_link::PushLink;
 use crate::gossip::push::{ENTRIES_ENOUGH, Offer, Origin, Push};
 use crate::hlc::Hlc;
@@ -238,7 +238,7 @@ impl Push {
                 continue;
             }
             if push_link.foreign {
-                push_link.outbox.add(key, Mark { repaired: true, ..Mark::default() });
+                push_link.outbox.add(key, Flags { repaired: true, ..Flags::default() });
             }
             push_link.paused_until = Mono::ZERO;
             self.busy.insert(*link);
@@ -265,7 +265,7 @@ impl Push {
         for (link, push_link) in &mut self.push_links {
             let was_empty = push_link.outbox.is_empty();
             if marked_on != Some(*link) && shared.has(push_link, &self.origins) && !skip(*link) {
-                push_link.outbox.add(key, Mark::SHARED);
+                push_link.outbox.add(key, Flags::SHARED);
             }
             if push_link.outbox.is_empty() {
                 continue;
@@ -288,7 +288,7 @@ impl Push {
         for (link, push_link) in &mut self.push_links {
             let is_shared = self.shared.has(push_link, &self.origins);
             if !std::mem::replace(&mut push_link.is_shared, is_shared) && is_shared {
-                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Mark::SHARED));
+                self.shared.recent.iter().for_each(|(key, ..)| push_link.outbox.add(key, Flags::SHARED));
                 push_link.paused_until = Mono::ZERO;
                 self.busy.insert(*link);
                 self.due = self.due.min(push_link.due());
