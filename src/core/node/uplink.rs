@@ -13,7 +13,7 @@ use crate::notice::Notice;
 use crate::params::Params;
 use crate::state::entry::Value;
 use crate::system;
-use crate::system::{Chains, UplinkReport};
+use crate::system::{Addr, Chains, UplinkReport};
 use crate::time::Mono;
 
 impl Node {
@@ -180,11 +180,20 @@ fn send_chains(cx: &mut Cx<'_>, gossip: &mut Gossip, link: LinkId, chains: Chain
     send_or_batch(cx, gossip, link, UplinkMessage::UplinkDigest(digest).into(), false);
 }
 
-/// True if our uplink leads to another site, dialed at a remembered address. No node monitors such a link: if the peer
+/// True if our uplink leads to another site that does not stand in for the hub. No node monitors such a link: if the peer
 /// is removed, this site never learns of it.
 fn has_uplink_to_site(topology: Topology<'_>) -> bool {
     let Some(peer) = topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)) else { return false };
     let hubs = topology.preferred_regions();
-    let is_configured = peer.dialed.is_some_and(|addr| topology.params.bootstrap.contains(&addr));
-    !is_configured && !hubs.is_empty() && !hubs.contains(&peer.region)
+    !hubs.is_empty()
+        && !hubs.contains(&peer.region)
+        && !peer.dialed.is_some_and(|addr| stands_in_for_hub(topology, &addr))
+}
+
+/// True for a bootstrap address that is meant to be used in place of the hub: the first one, or any if none is the hub's.
+/// The other addresses that come with a token are those of arbitrary gateways.
+fn stands_in_for_hub(topology: Topology<'_>, addr: &Addr) -> bool {
+    let bootstrap = &topology.params.bootstrap;
+    let is_listed = |hub: &NodeId| topology.replication.info_of(hub).is_some_and(|info| bootstrap.contains(&info.addr));
+    bootstrap.first() == Some(addr) || (bootstrap.contains(addr) && !topology.hubs().iter().any(is_listed))
 }
