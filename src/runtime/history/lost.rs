@@ -23,15 +23,16 @@ pub fn period(dir: &Path) -> Option<Range<Wall>> {
     }
 }
 
-/// Records the period lost by a gateway that joined with an empty disk. The hub stores a `metered` gateway's history.
+/// Records the period lost by a gateway that joined with an empty disk. That includes a metered gateway: nothing tells
+/// how much of its history has reached the hub.
 ///
 /// # Errors
 /// If the directory cannot be written.
-pub fn on_joined(dir: &Path, welcome: &Welcome, metered: bool) -> io::Result<()> {
+pub fn on_joined(dir: &Path, welcome: &Welcome) -> io::Result<()> {
     let roster: Roster = welcome.roster.iter().cloned().collect();
     match roster.replaced_alone(&welcome.node, &welcome.voters) {
-        Some(replaced) if !metered => write(dir, &(Wall::default()..replaced)),
-        _ => Ok(()),
+        Some(replaced) => write(dir, &(Wall::default()..replaced)),
+        None => Ok(()),
     }
 }
 

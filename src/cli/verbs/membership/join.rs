@@ -93,7 +93,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         print_location(&own);
     }
     if !args.rejoin && lost::period(&own.dir.join("data")).is_some() {
-        print_note("no other gateway has the earlier history of this region: `sensorctl restore FILE --history-only`");
+        print_note("no other gateway of this region has its earlier history: `sensorctl restore FILE --history-only`");
     }
     Ok(())
 }

@@ -59,7 +59,7 @@ impl Gateway {
                 rejoin::apply(cx, cluster, &self).await?
             }
             _ => {
-                lost::on_joined(&self.data, &self.welcome, self.metered)?;
+                lost::on_joined(&self.data, &self.welcome)?;
                 self.install(cx)?
             }
         };

@@ -108,9 +108,7 @@ impl DataDir {
             joined => joined,
         };
         let (welcome, _, from) = joined.map_err(|error| admission_error(&error))?;
-        self.write(|| {
-            lost::on_joined(&staging_dir, &welcome, token.metered).map_err(|error| failed(&staging_dir, &error))
-        })?;
+        self.write(|| lost::on_joined(&staging_dir, &welcome).map_err(|error| failed(&staging_dir, &error)))?;
         self.write(|| {
             persist_membership(&staging_dir, welcome, token.metered).map_err(|error| failed(&staging_dir, &error))
         })?;
