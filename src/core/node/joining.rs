@@ -3,6 +3,7 @@
 //! First voters found the cluster together. Any other node joins the cluster of a peer. If its region or the top came
 //! later, it joins their groups by the documents that created them.
 
+use crate::alarm::carried;
 use crate::archive::Archive;
 use crate::consensus::{Documents, Group};
 use crate::cx::Cx;
@@ -17,6 +18,8 @@ use crate::node::topology::{Topology, topology};
 use crate::notice::Notice;
 use crate::session;
 use crate::session::Standing;
+use crate::state::entry::Key;
+use crate::system;
 use crate::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.
@@ -60,7 +63,7 @@ impl Joining {
         standing: Standing,
     ) {
         let is_declined = self.declined.get(&cluster).is_some_and(|(seen, _)| standing <= *seen);
-        if is_declined || matches!(self.cluster, Some(JoiningCluster::Writing { .. })) {
+        if is_declined || has_left(topology, cluster) || matches!(self.cluster, Some(JoiningCluster::Writing { .. })) {
             return;
         }
         let Some(from) = topology.sessions.name_on(by).cloned() else { return };
@@ -352,6 +355,12 @@ impl Node {
 /// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
 fn replaces_founder(topology: Topology<'_>) -> bool {
     topology.params.initial_voters.values().flatten().count() == 1 && has_used_token(topology)
+}
+
+/// True if this node has left the cluster for a restored one. Peers that have not rejoined yet still offer it.
+fn has_left(topology: Topology<'_>, cluster: Hash) -> bool {
+    let key = Key::new(topology.me.node.clone(), system::channel(carried::FORMER_CLUSTER));
+    topology.replica().held(&key).is_some_and(|entry| entry.value.read().is_ok_and(|former: Hash| former == cluster))
 }
 
 fn has_used_token(topology: Topology<'_>) -> bool {

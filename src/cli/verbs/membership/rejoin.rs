@@ -17,10 +17,10 @@ use crate::verbs::membership::Gateway;
 use sensorctl_core::alarm::carried;
 use sensorctl_core::hard_state::{Record, Recovered};
 use sensorctl_core::hlc::Hlc;
-use sensorctl_core::id::{GroupId, NodeId, PersistSeq};
+use sensorctl_core::id::{Channel, GroupId, NodeId, PersistSeq};
 use sensorctl_core::params::Params;
 use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
-use sensorctl_core::state::entry::{Entry, Key, KeyedEntry, Scope};
+use sensorctl_core::state::entry::{self, Entry, Key, KeyedEntry, Scope};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::replace;
@@ -138,8 +138,8 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     Ok(())
 }
 
-/// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, and the region's
-/// alarms.
+/// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, the region's
+/// alarms, and the id of the former cluster.
 fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
     let stamp = stored.clock_mark.max(Hlc::new(Clock::new(0).now().wall, 0));
     let headers = stored.documents.iter().map(|document| document.header());
@@ -153,6 +153,11 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
             entries
                 .push(KeyedEntry::new(&Key::new(node.clone(), channel), &Entry { value, stamp, scope: Scope::Region }));
         }
+    }
+    if let Some(cluster) = stored.cluster {
+        let key = Key::new(node.clone(), Channel::new(carried::FORMER_CLUSTER).expect("the name is valid"));
+        entries.retain(|entry| entry.channel != key.channel);
+        entries.push(KeyedEntry::new(&key, &Entry { value: entry::Value::of(&cluster), stamp, scope: Scope::Region }));
     }
     entries.into_iter().map(Record::Own).chain([Record::ClockMark(stamp)]).collect()
 }

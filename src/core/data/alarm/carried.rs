@@ -13,6 +13,8 @@ use crate::time::Wall;
 
 /// Channel prefix of these entries.
 pub const PREFIX: &str = "@carried/";
+/// Channel of the id of the cluster that the gateway has left for the restored one.
+pub const FORMER_CLUSTER: &str = "@carried/from";
 /// Number of alarms that fit into one entry.
 const ALARMS_PER_ENTRY: usize = 16;
 
