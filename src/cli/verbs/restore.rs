@@ -45,7 +45,7 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
         | BackupError::NoCheckpoint
         | BackupError::LineTooLong(1) => {
             CliError::failed(format!("{file} is not a sensorctl backup, or its beginning is damaged"))
-                .hint("pass a file written by `sensorctl backup`")
+                .hint("pass a file written by `sensorctl backup FILE`")
         }
         why => CliError::failed(format!("{file} is not a complete backup: {why}")),
     };

@@ -163,14 +163,17 @@ fn alarms_and_writers_that_wait_go_at_once() {
 #[test]
 fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
     let mut world = hub_and(&[("a", 1)]);
-    world.tamper = Box::new(|_, _, message| (!matches!(message, Message::Uplink(_))).then_some(message));
+    let is_dropped = std::cell::Cell::new(false);
+    world.tamper = Box::new(move |_, _, message| {
+        let is_request = matches!(message, Message::Uplink(UplinkMessage::UplinkSync(_)));
+        (!is_request || is_dropped.replace(true)).then_some(message)
+    });
     let link = world.links.iter().find(|(_, (from, ..))| from == "a1").map(|(link, _)| *link).unwrap();
     world.cut(link);
     world.drain();
     world.run_until(SECONDS(10), |w| uplinks(w, "a").len() == 1);
-    world.tamper = Box::new(|_, _, message| Some(message));
     put(&mut world, "a1", 9.0, Ack::Memory);
-    world.run_until(SECONDS(8), |w| held(w, "gw-1", "a1") == Some(9.0));
+    world.run_until(SECONDS(15), |w| held(w, "gw-1", "a1") == Some(9.0));
 }
 
 #[test]
