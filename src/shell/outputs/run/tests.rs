@@ -87,7 +87,9 @@ async fn an_outage_loses_nothing_and_repeats_nothing() {
     until(|| newest() > away + 20).await;
     let later = node.clock().now().mono + Duration::from_secs(3600);
     until(|| !problems.reasons(later).is_empty()).await;
-    assert!(problems.reasons(later)[0].starts_with("output db (here) cannot be reached: it is down; values wait"));
+    assert!(
+        problems.reasons(later)[0].starts_with("output db (here) cannot be reached: it is down; values are queued")
+    );
     database.0.lock().unwrap().is_down = false;
     until(|| has() > before + 20).await;
     running.stop().await;
