@@ -328,8 +328,7 @@ async fn refuse_clashes(client: &Client, target: &str, rows: &[HistoryRow]) -> R
     let refuse = async |rows: Vec<HistoryRow>| {
         let Some(row) = rows.first() else { return Ok(()) };
         let message = format!("{target} has another reading at {}; nothing was changed", time::date_time(&row.time));
-        Err(CliError::failed(message)
-            .hint("remove that reading first with `history strike`, or choose another name"))
+        Err(CliError::failed(message).hint("remove that reading first with `history strike`, or choose another name"))
     };
     selection.each(client, refuse).await
 }
