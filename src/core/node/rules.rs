@@ -323,3 +323,19 @@ fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)>
         Vec::new()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_keeps_the_rules_of_the_top_in_the_first_document_of_an_epoch() {
+        let region = RegionId::new("kiosk").unwrap();
+        let params = Params::new("lab", NodeId::new("kiosk-1").unwrap(), region.clone(), "kiosk-1".into());
+        let mut rules = RuleState::new(&params);
+        rules.newest = Arc::new(RuleSet { number: 3, ..RuleSet::default() });
+        for (committed, number) in [(None, 3), (Some(Index(10_000_000_000)), 3), (Some(Index(7)), 0)] {
+            assert_eq!(rules.for_alerting(&region, committed).0.number, number, "{committed:?}");
+        }
+    }
+}

@@ -82,3 +82,36 @@ impl Alarms {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::about::Sight;
+
+    #[test]
+    fn only_an_end_after_the_start_of_an_incident_closes_it() {
+        let at = Wall::from_millis;
+        for (over, alarms_after) in [(at(1000), 2), (at(3000), 1)] {
+            let ended = Alarm {
+                number: Some(1),
+                state: State::Over,
+                over: Some(over),
+                last_wrong: Some(Sight::default()),
+                news: 2,
+                told: [("duty".to_owned(), Delivery { news: 1, ..Delivery::default() })].into(),
+                ..Alarm::default()
+            };
+            let mut alarms = Alarms { alarms: vec![ended], last: 1, ..Alarms::default() };
+            let incident = Incident {
+                region: RegionId::new("main").unwrap(),
+                receiver: "duty".to_owned(),
+                alarm: Alarm { state: State::Ringing, since: at(2000), rang: Some(at(2000)), ..Alarm::default() },
+                epoch: None,
+                may_be_overtaken: false,
+                request: Some(1),
+            };
+            alarms.resume(NodeId::new("gw-1").unwrap(), incident, at(4000));
+            assert_eq!(alarms.alarms.len(), alarms_after, "{over:?}");
+        }
+    }
+}

@@ -163,6 +163,7 @@ fn alarms_and_writers_that_wait_go_at_once() {
 #[test]
 fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
     let mut world = hub_and(&[("a", 1)]);
+    world.said.clear();
     let is_dropped = std::cell::Cell::new(false);
     world.tamper = Box::new(move |_, _, message| {
         let is_request = matches!(message, Message::Uplink(UplinkMessage::UplinkSync(_)));
@@ -174,6 +175,9 @@ fn a_site_whose_request_for_an_uplink_was_dropped_dials_again() {
     world.run_until(SECONDS(10), |w| uplinks(w, "a").len() == 1);
     put(&mut world, "a1", 9.0, Ack::Memory);
     world.run_until(SECONDS(15), |w| held(w, "gw-1", "a1") == Some(9.0));
+    let closes =
+        |message: &Message| matches!(message, Message::Uplink(UplinkMessage::UplinkSync(it)) if it.held.is_none());
+    assert!(world.said.iter().any(|(from, message)| from.starts_with("gw-") && closes(message)));
 }
 
 #[test]
