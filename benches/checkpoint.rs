@@ -6,7 +6,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use sensorctl::core::fusion::document::{GroupSelection, fuse_region, summarize};
+use sensorctl::core::fusion::document::{Chosen, fuse_region, summarize};
 use sensorctl::core::fusion::params::Rules;
 use sensorctl::core::hlc::Hlc;
 use sensorctl::core::id::{Channel, Index, NodeId, RegionId};
@@ -68,7 +68,7 @@ fn checkpoint(c: &mut Criterion) {
     group.bench_function("body: written, hashed, packed", |b| b.iter(|| Body::of(black_box(refs(&after)))));
     group.bench_function("estimates", |b| {
         b.iter(|| {
-            let chosen = GroupSelection::of(refs(&after), &region, &rules);
+            let chosen = Chosen::of(refs(&after), &region, &rules);
             (fuse_region(&chosen, WALL), summarize(&chosen, Index(1), WALL))
         });
     });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::alarm::limit_units;
 use crate::alarm::look::{Findings, Scene, add_expired, excursions, look};
 use crate::alarm::rule::Checked;
-use crate::fusion::document::{Fused, GroupSelection, Summary, fuse_region, summarize};
+use crate::fusion::document::{Chosen, Fused, Summary, fuse_region, summarize};
 use crate::fusion::params::Rules;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, Index, NodeId, RegionId};
@@ -233,7 +233,7 @@ impl Readings {
         let readings = || self.entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let (body, counts) = Body::of(readings());
         let taken = self.taken_at.wall();
-        let chosen = self.rules.as_ref().map(|rules| GroupSelection::of(readings(), &self.region, rules));
+        let chosen = self.rules.as_ref().map(|rules| Chosen::of(readings(), &self.region, rules));
         let summarized = if self.summarized { chosen.as_ref() } else { None };
         let summary = summarized.map(|chosen| summarize(chosen, self.index, taken));
         let fused = chosen.as_ref().map(|chosen| Box::new(fuse_region(chosen, taken)));

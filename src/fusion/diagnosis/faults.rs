@@ -51,9 +51,9 @@ impl Fault {
 }
 
 /// A fault becomes active at this score.
-pub const FAULT_SET_SCORE: f64 = 0.5;
+pub const CONDEMNED: f64 = 0.5;
 /// A fault clears below this score.
-pub const FAULT_CLEAR_SCORE: f64 = 0.1;
+pub const ABSOLVED: f64 = 0.1;
 
 /// The score of each kind of fault, from 0 to 1, and since when it is active.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -95,10 +95,10 @@ impl Scores {
     /// Sets a score.
     pub(super) fn set(&mut self, fault: Fault, score: f64, at: Wall) {
         self.scores[fault as usize] = score as f32;
-        if score >= FAULT_SET_SCORE && !self.stands(fault) {
+        if score >= CONDEMNED && !self.stands(fault) {
             self.since[fault as usize] = at;
             self.active |= 1 << fault as u8;
-        } else if score < FAULT_CLEAR_SCORE {
+        } else if score < ABSOLVED {
             self.active &= !(1 << fault as u8);
         }
     }

@@ -38,7 +38,7 @@ use sensorctl_values::time::Wall;
 
 #[doc(hidden)]
 pub use crate::diagnosis::baseline::Baseline;
-pub use crate::diagnosis::faults::{FAULT_CLEAR_SCORE, FAULT_SET_SCORE, Fault};
+pub use crate::diagnosis::faults::{ABSOLVED, CONDEMNED, Fault};
 #[doc(hidden)]
 pub use crate::diagnosis::peers::{Comparison, Levels};
 

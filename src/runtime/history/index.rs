@@ -7,7 +7,7 @@ use crate::history::headers::{Extent, Line};
 use crate::history::written::Written;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Hash, NodeId, Voter};
-use sensorctl_core::series::{BlockMeta, Header, Kind};
+use sensorctl_core::series::{Header, Kind, Mark};
 use sensorctl_core::time::Wall;
 
 /// A block.
@@ -164,7 +164,7 @@ impl Index {
 
     /// The blocks of a chain that determine which rollups are due. Rollups of a released version are recomputed while
     /// their samples are stored; deleted rollups are not.
-    pub(crate) fn current_marks(&self, owner: &Voter) -> Vec<BlockMeta> {
+    pub(crate) fn current_marks(&self, owner: &Voter) -> Vec<Mark> {
         let lacks_samples =
             |rows: &Entry| self.overlapping(rows.from, rows.to, Some(owner)).any(|(_, it)| it.is_gone(Kind::Raw));
         let counts = |entry: &Entry| match entry.kind {
@@ -175,7 +175,7 @@ impl Index {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let counting = all.filter(|(_, entry)| counts(entry));
         counting
-            .map(|((_, number), Entry { kind, from, to, count, .. })| BlockMeta { number, kind, from, to, count })
+            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
             .collect()
     }
 
@@ -253,11 +253,11 @@ impl Index {
     }
 
     /// The blocks of a chain whose payloads are stored.
-    pub(super) fn marks(&self, owner: &Voter) -> Vec<BlockMeta> {
+    pub(super) fn marks(&self, owner: &Voter) -> Vec<Mark> {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let existing = all.filter(|(_, entry)| entry.payload.is_some());
         existing
-            .map(|((_, number), Entry { kind, from, to, count, .. })| BlockMeta { number, kind, from, to, count })
+            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
             .collect()
     }
 

@@ -22,7 +22,7 @@ pub const ALARMS_MAX: usize = 512;
 const RESERVED_PER_RULE: usize = 4;
 /// How long a resolved alarm is kept to notify a receiver that is not configured on any gateway. For configured
 /// receivers there is no limit.
-pub const UNSENT_RETENTION: Duration = Duration::from_secs(2 * 3600);
+pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
 const ENDING_LISTED_FOR: Duration = Duration::from_secs(10);
@@ -238,7 +238,7 @@ impl Alarm {
     fn is_retained(&self, receivers: &BTreeSet<&String>, now: Wall) -> bool {
         let Some(ended) = self.news_at.or(self.over) else { return false };
         let mut unsent = self.told.iter().filter(|(_, delivery)| delivery.news < self.news);
-        unsent.any(|(to, _)| receivers.contains(to) || now < ended + UNSENT_RETENTION)
+        unsent.any(|(to, _)| receivers.contains(to) || now < ended + KEPT)
             || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 

@@ -59,19 +59,19 @@ pub struct AlarmConfig {
 /// `@told`: receipts for the notifications that a gateway has sent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DeliveryReceipts {
+pub struct Marks {
     /// Receipts that documents may not have yet.
-    pub marks: Vec<DeliveryReceipt>,
+    pub marks: Vec<Mark>,
     /// Receipts for other regions that have no leader. Older versions must not mistake them for agreed ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub unconfirmed: Vec<DeliveryReceipt>,
+    pub unconfirmed: Vec<Mark>,
 }
 
-impl DeliveryReceipts {
+impl Marks {
     /// The longest prefix of `marks` that fits into a value.
-    pub fn first(marks: &[DeliveryReceipt]) -> Self {
+    pub fn first(marks: &[Mark]) -> Self {
         let mut room = VALUE_BYTES_MAX - r#"{"marks":[],"unconfirmed":[]}"#.len();
-        let fits = |mark: &&DeliveryReceipt| {
+        let fits = |mark: &&Mark| {
             let left = room.checked_sub(Value::of(mark).as_str().len() + 1);
             room = left.unwrap_or_default();
             left.is_some()
@@ -82,7 +82,7 @@ impl DeliveryReceipts {
 
 /// A receipt for a notification that was sent or given up.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct DeliveryReceipt {
+pub struct Mark {
     /// The region of its alarm, if that is not the one of the gateway that was to send it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<RegionId>,
@@ -134,12 +134,12 @@ pub struct Notification {
 
 impl Notification {
     /// Creates the receipt for this outcome.
-    pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> DeliveryReceipt {
+    pub fn mark(&self, at: Wall, outcome: Result<(), String>) -> Mark {
         let Alarm { number, news, .. } = self.alarm;
         let region = self.region.clone();
         let to = self.to.clone();
         let failed = outcome.err().map(|why| why.chars().take(FAILED_CHARS_MAX).collect());
-        DeliveryReceipt { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
+        Mark { region, number: number.unwrap_or_default(), news, to, at, failed, fired: self.alarm.rang }
     }
 
     /// Whether both notifications are for the same alarm and receiver.
@@ -151,7 +151,7 @@ impl Notification {
     }
 }
 
-impl DeliveryReceipt {
+impl Mark {
     /// Whether this receipt is for `notification`, or for a later one to the same receiver.
     pub fn covers(&self, notification: &Notification) -> bool {
         let is_same = Some(self.number) == notification.alarm.number
@@ -201,11 +201,11 @@ impl Alarms {
     }
 
     /// Applies a gateway's receipt.
-    pub fn mark(&mut self, mark: &DeliveryReceipt) {
+    pub fn mark(&mut self, mark: &Mark) {
         self.mark_all(std::slice::from_ref(mark));
     }
 
-    pub(crate) fn mark_all(&mut self, marks: &[DeliveryReceipt]) {
+    pub(crate) fn mark_all(&mut self, marks: &[Mark]) {
         let mut numbered: BTreeMap<_, _> = self.alarms.iter_mut().map(|alarm| (alarm.number, alarm)).collect();
         for mark in marks {
             if let Some(alarm) = numbered.get_mut(&Some(mark.number)) {
@@ -260,7 +260,7 @@ impl Alarms {
     }
 
     /// Whether there is a pending alarm that `document` lacks.
-    pub fn has_pending_missing_from(&self, document: &Self) -> bool {
+    pub fn waits_unlike(&self, document: &Self) -> bool {
         let waiting = |alarms: &Self| {
             let waiting = alarms.alarms.iter().filter(|alarm| alarm.state == State::Waiting);
             waiting.map(|alarm| (alarm.rule.clone(), alarm.about.clone(), alarm.since)).collect::<BTreeSet<_>>()

@@ -110,7 +110,7 @@ pub fn groups_of<'a>(
 /// The groups of a region that fit into documents and summaries, each with its members in order. A hundred thousand
 /// sensors may have as many quantities, so the rest are only counted.
 #[derive(Clone, Debug)]
-pub struct GroupSelection {
+pub struct Chosen {
     region: RegionId,
     rules: Rules,
     groups: BTreeMap<GroupKey, Vec<MemberWithUnit>>,
@@ -123,7 +123,7 @@ pub struct GroupSelection {
     listed: Vec<GroupKey>,
 }
 
-impl GroupSelection {
+impl Chosen {
     /// Takes a region's readings, in key order.
     pub fn of<'a>(entries: impl Iterator<Item = (KeyRef<'a>, &'a Entry)>, region: &RegionId, rules: &Rules) -> Self {
         let readings = entries.filter(|(key, _)| !key.channel.is_system());
@@ -187,8 +187,8 @@ impl GroupSelection {
 }
 
 /// The estimates of a region's groups as of `at`. The same readings, rules and time give the same bytes.
-pub fn fuse_region(chosen: &GroupSelection, at: Wall) -> Fused {
-    let GroupSelection { region, rules, estimated, omitted, .. } = chosen;
+pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
+    let Chosen { region, rules, estimated, omitted, .. } = chosen;
     let estimated = estimated.iter().map(|key| {
         let (part, terms) = chosen.part(key, EXACT_MAX, at);
         let partial = Partial::of(region.clone(), part.share);
@@ -199,8 +199,8 @@ pub fn fuse_region(chosen: &GroupSelection, at: Wall) -> Fused {
 }
 
 /// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
-pub fn summarize(chosen: &GroupSelection, index: Index, at: Wall) -> Summary {
-    let GroupSelection { region, listed: retained_count, .. } = chosen;
+pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
+    let Chosen { region, listed: retained_count, .. } = chosen;
     let parts =
         |exact_max: usize| retained_count.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
     let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
@@ -306,7 +306,7 @@ pub fn verify<'a>(
     at: Wall,
 ) -> Result<(), String> {
     let rules = rules_of(fused)?;
-    check_equal(fused, &fuse_region(&GroupSelection::of(entries, region, &rules), at))
+    check_equal(fused, &fuse_region(&Chosen::of(entries, region, &rules), at))
 }
 
 /// Whether a global document's estimates are those of its regions' summaries, byte for byte. The summaries are
@@ -330,7 +330,7 @@ pub fn summarize_again<'a>(
     index: Index,
     at: Wall,
 ) -> Result<Summary, String> {
-    Ok(summarize(&GroupSelection::of(entries, region, &rules_of(fused)?), index, at))
+    Ok(summarize(&Chosen::of(entries, region, &rules_of(fused)?), index, at))
 }
 
 fn rules_of(fused: &Fused) -> Result<Rules, String> {
@@ -394,7 +394,7 @@ mod tests {
     #[test]
     fn the_estimates_of_a_document_are_recomputed_from_its_readings() {
         let (eu, rules, readings) = (region("eu"), Rules::default(), entries(10, 0.0));
-        let fused = fuse_region(&GroupSelection::of(refs(&readings), &eu, &rules), NOW);
+        let fused = fuse_region(&Chosen::of(refs(&readings), &eu, &rules), NOW);
         assert_eq!((fused.estimates.len(), fused.estimates[0].used), (1, 10));
         let read: Fused = serde_json::from_str(&serde_json::to_string(&fused).unwrap()).unwrap();
         assert_eq!(verify(&read, refs(&readings), &eu, NOW), Ok(()));
@@ -432,7 +432,7 @@ mod tests {
                 for (key, entry) in &renamed {
                     flat.put(&region("one"), &key.origin, &key.channel, &entry.value.reading().unwrap());
                 }
-                let summary = summarize(&GroupSelection::of(refs(&renamed), name, &rules), Index(7), NOW);
+                let summary = summarize(&Chosen::of(refs(&renamed), name, &rules), Index(7), NOW);
                 summaries.push(serde_json::from_str::<Summary>(&serde_json::to_string(&summary).unwrap()).unwrap());
                 assert_eq!(summary.index, Index(7));
             }
@@ -457,10 +457,8 @@ mod tests {
             held
         };
         let readings: Vec<_> = names.iter().map(|name| (name, of(name))).collect();
-        let own: Vec<Fused> = readings
-            .iter()
-            .map(|(name, held)| fuse_region(&GroupSelection::of(refs(held), name, &rules), NOW))
-            .collect();
+        let own: Vec<Fused> =
+            readings.iter().map(|(name, held)| fuse_region(&Chosen::of(refs(held), name, &rules), NOW)).collect();
         let again = |i: usize, entries: &[(Key, Entry)]| {
             summarize_again(&own[i], refs(entries), readings[i].0, Index(3), NOW).unwrap()
         };
@@ -483,7 +481,7 @@ mod tests {
             (key, Entry { value: Value::of(&value), stamp: Hlc::new(NOW, 0), scope: Scope::Global })
         };
         let readings: Vec<_> = (0..4000).map(sensor).collect();
-        let summary = summarize(&GroupSelection::of(refs(&readings), &region("eu"), &everywhere()), Index(7), NOW);
+        let summary = summarize(&Chosen::of(refs(&readings), &region("eu"), &everywhere()), Index(7), NOW);
         assert!(serde_json::to_string(&summary).unwrap().len() < SUMMARY_BYTES_MAX + 4096);
         assert_eq!(summary.parts.len() as u64 + summary.omitted, 40);
     }
@@ -503,14 +501,14 @@ mod tests {
         };
         let entry = |(key, value)| (key, Entry { value, stamp: Hlc::new(NOW, 0), scope: Scope::Global });
         let readings: Vec<_> = (0..3_000).map(alone).chain((0..2 * 300).map(in_twos)).map(entry).collect();
-        let chosen = GroupSelection::of(refs(&readings), &eu, &rules);
+        let chosen = Chosen::of(refs(&readings), &eu, &rules);
         let taken: usize = chosen.groups.values().map(Vec::len).sum();
         assert_eq!(taken, 2 * ESTIMATES_MAX, "pairs, and not those that stand alone");
         let fused = fuse_region(&chosen, NOW);
         assert_eq!((fused.estimates.len(), fused.omitted), (ESTIMATES_MAX, 300 - ESTIMATES_MAX as u64));
         assert!(fused.estimates.iter().all(|estimate| estimate.n == 2));
         assert!(summarize(&chosen, Index(7), NOW).parts.is_empty(), "no rule joins regions");
-        let retained_count = summarize(&GroupSelection::of(refs(&readings), &eu, &everywhere()), Index(7), NOW);
+        let retained_count = summarize(&Chosen::of(refs(&readings), &eu, &everywhere()), Index(7), NOW);
         assert_eq!(retained_count.parts.len() as u64 + retained_count.omitted, ESTIMATES_MAX as u64);
     }
 
@@ -536,7 +534,7 @@ mod tests {
         let (eu, rules, readings) = (region("eu"), Rules::new(params.clone()).unwrap(), entries(10, 0.0));
         let terms = rules.terms(Some("hall"));
         assert_eq!((terms.tolerate, Some(terms.method)), (Some(1), method));
-        let fused = fuse_region(&GroupSelection::of(refs(&readings), &eu, &rules), NOW);
+        let fused = fuse_region(&Chosen::of(refs(&readings), &eu, &rules), NOW);
         assert_eq!(fused.params, params);
         let read: Fused = serde_json::from_str(&serde_json::to_string(&fused).unwrap()).unwrap();
         assert_eq!(read, fused);
@@ -556,7 +554,7 @@ mod tests {
     #[test]
     fn a_summary_with_any_invalid_share_is_rejected() {
         let (eu, rules, readings) = (region("eu"), everywhere(), entries(3, 0.0));
-        let sound = summarize(&GroupSelection::of(refs(&readings), &eu, &rules), Index(7), NOW);
+        let sound = summarize(&Chosen::of(refs(&readings), &eu, &rules), Index(7), NOW);
         assert_eq!((sound.parts.len(), sound.check()), (1, Ok(())));
         let mut twice = sound.parts[0].clone();
         let Content::Members(members) = &mut twice.share.content else { panic!("three are told by name") };
@@ -570,7 +568,7 @@ mod tests {
     fn oversized_groups_are_summarized_as_sketches() {
         let (eu, rules, few) = (region("eu"), everywhere(), SUMMARY_EXACT_MAX as u32);
         let retained_count =
-            |readings: &[(Key, Entry)]| summarize(&GroupSelection::of(refs(readings), &eu, &rules), Index(7), NOW);
+            |readings: &[(Key, Entry)]| summarize(&Chosen::of(refs(readings), &eu, &rules), Index(7), NOW);
         let sketches = |summary: &Summary| {
             summary.parts.iter().filter(|part| matches!(part.share.content, Content::Sketch(_))).count()
         };

@@ -10,7 +10,7 @@ use crate::time::Wall;
 
 /// The block metadata needed for scheduling.
 #[derive(Clone, Copy, Debug)]
-pub struct BlockMeta {
+pub struct Mark {
     /// Its number in the chain.
     pub number: u64,
     /// What it holds.
@@ -72,17 +72,17 @@ impl Slot {
 }
 
 /// What is due next in a chain with these blocks, whose payloads are all held.
-pub fn due(blocks: &[BlockMeta], now: Wall) -> Option<Due> {
+pub fn due(blocks: &[Mark], now: Wall) -> Option<Due> {
     all_due(blocks, now).into_iter().next()
 }
 
 /// All due minute rollups in time order; if there are none, all due hour rollups.
-pub fn all_due(blocks: &[BlockMeta], now: Wall) -> Vec<Due> {
+pub fn all_due(blocks: &[Mark], now: Wall) -> Vec<Due> {
     RULES.iter().map(|rule| rule.due(blocks, now)).find(|due| !due.is_empty()).unwrap_or_default()
 }
 
 impl Rule {
-    fn due(&self, blocks: &[BlockMeta], now: Wall) -> Vec<Due> {
+    fn due(&self, blocks: &[Mark], now: Wall) -> Vec<Due> {
         let mut slots: BTreeMap<u64, Slot> = BTreeMap::new();
         for block in blocks.iter().filter(|block| block.kind == self.of || block.kind == self.kind) {
             let within = block.from.as_millis() / self.slot..=block.to.as_millis() / self.slot;
@@ -152,9 +152,9 @@ impl Due {
 mod tests {
     use super::*;
 
-    fn raw(number: u64, hour: u64, count: u64) -> BlockMeta {
+    fn raw(number: u64, hour: u64, count: u64) -> Mark {
         let from = Wall::from_millis(hour * HOUR + 5);
-        BlockMeta { number, kind: Kind::Raw, from, to: Wall::from_millis(hour * HOUR + HOUR + 5), count }
+        Mark { number, kind: Kind::Raw, from, to: Wall::from_millis(hour * HOUR + HOUR + 5), count }
     }
 
     fn hours(due: Option<Due>) -> Option<(Kind, u64, u64)> {
@@ -166,12 +166,12 @@ mod tests {
     }
 
     /// Computes rollups until none is due.
-    fn settle(blocks: &mut Vec<BlockMeta>, now: Wall) -> Vec<(Kind, u64, u64)> {
+    fn settle(blocks: &mut Vec<Mark>, now: Wall) -> Vec<(Kind, u64, u64)> {
         let mut all = Vec::new();
         while let Some(due) = due(blocks, now) {
             let number = blocks.iter().map(|block| block.number).max().unwrap() + 1;
             let to = Wall::from_millis(due.to.as_millis() - 1);
-            blocks.push(BlockMeta { number, kind: due.kind, from: due.from, to, count: 1 });
+            blocks.push(Mark { number, kind: due.kind, from: due.from, to, count: 1 });
             all.extend(hours(Some(due)));
         }
         all

@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 pub use block::{Header, Kind, Sealed};
-pub use due::{BlockMeta, Due, due};
+pub use due::{Due, Mark, due};
 #[doc(hidden)]
 pub use payload::count;
 pub use picker::Picker;

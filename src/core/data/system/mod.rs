@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::alarm::post::{AlarmConfig, DeliveryReceipts, Letters};
+use crate::alarm::post::{AlarmConfig, Letters, Marks};
 use crate::fusion::document::Summary;
 use crate::hlc::Hlc;
 use crate::id::{Channel, Hash, Index, NodeId, RegionId, StoreId, Term, Voter};
@@ -334,7 +334,7 @@ pub const HEALTH: &str = "@health";
 pub const HISTORY: &str = "@history";
 /// Channel of [`AlarmConfig`].
 pub const ALARMS: &str = "@alarms";
-/// Channel of [`DeliveryReceipts`].
+/// Channel of [`Marks`].
 pub const TOLD: &str = "@told";
 /// Channel of [`Letters`].
 pub const TELL: &str = "@tell";
@@ -432,7 +432,7 @@ pub enum SystemValue {
     /// `@alarms`.
     Alarms(AlarmConfig),
     /// `@told`.
-    Told(DeliveryReceipts),
+    Told(Marks),
     /// `@tell`.
     Tell(Letters),
     /// `@waiting`.

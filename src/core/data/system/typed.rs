@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::alarm::post::{AlarmConfig, DeliveryReceipts, Letters, ReceiverStates};
+use crate::alarm::post::{AlarmConfig, Letters, Marks, ReceiverStates};
 use crate::ledger::rules_report::{self, RulesReport};
 use crate::system::{self, Chains, CheckpointRef, Health, LeaderClaim, NodeInfo, Turn, UplinkReport};
 
@@ -27,7 +27,7 @@ system_channels! {
     Health => system::HEALTH,
     LeaderClaim => system::LEADER,
     Letters => system::TELL,
-    DeliveryReceipts => system::TOLD,
+    Marks => system::TOLD,
     NodeInfo => system::NODE,
     // A part of the report, which is cheaper to decode.
     ReceiverStates => rules_report::CHANNEL,

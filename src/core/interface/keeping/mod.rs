@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hlc::Hlc;
 use crate::id::{Hash, Voter};
-use crate::series::{BlockMeta, Header, Kind, Sealed, Series, Source, Span, Table};
+use crate::series::{Header, Kind, Mark, Sealed, Series, Source, Span, Table};
 use crate::time::Wall;
 use crate::{base64_bytes, series};
 
@@ -153,7 +153,7 @@ impl MemoryHistory {
             self.blocks.values().filter(|block| block.chain() == *me).map(|block| &**block).collect();
         let mark = |block: &&Block| {
             let &Header { number, kind, from, to, count, .. } = &block.header;
-            BlockMeta { number, kind, from, to, count }
+            Mark { number, kind, from, to, count }
         };
         let due = series::due(&own.iter().map(mark).collect::<Vec<_>>(), now)?;
         let of = |kind: Kind| {

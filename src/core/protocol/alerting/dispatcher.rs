@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::judge::State;
-use crate::alarm::post::{ABROAD_MAX, DeliveryReceipt, DeliveryReceipts, Letters, Notification};
+use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
 use crate::alerting::evaluator::Unconfirmed;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
@@ -57,7 +57,7 @@ struct DeliveryId {
 
 #[derive(Debug)]
 struct Receipt {
-    mark: DeliveryReceipt,
+    mark: Mark,
     last_needed: Option<Mono>,
 }
 
@@ -156,7 +156,7 @@ impl Dispatcher {
     }
 
     /// Restores the receipts that this gateway published before its start.
-    pub(crate) fn recall(&mut self, earlier: DeliveryReceipts) {
+    pub(crate) fn recall(&mut self, earlier: Marks) {
         for (is_unconfirmed, marks) in [(false, earlier.marks), (true, earlier.unconfirmed)] {
             for mark in marks {
                 let id = DeliveryId {
@@ -201,8 +201,7 @@ impl Dispatcher {
 
     fn publish_receipts(&self, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
         // Agreed receipts may stay in the entry. Unconfirmed ones could be misattributed to the next leaderless period.
-        let has_unconfirmed =
-            || inputs.replica.system(inputs.me()).is_some_and(|it: DeliveryReceipts| !it.unconfirmed.is_empty());
+        let has_unconfirmed = || inputs.replica.system(inputs.me()).is_some_and(|it: Marks| !it.unconfirmed.is_empty());
         if !self.unrecorded.is_empty() || has_unconfirmed() {
             inputs.publish_if_changed(&self.unrecorded_receipts(), facts);
         }
@@ -210,12 +209,12 @@ impl Dispatcher {
 
     /// The unrecorded receipts that fit into an entry, the newest first: a site that is cut off records none for a long
     /// time.
-    fn unrecorded_receipts(&self) -> DeliveryReceipts {
+    fn unrecorded_receipts(&self) -> Marks {
         let mut unrecorded: Vec<_> =
             self.unrecorded.iter().filter_map(|id| Some((id, &self.receipts.get(id)?.mark))).collect();
         unrecorded.sort_by_key(|(_, mark)| std::cmp::Reverse(mark.at));
-        let fitting = DeliveryReceipts::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
-        let mut marks = DeliveryReceipts::default();
+        let fitting = Marks::first(&unrecorded.iter().map(|(_, mark)| (*mark).clone()).collect::<Vec<_>>());
+        let mut marks = Marks::default();
         for ((id, _), mark) in unrecorded.into_iter().zip(fitting.marks) {
             if id.is_unconfirmed {
                 marks.unconfirmed.push(mark);

@@ -9,7 +9,7 @@ use crate::alarm::carried;
 use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::look::Verdict;
-use crate::alarm::post::{DeliveryReceipt, DeliveryReceipts};
+use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
 use crate::alerting::backfill::Backfill;
 use crate::alerting::presence::Presence;
@@ -70,7 +70,7 @@ pub(super) struct Unconfirmed {
     /// The last alarm number in documents when unconfirmed evaluation began.
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
-    sent: Vec<DeliveryReceipt>,
+    sent: Vec<Mark>,
     /// The receivers that its alarms cannot reach, if there are any.
     flaws: Option<RuleWarnings>,
 }
@@ -181,7 +181,7 @@ impl Evaluator {
         }
     }
 
-    pub(crate) fn on_sent_unconfirmed(&mut self, mark: DeliveryReceipt) {
+    pub(crate) fn on_sent_unconfirmed(&mut self, mark: Mark) {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.sent.push(mark);
         }
@@ -322,7 +322,7 @@ impl Evaluator {
         self.flaws = Some(warnings);
         if alarms.is_news_to(inputs.accepted) {
             facts.push(Fact::CheckpointNow);
-        } else if alarms.has_pending_missing_from(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
+        } else if alarms.waits_unlike(inputs.accepted) || alarms.remembers_more_than(inputs.accepted) {
             facts.push(Fact::CheckpointSoon);
         }
     }
@@ -400,7 +400,7 @@ fn step_unconfirmed(
         evaluation.rules = evaluation.rules.iter().map(|rule| rule.clone().among_regions(|_| false)).collect();
         evaluation.excursions.clear();
     }
-    let DeliveryReceipts { mut marks, unconfirmed: remote } = receipts(inputs);
+    let Marks { mut marks, unconfirmed: remote } = receipts(inputs);
     marks.retain(|mark| mark.number <= unconfirmed.last_agreed);
     marks.extend(remote);
     marks.append(&mut unconfirmed.sent);
@@ -498,10 +498,10 @@ fn senders(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<NodeId> {
 }
 
 /// The receipts that gateways have published for this region. Each region has numbers of its own.
-fn receipts(inputs: &Inputs<'_>) -> DeliveryReceipts {
-    let mut all = DeliveryReceipts::default();
-    for (node, marks) in inputs.replica.system_values::<DeliveryReceipts>() {
-        let is_ours = |mark: &DeliveryReceipt| match &mark.region {
+fn receipts(inputs: &Inputs<'_>) -> Marks {
+    let mut all = Marks::default();
+    for (node, marks) in inputs.replica.system_values::<Marks>() {
+        let is_ours = |mark: &Mark| match &mark.region {
             Some(region) => *region == inputs.params.region,
             None => !inputs.cluster.is_remote(node),
         };

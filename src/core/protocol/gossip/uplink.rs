@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::alarm::post::DeliveryReceipts;
+use crate::alarm::post::Marks;
 use crate::cx::Cx;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
 use crate::ledger::rules_report;
@@ -71,7 +71,7 @@ fn concerns_all(channel: &Channel) -> bool {
 /// The regions for which an entry of `@told` has receipts. These regions wait for the receipts before they send their
 /// next notifications.
 fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
-    let marks: DeliveryReceipts = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
+    let marks: Marks = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
 }
 

@@ -39,7 +39,7 @@ fn an_alarm_waits_rings_and_is_over() {
     let mut go = |minute, verdict, value| {
         let before = alarms.clone();
         alarms.judge(&rules, found(verdict, Some(value)), at(minute));
-        (shown(&alarms), alarms.has_pending_missing_from(&before), alarms.is_news_to(&before))
+        (shown(&alarms), alarms.waits_unlike(&before), alarms.is_news_to(&before))
     };
     assert_eq!(go(0, Verdict::Right, 3.0), (None, false, false));
     assert_eq!(go(1, Verdict::Wrong, 5.3), (Some((State::Waiting, None)), true, false));
