@@ -8,12 +8,12 @@ use crate::message::session::ErrorCode;
 use crate::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::message::{GossipMessage, Message, UplinkMessage};
 use crate::node::Node;
-use crate::node::topology::{Topology, topology};
+use crate::node::topology::topology;
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::state::entry::Value;
 use crate::system;
-use crate::system::{Addr, Chains, UplinkReport};
+use crate::system::{Chains, UplinkReport};
 use crate::time::Mono;
 
 impl Node {
@@ -31,7 +31,7 @@ impl Node {
     pub(super) fn on_hub_error(&mut self, cx: &mut Cx<'_>, link: LinkId, code: ErrorCode) {
         if code == ErrorCode::UnknownType && self.topology().own_uplink() == Some(link) {
             self.metering.on_hub_outdated();
-            self.replication.gossip_mut().want_uplink(cx, false, Vec::new());
+            self.replication.gossip_mut().want_uplink(cx, false, Vec::new(), Vec::new());
             self.tick_metering(cx);
         }
     }
@@ -40,10 +40,10 @@ impl Node {
     pub(super) fn tick_uplink(&mut self, cx: &mut Cx<'_>) {
         self.tick_metering(cx);
         if self.replication.is_metered() {
-            let is_wanted =
-                self.metering.wants_uplink(topology!(self), cx.now.mono) && !has_uplink_to_site(self.topology());
+            let is_wanted = self.metering.wants_uplink(topology!(self), cx.now.mono);
+            let regions = self.topology().preferred_regions();
             let hubs = self.topology().hubs();
-            self.replication.gossip_mut().want_uplink(cx, is_wanted, hubs);
+            self.replication.gossip_mut().want_uplink(cx, is_wanted, regions, hubs);
         }
         if self.params.uplink.metered {
             if let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono) {
@@ -178,22 +178,4 @@ fn on_chains_of_site(
 fn send_chains(cx: &mut Cx<'_>, gossip: &mut Gossip, link: LinkId, chains: Chains) {
     let digest = UplinkDigest { entries: None, history: Some(chains) };
     send_or_batch(cx, gossip, link, UplinkMessage::UplinkDigest(digest).into(), false);
-}
-
-/// True if our uplink leads to another site that does not stand in for the hub. No node monitors such a link: if the peer
-/// is removed, this site never learns of it.
-fn has_uplink_to_site(topology: Topology<'_>) -> bool {
-    let Some(peer) = topology.own_uplink().and_then(|link| topology.sessions.peer_on(link)) else { return false };
-    let hubs = topology.preferred_regions();
-    !hubs.is_empty()
-        && !hubs.contains(&peer.region)
-        && !peer.dialed.is_some_and(|addr| stands_in_for_hub(topology, &addr))
-}
-
-/// True for a bootstrap address that is meant to be used in place of the hub: the first one, or any if none is the hub's.
-/// The other addresses that come with a token are those of arbitrary gateways.
-fn stands_in_for_hub(topology: Topology<'_>, addr: &Addr) -> bool {
-    let bootstrap = &topology.params.bootstrap;
-    let is_listed = |hub: &NodeId| topology.replication.info_of(hub).is_some_and(|info| bootstrap.contains(&info.addr));
-    bootstrap.first() == Some(addr) || (bootstrap.contains(addr) && !topology.hubs().iter().any(is_listed))
 }

@@ -101,7 +101,9 @@ fn a_site_returns_to_the_hub_although_its_token_named_another_site() {
     world.undialable = THREE.map(|hub| ("a1".to_owned(), hub.to_owned())).into();
     let link = world.links.iter().find(|(_, (from, ..))| from == "a1").map(|(link, _)| *link).unwrap();
     world.cut(link);
+    world.dialed.clear();
     world.pass(SECONDS(15));
+    assert!(!world.dialed.contains(&("a1".to_owned(), "s1".to_owned())), "that link would only be closed again");
     world.undialable.clear();
     world.run_until(SECONDS(120), |w| matches!(&uplinks(w, "a")[..], [(_, hub)] if hub.starts_with("gw-")));
 }

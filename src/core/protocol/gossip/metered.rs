@@ -27,8 +27,13 @@ impl Gossip {
         self.overlay.is_foreign(node)
     }
 
-    /// Sets whether this gateway should maintain its metered region's uplink, and which hubs it may dial.
-    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, hubs: Vec<NodeId>) {
+    /// Sets whether this gateway should maintain its metered region's uplink, and which hubs it may dial. An uplink
+    /// to a gateway outside the hubs' `regions` is closed, unless that gateway stands in for them.
+    pub(crate) fn want_uplink(&mut self, cx: &mut Cx<'_>, is_wanted: bool, regions: Vec<RegionId>, hubs: Vec<NodeId>) {
+        self.overlay.set_hub_regions(regions);
+        let peer = self.uplinks.own().and_then(|link| self.peers.get(&link));
+        let is_usable = peer.is_none_or(|peer| self.overlay.may_be_hub(&peer.region, peer.dialed.as_ref()));
+        let is_wanted = is_wanted && is_usable;
         self.overlay.want_uplink(is_wanted, hubs);
         if !is_wanted && let Some(link) = self.uplinks.own() {
             self.decline(cx, link);

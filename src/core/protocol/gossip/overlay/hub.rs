@@ -4,7 +4,7 @@
 use crate::cx::Cx;
 use crate::gossip::overlay::Overlay;
 use crate::gossip::overlay::dials::Retry;
-use crate::id::{LinkId, NodeId};
+use crate::id::{LinkId, NodeId, RegionId};
 use crate::system::Addr;
 use crate::time::Mono;
 
@@ -12,6 +12,8 @@ use crate::time::Mono;
 #[derive(Debug, Default)]
 pub(super) struct Hubs {
     nodes: Vec<NodeId>,
+    /// The regions of those gateways. Empty while they are unknown.
+    regions: Vec<RegionId>,
     /// True if another gateway of the region has the link, or is to make it.
     is_uplink_elsewhere: bool,
     retry: Retry,
@@ -49,6 +51,28 @@ impl Overlay {
             self.due = Mono::ZERO;
             nodes.iter().for_each(|node| self.note_seen(node));
         }
+    }
+
+    /// Sets the regions to which the uplink should lead.
+    pub(crate) fn set_hub_regions(&mut self, regions: Vec<RegionId>) {
+        if let Some(hubs) = &mut self.hubs {
+            hubs.regions = regions;
+        }
+    }
+
+    /// Whether the uplink may lead to a gateway of `region`, dialed at `addr`. No node monitors a link to another site:
+    /// if that peer is removed, this site never learns of it.
+    pub(crate) fn may_be_hub(&self, region: &RegionId, addr: Option<&Addr>) -> bool {
+        let Some(Hubs { regions, .. }) = &self.hubs else { return true };
+        regions.is_empty() || regions.contains(region) || addr.is_some_and(|addr| self.stands_in_for(regions, addr))
+    }
+
+    /// True for a bootstrap address that is meant to be used in place of the hub: the first one, or any if none is the
+    /// hub's. The other addresses that come with a token are those of arbitrary gateways.
+    fn stands_in_for(&self, hub_regions: &[RegionId], addr: &Addr) -> bool {
+        let mut listed = self.bootstrap.values().filter_map(|contact| contact.region.as_ref());
+        let lists_hub = listed.any(|region| hub_regions.contains(region));
+        self.params.bootstrap.first() == Some(addr) || (self.bootstrap.contains_key(addr) && !lists_hub)
     }
 
     /// The link has become an uplink, ours or that of another region.

@@ -110,8 +110,9 @@ struct Lost {
 /// A bootstrap address.
 #[derive(Debug, Default)]
 struct Contact {
-    /// The node that answered there last.
+    /// The node that answered there last, and its region.
     node: Option<NodeId>,
+    region: Option<RegionId>,
     retry: Retry,
 }
 
@@ -161,7 +162,8 @@ impl Overlay {
         let ours = peer.dialed.is_some();
         for addr in peer.dialed.iter().chain([&peer.addr]) {
             if let Some(contact) = self.bootstrap.get_mut(addr) {
-                *contact = Contact { node: Some(peer.node.clone()), retry: Retry::default() };
+                let region = Some(peer.region.clone());
+                *contact = Contact { node: Some(peer.node.clone()), region, retry: Retry::default() };
             }
         }
         self.retries.remove(&peer.node);
@@ -292,6 +294,7 @@ impl Overlay {
         }
         if let Some(contact) = self.bootstrap.get_mut(addr) {
             contact.node = Some(node.clone());
+            contact.region = Some(region.clone());
         }
         if let Some(liveness) = liveness {
             self.on_life(node, liveness);

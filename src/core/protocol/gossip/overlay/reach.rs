@@ -4,7 +4,7 @@
 use crate::cx::Cx;
 use crate::gossip::overlay::members::{Candidate, Membership};
 use crate::gossip::overlay::{Contact, Overlay, SETTLE, WANTED_FOR};
-use crate::id::NodeId;
+use crate::id::{NodeId, RegionId};
 use crate::system::Addr;
 use crate::time::Mono;
 
@@ -41,19 +41,24 @@ impl Overlay {
         let least = self.params.gossip.redial_min;
         let most = self.params.gossip.redial_max;
         let member_of = |contact: &Contact| contact.node.as_ref().and_then(|node| self.members.get(node));
-        let wanted = |contact: &Contact| {
+        let wanted = |addr: &Addr, contact: &Contact| {
             let is_missing = |known: &Candidate| matches!(known.membership, Membership::Dead | Membership::Nowhere);
             match member_of(contact) {
                 _ if !self.met => true,
                 Some(known) if known.foreign && known.metered => false,
-                known if self.hubs.is_some() && known.is_none_or(|known| known.foreign) => self.lacks_uplink(),
+                known if self.hubs.is_some() && known.is_none_or(|known| known.foreign) => {
+                    // A link to another site would be closed at once, and could displace the link to a hub.
+                    let is_other_site =
+                        |region: &RegionId| *region != self.params.region && !self.may_be_hub(region, Some(addr));
+                    self.lacks_uplink() && !contact.region.as_ref().is_some_and(is_other_site)
+                }
                 known => self.links.is_empty() || known.is_none_or(is_missing),
             }
         };
         let mut next = Mono::NEVER;
         let mut due: Vec<(Addr, Option<NodeId>)> = Vec::new();
         for (addr, contact) in &self.bootstrap {
-            if !wanted(contact) || self.is_busy(addr) {
+            if !wanted(addr, contact) || self.is_busy(addr) {
                 continue;
             }
             if contact.retry.due <= now {
