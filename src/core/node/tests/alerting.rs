@@ -1,6 +1,7 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
 use super::top::region;
+use super::world::losing_entries;
 use super::*;
 use crate::alarm::about::Cause;
 use crate::alarm::judge::{Ending, State};
@@ -709,6 +710,26 @@ fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
     fleet.restart("shop-1");
     fleet.put("shop-1", 1.0);
     assert_eq!(fleet.states(30), [State::Over]);
+}
+
+#[test]
+fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
+    let voters = ["gw-2", "gw-3", "gw-4"];
+    let mut fleet = Fleet::new(&[("main", &voters)], Rule { for_ms: 12_000, ..warm() });
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(30));
+    fleet.world.tamper = losing_entries(|entry| !entry.channel.is_system());
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(5));
+    fleet.world.tamper = losing_entries(|_| false);
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(6), []);
+    fleet.world.kill(&fleet.world.leader().unwrap());
+    fleet.world.pass(SECONDS(2));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(1));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
 }
 
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {

@@ -1,11 +1,15 @@
 //! Each history is stored on three nodes, and survives the loss of any one.
 
+use super::world::losing_entries;
 use super::*;
+use crate::coverage::{self, Coverage, Inquiry};
 use crate::keeping::Block;
 use crate::message::HistoryMessage;
+use crate::pattern::Pattern;
 use crate::reading::NOTE_BYTES_MAX;
 use crate::series;
 use crate::series::{Kind, Series};
+use crate::view::Liveness;
 
 /// All history samples that a node stores.
 fn held(world: &World, node: &str) -> Series {
@@ -310,4 +314,32 @@ fn a_replica_with_a_new_link_does_not_answer_alone_until_the_tail_has_come() {
     sense(&mut world, "gw-1", "temp", START, None);
     world.run_until(SECONDS(60), |w| link(w).is_some() && holds(w));
     assert_eq!(times(&world, "gw-2", "gw-1", "temp"), [START]);
+}
+
+/// How complete the history of `origin` is in an answer of `asker`, which reaches all running nodes.
+fn coverage_at(world: &World, asker: &str, origin: &str) -> Coverage {
+    let sources = coverage::sources(&world.nodes[asker], &Pattern::parse("**").unwrap());
+    let Some(source) = sources.iter().find(|source| source.origin == name(origin)) else { return Coverage::Complete };
+    let asker = name(asker);
+    let mut inquiry = Inquiry::new(source, &asker, Wall::default()..world.now.wall, false);
+    while let Some((peer, _)) = inquiry.next_request() {
+        if let Some(node) = world.nodes.get(peer.as_str()) {
+            inquiry.on_answer(peer, node.history().unwrap().synced().get(&source.origin).copied(), true);
+        }
+    }
+    inquiry.coverage()
+}
+
+#[test]
+fn a_gateway_of_which_only_suspicions_are_known_is_missing_from_answers() {
+    let mut world = began();
+    sense(&mut world, "gw-1", "temp", START + 10, None);
+    world.pass(SECONDS(5));
+    world.kill("gw-1");
+    world.pass(SECONDS(10));
+    world.tamper = losing_entries(|entry| entry.origin == name("gw-1") && entry.channel.as_str() == system::NODE);
+    restart(&mut world, "gw-2");
+    world.pass(SECONDS(10));
+    assert_eq!(world.nodes["gw-2"].liveness_of(&name("gw-1")), Some(Liveness::Left));
+    assert_ne!(coverage_at(&world, "gw-2", "gw-1"), Coverage::Complete);
 }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::alarm::post::Notification;
-use crate::message::QueryMessage;
+use crate::message::{GossipMessage, QueryMessage};
+use crate::state::entry::KeyedEntry;
 
 /// Nodes on a perfect network and perfect disks: every effect happens at once, in order.
 pub(super) struct World {
@@ -52,6 +53,18 @@ pub(super) struct World {
 }
 
 pub(super) type Tamper = dyn Fn(&str, &str, Message) -> Option<Message>;
+
+/// Removes the entries that `is_lost` selects from every push and repair.
+pub(super) fn losing_entries(is_lost: impl Fn(&KeyedEntry) -> bool + 'static) -> Box<Tamper> {
+    Box::new(move |_, _, mut message| {
+        match &mut message {
+            Message::Gossip(GossipMessage::SensorUpdate(update)) => update.entries.retain(|entry| !is_lost(entry)),
+            Message::Gossip(GossipMessage::StateUpdate(update)) => update.entries.retain(|entry| !is_lost(entry)),
+            _ => {}
+        }
+        Some(message)
+    })
+}
 
 /// The default key of a node, which it has until its disk is replaced.
 pub(super) fn key_of(node: &str) -> Hash {
