@@ -131,6 +131,7 @@ impl Node {
             roster: self.access.roster(),
             cluster: &ClusterState { topology, outline: self.quiet.outline() },
             leadership: leadership(topology),
+            term: self.region.term(),
             is_voter: self.region.part().votes,
             index,
             committed: committed.and_then(alarms_of).unwrap_or(&none),

@@ -732,6 +732,21 @@ fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
     assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
 }
 
+#[test]
+fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
+    let mut fleet = Fleet::new(&[("main", &["gw-2"])], warm());
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(30));
+    fleet.world.tamper = losing_entries(|entry| !entry.channel.is_system());
+    for value in [9.0, 1.0] {
+        fleet.put("gw-1", value);
+        assert_eq!(fleet.states(2), []);
+    }
+    fleet.world.tamper = losing_entries(|_| false);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
+}
+
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
     crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }

@@ -17,7 +17,7 @@ use crate::alarm::rule::Checked;
 use crate::alerting::episodes::{Episode, LATE_MIN, Tracker};
 use crate::alerting::skipped::Skipped;
 use crate::alerting::{Fact, Inputs, Leadership};
-use crate::id::{Channel, Index, NodeId};
+use crate::id::{Channel, Index, NodeId, Term};
 use crate::reading::Reading;
 use crate::state::entry::{Entry, Key};
 use crate::system;
@@ -72,6 +72,7 @@ pub(super) struct Backfill {
     recent: VecDeque<(Mono, Key, Entry)>,
     /// The leader, and since when its leadership has been certain.
     leader: Option<(NodeId, Mono)>,
+    term: Option<Term>,
     /// Whether the region had any leader at the last tick.
     had_leader: bool,
     /// Follows the readings since the leader was lost.
@@ -261,7 +262,9 @@ impl Backfill {
             Leadership::Other(node) if inputs.cluster.liveness(node) == Some(Liveness::Alive) => Some(node),
             Leadership::Other(_) | Leadership::None => None,
         };
-        if leader != self.leader.as_ref().map(|(node, _)| node) {
+        // A leader may step down and be re-elected between two ticks. It has then dropped its uncommitted alarms.
+        let is_new_term = std::mem::replace(&mut self.term, inputs.term) != inputs.term;
+        if is_new_term || leader != self.leader.as_ref().map(|(node, _)| node) {
             self.leader = leader.map(|node| (node.clone(), now));
         }
         self.leader.as_ref().map_or(Duration::ZERO, |(_, since)| now.since(*since))
