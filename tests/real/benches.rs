@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -42,9 +43,10 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     assert!(html.contains("memory N=4") && html.ends_with("</html>\n"), "a page with every run");
     std::fs::write(&old, report.to_string()).unwrap();
     let again = ["bench", "convergence", "--nodes", "2", "--writes", "10", "--repetitions", "1", "--rate", "200"];
-    let against = ["--baseline", old.to_str().unwrap(), "--threshold", "p99<0ms"];
+    let against = ["--baseline", old.to_str().unwrap(), "--threshold", "p99<0ms", "--loss", "0.1"];
     let output = c.fails(5, &[&again[..], &against].concat());
     assert!(output.contains("p99<0ms") && output.contains("P99 WAS"), "{output}");
+    assert!(output.contains("no effect here; add --transport sim"), "{output}");
     let printed = crate::readme::wording(&output);
     for line in crate::readme::wording(crate::readme::output_of("bench convergence")) {
         assert!(
@@ -54,6 +56,27 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     }
     let output = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
     assert!(output.contains("no figure \"p98\""), "{output}");
+}
+
+#[test]
+fn a_worker_that_is_killed_fails_the_run_with_that_reason() {
+    let c = Cluster::prepare();
+    let log = c.home.path().join("stderr");
+    let mut command = c.command(&["bench", "convergence", "--processes", "--writes", "1000", "--rate", "50"]);
+    let mut bench = command.stdout(Stdio::null()).stderr(File::create(&log).unwrap()).spawn().unwrap();
+    let workers = || -> Vec<Pid> {
+        let parent = format!("\nPPid:\t{}\n", bench.id());
+        let pids = std::fs::read_dir("/proc").unwrap().filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+        let is_worker = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| status.contains(&parent))
+        };
+        pids.filter(is_worker).filter_map(Pid::from_raw).collect()
+    };
+    let third = c.until("all workers run", || workers().get(2).copied());
+    kill_process(third, Signal::KILL).unwrap();
+    assert_eq!(bench.wait().unwrap().code(), Some(4));
+    let output = std::fs::read_to_string(&log).unwrap();
+    assert!(output.contains("has exited unexpectedly"), "{output}");
 }
 
 #[test]

@@ -34,6 +34,11 @@ use setting::{Lists, Setting, Transport};
 
 pub(super) use setting::List;
 
+/// Defaults of the simulated links.
+const LINK_MS: f64 = 1.0;
+const FAR_MS: f64 = 30.0;
+const JITTER: f64 = 0.1;
+
 /// Options for the gateways that this command starts.
 const OF_STARTED_CLUSTERS: [&str; 16] = [
     "sweep",
@@ -103,13 +108,13 @@ pub(super) struct ConvergenceArgs {
     #[arg(long, default_value = "0", value_name = "SHARE,...")]
     loss: List<f64>,
     /// In virtual time: mean latency between gateways of a region, in ms; each link draws 0.5 to 1.5 times this
-    #[arg(long, default_value_t = 1.0, value_name = "MS")]
+    #[arg(long, default_value_t = LINK_MS, value_name = "MS")]
     link_ms: f64,
     /// In virtual time: mean latency between regions, in ms
-    #[arg(long, default_value_t = 30.0, value_name = "MS")]
+    #[arg(long, default_value_t = FAR_MS, value_name = "MS")]
     far_ms: f64,
     /// In virtual time: a message takes longer than the least latency of its link by up to this share
-    #[arg(long, default_value_t = 0.1, value_name = "SHARE")]
+    #[arg(long, default_value_t = JITTER, value_name = "SHARE")]
     jitter: f64,
     /// Number of writes in each repetition. With --live the default is 100
     #[arg(long, default_value_t = 400, value_parser = clap::value_parser!(u64).range(10..=10_000_000))]
@@ -220,6 +225,10 @@ fn settings(args: &ConvergenceArgs) -> Result<Vec<Setting>, CliError> {
         settings.extend(in_regions);
     }
     settings.iter().try_for_each(|setting| setting.check()).map_err(|error| CliError::usage(error.to_string()))?;
+    let shapes_links = lists.links != (LINK_MS, FAR_MS, JITTER) || lists.loss.0.iter().any(|loss| *loss > 0.0);
+    if shapes_links && !settings.iter().any(|setting| setting.transport.is_virtual()) {
+        print_note("warning: --loss, --link-ms, --far-ms and --jitter have no effect here; add --transport sim");
+    }
     Ok(settings)
 }
 

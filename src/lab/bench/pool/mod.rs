@@ -13,6 +13,8 @@ mod starting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -50,8 +52,12 @@ struct WorkerLink {
 }
 
 enum CommandChannel {
-    Process { process: Box<Child>, stdin: ChildStdin },
+    Process { process: Box<Child>, stdin: ChildStdin, is_exit_expected: Arc<AtomicBool> },
     Here { orders: mpsc::UnboundedSender<WorkerCommand>, task: JoinHandle<()> },
+}
+
+fn unexpected_exit(worker: usize) -> String {
+    format!("worker process {worker} has exited unexpectedly; if the machine ran out of memory, use fewer --nodes")
 }
 
 /// Where the gateways run.
@@ -226,6 +232,8 @@ impl WorkerPool {
         let out = process.stdout.take();
         let (stdin, out) = stdin.zip(out).expect("stdin and stdout are piped");
         let sender = self.sender.clone();
+        let is_exit_expected = Arc::new(AtomicBool::new(false));
+        let is_expected = Arc::clone(&is_exit_expected);
         task::spawn(async move {
             let mut lines = BufReader::new(out).lines();
             while let Ok(Some(line)) = lines.next_line().await {
@@ -235,8 +243,11 @@ impl WorkerPool {
                     return;
                 }
             }
+            if !is_expected.load(Ordering::SeqCst) {
+                let _ = sender.send((i, WorkerMessage::Failed { why: unexpected_exit(i) }));
+            }
         });
-        Ok(CommandChannel::Process { process: Box::new(process), stdin })
+        Ok(CommandChannel::Process { process: Box::new(process), stdin, is_exit_expected })
     }
 
     /// Lets a worker open its ports, and remembers their addresses.
@@ -311,7 +322,7 @@ impl WorkerPool {
             CommandChannel::Process { stdin, .. } => {
                 let mut line = serde_json::to_vec(order).expect("a command serializes to JSON");
                 line.push(b'\n');
-                Ok(stdin.write_all(&line).await?)
+                stdin.write_all(&line).await.map_err(|_| CliError::failed(unexpected_exit(i)))
             }
             CommandChannel::Here { orders, .. } => {
                 orders.send(order.clone()).map_err(|_| CliError::failed("the worker has ended"))
@@ -364,7 +375,7 @@ impl WorkerPool {
     pub(super) async fn stop(mut self) {
         for worker in std::mem::take(&mut self.workers) {
             match worker.orders {
-                CommandChannel::Process { mut process, stdin } => {
+                CommandChannel::Process { mut process, stdin, .. } => {
                     drop(stdin);
                     let _ = process.kill().await;
                 }
@@ -432,7 +443,10 @@ impl WorkerPool {
     /// If the worker has ended already, or runs in this process.
     pub(super) async fn kill(&mut self, i: usize) -> Result<(), CliError> {
         match &mut self.workers[i].orders {
-            CommandChannel::Process { process, .. } => Ok(process.kill().await?),
+            CommandChannel::Process { process, is_exit_expected, .. } => {
+                is_exit_expected.store(true, Ordering::SeqCst);
+                Ok(process.kill().await?)
+            }
             CommandChannel::Here { .. } => Err(CliError::failed("only a process can be killed")),
         }
     }
