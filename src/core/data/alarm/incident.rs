@@ -18,6 +18,9 @@ pub(crate) struct Incident {
     /// Whether the receiver may have got newer notifications from another sender.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_overtaken: bool,
+    /// Whether the sender stopped before the receiver answered. The notification may or may not have arrived.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unanswered: bool,
     /// The id of the pending request to the region to resume this incident. Ids increase per sender.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u64>,
@@ -44,10 +47,11 @@ impl Alarms {
         self.resumed.insert(sender, incident.request.unwrap_or_default());
         let receiver = incident.receiver.clone();
         let has_ended = incident.alarm.state != State::Ringing;
+        let delivered_at = if incident.is_unanswered { None } else { incident.alarm.rang };
         if let Some(firing) = self.alarms.iter_mut().find(|alarm| incident.is_about(alarm) && alarm.is_on()) {
             let delivery = firing.told.entry(receiver).or_default();
             if !has_ended {
-                delivery.at = delivery.at.or(incident.alarm.rang);
+                delivery.at = delivery.at.or(delivered_at);
                 // While cut off, a minority of the region resolved this alarm and fired a new one. The earlier
                 // acknowledgement does not apply to the new alarm.
                 if firing.rang < incident.alarm.rang
@@ -67,16 +71,18 @@ impl Alarms {
         let ends_incident = |alarm: &Alarm| alarm.last_wrong.is_some() && alarm.over >= Some(incident.alarm.since);
         for alarm in self.alarms.iter_mut().rev().filter(|alarm| incident.is_about(alarm) && ends_incident(alarm)) {
             if let Some(delivery) = alarm.told.get_mut(&receiver).filter(|delivery| delivery.news < alarm.news) {
-                delivery.at = delivery.at.or(incident.alarm.rang);
+                delivery.at = delivery.at.or(delivered_at);
                 return;
             }
         }
+        // An unanswered notification is sent again.
+        let news = if incident.is_unanswered { 0 } else { 1 };
         self.last += 1;
         self.alarms.push(Alarm {
             number: Some(self.last),
             news: 1,
             news_at: Some(now),
-            told: [(receiver, Delivery { news: 1, ..Delivery::default() })].into(),
+            told: [(receiver, Delivery { news, ..Delivery::default() })].into(),
             rang: if incident.may_be_overtaken { None } else { incident.alarm.rang },
             ..incident.alarm
         });
@@ -108,6 +114,7 @@ mod tests {
                 alarm: Alarm { state: State::Ringing, since: at(2000), rang: Some(at(2000)), ..Alarm::default() },
                 epoch: None,
                 may_be_overtaken: false,
+                is_unanswered: false,
                 request: Some(1),
             };
             alarms.resume(NodeId::new("gw-1").unwrap(), incident, at(4000));

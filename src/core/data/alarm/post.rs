@@ -419,8 +419,15 @@ mod tests {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let alarm = Alarm { number: None, ..alarms.alarms[0].clone() };
         let region = RegionId::new("main").unwrap();
-        let incident =
-            Incident { region, receiver: "day".into(), alarm, epoch: None, may_be_overtaken: false, request: None };
+        let incident = Incident {
+            region,
+            receiver: "day".into(),
+            alarm,
+            epoch: None,
+            may_be_overtaken: false,
+            is_unanswered: false,
+            request: None,
+        };
         alarms.resume(node("a"), incident, at(1));
         alarms.judge(&[], BTreeMap::new(), at(5));
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };

@@ -747,6 +747,20 @@ fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
     assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
 }
 
+#[test]
+fn an_unconfirmed_alarm_gets_its_end_although_its_sender_died_before_the_answer() {
+    let mut fleet = Fleet::new(FLAT, Rule { gateway: Some("gw-3".into()), ..gateways(When::Lost) });
+    fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.run_until(SECONDS(120), |world| world.hanging.as_ref().is_some_and(|(_, sent)| !sent.is_empty()));
+    fleet.world.hanging = None;
+    THREE.iter().for_each(|node| fleet.restart(node));
+    assert_eq!(fleet.states(60), [State::Ringing, State::Over]);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), []);
+}
+
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
     crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }

@@ -44,6 +44,8 @@ pub(super) struct Dispatcher {
     pub has_undelivered_request: bool,
     /// Firing alarms that other regions still request although the receiver's hours have ended.
     pub requested_after_hours: Vec<Notification>,
+    /// Unconfirmed firing alarms whose delivery has begun, for the caller to take.
+    pub started_unconfirmed: Vec<Notification>,
 }
 
 /// One alarm and one of its receivers.
@@ -120,6 +122,9 @@ impl Dispatcher {
         if !is_sent && !must_wait && self.in_flight.insert(id.clone()) {
             if self.receivers.was_reported(&id.receiver, cx.now.mono) {
                 self.retried.insert(id);
+            }
+            if notification.unconfirmed && notification.alarm.state == State::Ringing {
+                self.started_unconfirmed.push(notification.clone());
             }
             cx.fx.push(Effect::Tell { letter: Box::new(notification) });
         }

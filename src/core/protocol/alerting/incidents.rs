@@ -35,6 +35,8 @@ type IncidentKey = (RegionId, String, About, String);
 #[derive(Debug, Default)]
 pub(super) struct Incidents {
     all: BTreeMap<IncidentKey, Incident>,
+    /// Unconfirmed alarms that are being sent. No document has them, so they are stored before the receiver answers.
+    in_flight: BTreeMap<IncidentKey, Incident>,
     /// Until when each postponed resume request waits.
     postponed: BTreeMap<IncidentKey, Mono>,
     last_request: u64,
@@ -51,6 +53,24 @@ impl Incidents {
         }
     }
 
+    /// Stores the unconfirmed alarms whose delivery has begun, so that they get their end after a crash.
+    pub(super) fn on_sending(&mut self, home: &RegionId, notifications: &[Notification], facts: &mut Vec<Fact>) {
+        for notification in notifications {
+            let incident = Incident { is_unanswered: true, ..incident_of(home, notification) };
+            self.in_flight.insert(key_of(&incident), incident);
+        }
+        if !notifications.is_empty() {
+            self.store(facts);
+        }
+    }
+
+    /// An attempt to send a notification has succeeded or failed.
+    pub(super) fn on_attempt_ended(&mut self, home: &RegionId, notification: &Notification) {
+        if notification.unconfirmed {
+            self.has_changed |= self.in_flight.remove(&key_of(&incident_of(home, notification))).is_some();
+        }
+    }
+
     /// Records that a receiver has got a notification. `home` is this gateway's region. `overtaken_at` is the current
     /// time if another sender may already have delivered a newer notification.
     pub(super) fn on_sent(
@@ -60,19 +80,15 @@ impl Incidents {
         overtaken_at: Option<Mono>,
         facts: &mut Vec<Fact>,
     ) {
-        let Alarm { rule, about, state, since, sight, number, rang, severity, evidence, ended, .. } =
-            notification.alarm.clone();
+        let Alarm { state, number, ended, .. } = notification.alarm;
         if ended == Some(Ending::Past) {
             return;
         }
         let is_doubtful = notification.unconfirmed || overtaken_at.is_some();
         let incident = Incident {
-            region: notification.region.as_ref().unwrap_or(home).clone(),
-            receiver: notification.to.clone(),
-            alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
             may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
-            request: None,
+            ..incident_of(home, notification)
         };
         // An offline site cannot withdraw its request. So this may be a duplicate, whose receipt the site has not
         // recorded either.
@@ -136,7 +152,7 @@ impl Incidents {
                 }
             }
             self.has_changed = true;
-            incident.request.is_some() || incident.alarm.state == State::Ringing
+            incident.request.is_some() || (incident.alarm.state == State::Ringing && !incident.is_unanswered)
         });
         let has_expired = !self.all.is_empty() && inputs.entry(inputs.me(), system::INCIDENTS).is_none();
         if self.has_changed || has_expired {
@@ -160,11 +176,25 @@ impl Incidents {
         let mut newest: Vec<&Incident> = self.all.values().collect();
         newest.sort_by_key(|it| Reverse((it.epoch.is_none(), it.alarm.rang)));
         let excess: Vec<IncidentKey> = newest.iter().skip(INCIDENTS_MAX).map(|it| key_of(it)).collect();
-        let value = Value::of(&fitting(newest.into_iter(), VALUE_BYTES_MAX));
+        // Of two incidents with the same key, `recall` keeps the first.
+        let value = Value::of(&fitting(self.in_flight.values().chain(newest), VALUE_BYTES_MAX));
         facts.push(Fact::Publish { channel: system::INCIDENTS, value });
         for key in excess {
             self.all.remove(&key);
         }
+    }
+}
+
+fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
+    let Alarm { rule, about, state, since, sight, rang, severity, evidence, .. } = notification.alarm.clone();
+    Incident {
+        region: notification.region.as_ref().unwrap_or(home).clone(),
+        receiver: notification.to.clone(),
+        alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
+        epoch: None,
+        may_be_overtaken: false,
+        is_unanswered: false,
+        request: None,
     }
 }
 

@@ -103,6 +103,8 @@ impl Alerting {
 
     fn dispatch(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.dispatcher.tick(cx, inputs, self.evaluator.unconfirmed(), &mut self.facts);
+        let started = std::mem::take(&mut self.dispatcher.started_unconfirmed);
+        self.incidents.on_sending(&inputs.params.region, &started, &mut self.facts);
         for notification in self.dispatcher.requested_after_hours.drain(..) {
             self.incidents.on_requested_after_hours(notification);
         }
@@ -116,6 +118,7 @@ impl Alerting {
         notification: &Notification,
         outcome: &Result<(), String>,
     ) {
+        self.incidents.on_attempt_ended(home, notification);
         if outcome.is_ok() {
             let overtaken_at = self.dispatcher.may_be_overtaken(notification).then_some(now.mono);
             self.incidents.on_sent(home, notification, overtaken_at, &mut self.facts);
