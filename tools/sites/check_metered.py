@@ -5,6 +5,7 @@ The fleet is closed: a hub of three gateways, and two metered sites behind NAT, 
 """
 
 import json
+import shutil
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -104,6 +105,15 @@ def main(bed: Fleet) -> None:
     # A reading that was only in the memory of the two killed gateways may be lost.
     says(hub[1], "get kiosk-1:safe/temp --since 10m", "7.75", seconds=10)
     passed("after kill -9 at the hub the sites dial another gateway")
+
+    kiosk[0].kill()
+    shutil.rmtree(kiosk[0].home)
+    kiosk[0].sensorctl("join", hub[0].token("gateway", "--name", kiosk[0].name))
+    settle(hub + kiosk, [kiosk])
+    answer = hub[1].attempt("get", "kiosk-1:safe/temp", "--since", "1h")
+    assert answer.returncode == UNREACHABLE and "the lost disk of kiosk-1" in answer.stderr, answer
+    assert "7.75" in answer.stdout, answer
+    passed("after the kiosk has lost its disk, the hub shows what it has and names the loss")
 
 
 if len(sys.argv) != 2:
