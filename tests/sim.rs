@@ -71,6 +71,15 @@ fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
 }
 
 #[test]
+fn alarms_survive_a_re_election_and_a_sender_that_is_cut_off_from_the_quorum() {
+    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/alarms-regions.toml")).unwrap();
+    let scenario = Scenario { name: "alarms-regions".into(), ..scenario };
+    for seed in [70_261, 80_022] {
+        assert_eq!(go(&scenario, seed).violation, None, "seed {seed}");
+    }
+}
+
+#[test]
 fn every_death_is_noticed_in_time() {
     let expect = Expect { warm_up_s: 2.0, dead_within_ms: Some(2000.0), no_false_death: true, ..Expect::default() };
     let faults = BTreeMap::from([(Fault::Crash, 0.3)]);

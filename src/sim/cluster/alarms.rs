@@ -119,7 +119,8 @@ impl Cluster {
         let is_gone =
             |(first, incarnation): (usize, u32)| members[first].life != incarnation || members[first].node.is_none();
         let region = notification.region.as_ref().unwrap_or(&members[m].params.region);
-        let is_excused = |first: (usize, u32)| is_gone(first) || (is_cut && first.0 != m);
+        let was_cut_off = |first: usize| is_cut || self.cut_from_quorum.contains(&first);
+        let is_excused = |first: (usize, u32)| is_gone(first) || (was_cut_off(first.0) && first.0 != m);
         let answer = self.oracles.alarms.sent(&notification, region, (m, incarnation), is_excused);
         self.check("W4 alarms", answer);
         let wait = exponential(&mut self.rng, SENDING_US);

@@ -254,6 +254,7 @@ impl Cluster {
         match self.rng.below(5) {
             0 => self.crash(m, true),
             1 => {
+                self.cut_from_quorum.insert(m);
                 for other in (0..self.members.len()).filter(|other| *other != m) {
                     self.net.block(m, other);
                     self.net.block(other, m);
@@ -261,6 +262,7 @@ impl Cluster {
             }
             // A one-way partition between the quorum and the gateway, in either direction.
             way @ (2 | 3) => {
+                self.cut_from_quorum.insert(m);
                 for other in healthy {
                     let path = if way == 2 { (m, *other) } else { (*other, m) };
                     self.net.block(path.0, path.1);

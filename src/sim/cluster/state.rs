@@ -192,6 +192,8 @@ pub(super) struct Cluster {
     pub entries: BTreeMap<u64, Entry>,
     /// Removed gateways that are still running.
     pub expelled: BTreeSet<usize>,
+    /// Gateways that were cut off from the healthy quorum, which `injected` does not count as a fault.
+    pub cut_from_quorum: BTreeSet<usize>,
     /// Connections on which both ends authenticate with keys, until they are accepted.
     pub proving: BTreeSet<usize>,
     /// Links of unknown peers, on which nothing may be sent.
@@ -240,6 +242,7 @@ impl Cluster {
             operations: BTreeMap::new(),
             entries: BTreeMap::new(),
             expelled: BTreeSet::new(),
+            cut_from_quorum: BTreeSet::new(),
             proving: BTreeSet::new(),
             strangers: BTreeSet::new(),
             checkpointed: Checkpointed::default(),
