@@ -335,3 +335,16 @@ fn cached_and_in_flight_content_is_counted() {
     // One fetch is in progress, two requests wait for it, and one request waits for the disk.
     assert_eq!((counted.documents, counted.bodies, counted.fetches, counted.gaps), (1, 1, 4, 1));
 }
+
+#[test]
+fn a_gap_is_given_up_when_its_epoch_ends() {
+    let group = GroupId::Region(region("eu"));
+    let mut archive = archive(1);
+    let lost = crate::hard_state::Position { index: Index(5), hash: Hash::of(b"lost") };
+    with(|cx| archive.note_hole(cx, &group, lost, None, &name("b")));
+    assert_eq!((archive.gaps.len(), archive.fetches.len()), (1, 1));
+    let later_epoch = Index(1 << 40).epoch_start();
+    let first = document(group.clone(), later_epoch.get(), 0, None, BTreeMap::new());
+    with(|cx| archive.note_gap(cx, &group, &first, None, &name("b")));
+    assert_eq!((archive.gaps.len(), archive.fetches.len()), (0, 0));
+}
