@@ -200,9 +200,8 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
 
 /// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
 pub fn summarize(chosen: &Chosen, index: Index, at: Wall) -> Summary {
-    let Chosen { region, listed: retained_count, .. } = chosen;
-    let parts =
-        |exact_max: usize| retained_count.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
+    let Chosen { region, listed, .. } = chosen;
+    let parts = |exact_max: usize| listed.iter().map(|key| chosen.part(key, exact_max, at).0).collect::<Vec<Part>>();
     let bytes = |part: &Part| serde_json::to_string(part).expect("a part is JSON").len();
     let mut retained = parts(SUMMARY_EXACT_MAX);
     if retained.iter().map(bytes).sum::<usize>() > SUMMARY_BYTES_MAX {
