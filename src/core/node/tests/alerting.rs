@@ -713,6 +713,43 @@ fn the_end_comes_outside_the_hours_although_the_site_has_missed_the_receipt() {
 }
 
 #[test]
+fn an_alarm_that_arrives_just_after_the_hours_gets_its_end_although_the_receipt_is_lost() {
+    let mut fleet = Fleet::new(SITES, warm());
+    fleet.world.tamper = losing_entries(|entry| entry.channel.as_str() == system::TOLD);
+    fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
+    fleet.put("shop-1", 9.0);
+    fleet.world.run_until(SECONDS(10), |world| world.hanging.as_ref().is_some_and(|(_, sent)| !sent.is_empty()));
+    fleet.world.ask("gw-1", Command::OffHours { receivers: ["duty".to_owned()].into() });
+    fleet.world.pass(SECONDS(10));
+    let (sender, mut unanswered) = fleet.world.hanging.take().unwrap();
+    fleet.world.queue.push_back((sender, Event::Told { letter: Box::new(unanswered.remove(0)), outcome: Ok(()) }));
+    fleet.put("shop-1", 1.0);
+    assert_eq!(fleet.states(20), [State::Over]);
+}
+
+#[test]
+fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
+    let mut fleet = Fleet::new(&[("main", &["gw-2"])], Rule { for_ms: 12_000, ..warm() });
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(30));
+    fleet.put("gw-1", 20.0);
+    assert_eq!(fleet.states(10), []);
+    fleet.world.kill("gw-2");
+    fleet.world.tamper = losing_entries(|entry| entry.channel.as_str() == system::MISSED);
+    for value in [20.0, 20.0, 1.0, 9.0] {
+        assert_eq!(fleet.states(1), []);
+        fleet.put("gw-1", value);
+    }
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(5), [State::Ringing]);
+    fleet.world.tamper = losing_entries(|_| false);
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(20));
+    let past = fleet.world.told.iter().filter(|(_, it)| it.alarm.ended == Some(Ending::Past));
+    assert_eq!(past.map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>(), [Some(20.0)]);
+}
+
+#[test]
 fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
     let voters = ["gw-2", "gw-3", "gw-4"];
     let mut fleet = Fleet::new(&[("main", &voters)], Rule { for_ms: 12_000, ..warm() });

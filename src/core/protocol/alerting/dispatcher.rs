@@ -17,7 +17,7 @@ use crate::id::{Index, NodeId, RegionId, Term};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::LeaderClaim;
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 
 /// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
 /// again.
@@ -42,8 +42,11 @@ pub(super) struct Dispatcher {
     /// Whether a firing alarm of another region is waiting for a failing receiver. That region may be dead, and unable
     /// to report this itself.
     pub has_undelivered_request: bool,
-    /// Firing alarms that other regions still request although the receiver's hours have ended.
-    pub requested_after_hours: Vec<Notification>,
+    /// Firing alarms of other regions that were requested at the last tick, or have been sent since.
+    recent_requests: Vec<Notification>,
+    /// Such alarms whose receiver's hours have ended or that are silenced, for the caller to take. Their region
+    /// withdraws the request whether or not it has the receipt.
+    pub suppressed_requests: Vec<Notification>,
     /// Unconfirmed firing alarms whose delivery has begun, for the caller to take.
     pub started_unconfirmed: Vec<Notification>,
 }
@@ -96,16 +99,23 @@ impl Dispatcher {
         own.extend(requested_of_us(inputs));
         self.update_receipts(cx.now.mono, inputs, &own);
         self.publish_receipts(inputs, facts);
-        self.has_undelivered_request = own.iter().any(|it| {
-            it.region.is_some() && it.alarm.is_on() && self.receivers.is_reported(&it.to) && !self.is_sent(it)
-        });
-        let after_hours = own
-            .iter()
-            .filter(|it| it.region.is_some() && it.alarm.is_on() && self.receivers.off_hours.contains(&it.to));
-        self.requested_after_hours = after_hours.cloned().collect();
+        self.has_undelivered_request =
+            own.iter().any(|it| is_firing_request(it) && self.receivers.is_reported(&it.to) && !self.is_sent(it));
+        self.find_suppressed_requests(cx.now.wall, inputs, &own);
         for notification in own {
             self.send(cx, notification);
         }
+    }
+
+    fn find_suppressed_requests(&mut self, now: Wall, inputs: &Inputs<'_>, due: &[Notification]) {
+        let current = due.iter().filter(|it| is_firing_request(it)).cloned().collect();
+        let earlier = std::mem::replace(&mut self.recent_requests, current);
+        let is_suppressed = |it: &&Notification| {
+            let is_silenced =
+                |region| inputs.rule_set.silences.iter().any(|silence| silence.applies(&it.alarm, region, now));
+            self.receivers.off_hours.contains(&it.to) || it.region.as_ref().is_some_and(is_silenced)
+        };
+        self.suppressed_requests = earlier.iter().chain(&self.recent_requests).filter(is_suppressed).cloned().collect();
     }
 
     fn is_sent(&self, notification: &Notification) -> bool {
@@ -153,6 +163,9 @@ impl Dispatcher {
         self.receipts.insert(id.clone(), Receipt { mark: notification.mark(now.wall, Ok(())), last_needed: None });
         if id.is_unconfirmed && id.region.is_none() {
             return;
+        }
+        if is_firing_request(notification) {
+            self.recent_requests.push(notification.clone());
         }
         self.unrecorded.insert(id);
         if self.unrecorded.len() <= PUBLISHED_AT_ONCE_MAX || self.in_flight.is_empty() {
@@ -229,6 +242,11 @@ impl Dispatcher {
         }
         marks
     }
+}
+
+/// Whether a notification is about a firing alarm of another region.
+fn is_firing_request(notification: &Notification) -> bool {
+    notification.region.is_some() && notification.alarm.is_on()
 }
 
 /// The notifications of this region that this gateway sends, and those that it requests of other regions.

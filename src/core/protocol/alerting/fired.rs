@@ -25,6 +25,8 @@ struct Coverage {
     earlier: Vec<(Wall, Wall)>,
     since: Wall,
     until: Wall,
+    /// When the alarm fired, or the time of its reading if that is earlier.
+    fired: Wall,
     /// When the region last regained a leader, if the alarm has not been seen since.
     interrupted_until: Option<Wall>,
 }
@@ -62,18 +64,26 @@ impl FiredAlarms {
                 (Some(over), None) => alarm.evidence.unwrap_or(over),
                 (Some(over), Some(_)) => over,
             };
-            self.coverage(&alarm.rule, &alarm.about, (number, alarm.since), since).extend(until);
+            let fired = alarm.rang.into_iter().chain(alarm.evidence).min().unwrap_or(since);
+            self.coverage(&alarm.rule, &alarm.about, (number, alarm.since), since, fired).extend(until);
         }
     }
 
     /// An episode becomes the alarm with this number.
     pub(crate) fn note_episode(&mut self, number: u64, episode: &Episode) {
-        self.coverage(&episode.rule, &episode.about, (number, episode.since), episode.since).extend(episode.until);
+        let since = episode.since;
+        self.coverage(&episode.rule, &episode.about, (number, since), since, since).extend(episode.until);
     }
 
-    fn coverage(&mut self, rule: &str, subject: &About, id: (u64, Wall), since: Wall) -> &mut Coverage {
+    fn coverage(&mut self, rule: &str, subject: &About, id: (u64, Wall), since: Wall, fired: Wall) -> &mut Coverage {
         let of_subject = self.alarms.entry((rule.to_owned(), subject.clone())).or_default();
-        of_subject.entry(id).or_insert(Coverage { earlier: Vec::new(), since, until: since, interrupted_until: None })
+        of_subject.entry(id).or_insert(Coverage {
+            earlier: Vec::new(),
+            since,
+            until: since,
+            fired,
+            interrupted_until: None,
+        })
     }
 
     /// The region has a leader after a time without one.
@@ -97,7 +107,10 @@ impl FiredAlarms {
 
     pub(crate) fn covers_within(&self, episode: &Episode, margin: Duration) -> bool {
         let of_subject = self.alarms.get(&(episode.rule.clone(), episode.about.clone()));
-        let mut intervals = of_subject.into_iter().flat_map(BTreeMap::values).flat_map(Coverage::intervals);
+        // An alarm stays pending through a recovery that no leader has seen, and then fires for the next excursion.
+        let fired_in_time = |alarm: &&Coverage| episode.resolved.is_none() || alarm.fired <= episode.until + margin;
+        let alarms = of_subject.into_iter().flat_map(BTreeMap::values).filter(fired_in_time);
+        let mut intervals = alarms.flat_map(Coverage::intervals);
         intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)
     }
 }
