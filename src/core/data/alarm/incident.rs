@@ -49,6 +49,9 @@ impl Alarms {
         let has_ended = incident.alarm.state != State::Ringing;
         let delivered_at = if incident.is_unanswered { None } else { incident.alarm.rang };
         if let Some(firing) = self.alarms.iter_mut().find(|alarm| incident.is_about(alarm) && alarm.is_on()) {
+            if has_ended && firing.silenced && !firing.told.contains_key(&receiver) {
+                return;
+            }
             let delivery = firing.told.entry(receiver).or_default();
             if !has_ended {
                 delivery.at = delivery.at.or(delivered_at);

@@ -507,9 +507,11 @@ fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     alarm.ended = ending;
     alarm.unsure = None;
     if alarm.silenced {
-        // Receivers that were not notified of the alarm need no resolution.
-        alarm.told.retain(|_, delivery| delivery.is_known())
-    } else {
+        // Repeats that the silence held back are dropped.
+        alarm.told.values_mut().filter(|it| it.is_known()).for_each(|delivery| delivery.news = alarm.news);
+    }
+    // A silenced alarm lists only receivers that were due before the silence. A delivery to them may be in flight.
+    if !alarm.silenced || alarm.told.values().any(|delivery| !delivery.is_known()) {
         alarm.last_wrong = Some(alarm.sight.clone());
     }
     alarm.notify(now);

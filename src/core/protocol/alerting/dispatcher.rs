@@ -17,7 +17,7 @@ use crate::id::{Index, NodeId, RegionId, Term};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::LeaderClaim;
-use crate::time::{Mono, Now, Wall};
+use crate::time::{Mono, Now};
 
 /// A receipt for another region is remembered this long after that region's last request, since its next leader may ask
 /// again.
@@ -44,9 +44,9 @@ pub(super) struct Dispatcher {
     pub has_undelivered_request: bool,
     /// Firing alarms of other regions that were requested at the last tick, or have been sent since.
     recent_requests: Vec<Notification>,
-    /// Such alarms whose receiver's hours have ended or that are silenced, for the caller to take. Their region
-    /// withdraws the request whether or not it has the receipt.
-    pub suppressed_requests: Vec<Notification>,
+    /// Such alarms whose receiver's hours have ended, for the caller to take. Their region withdraws the request
+    /// whether or not it has the receipt.
+    pub requested_after_hours: Vec<Notification>,
     /// Unconfirmed firing alarms whose delivery has begun, for the caller to take.
     pub started_unconfirmed: Vec<Notification>,
 }
@@ -101,21 +101,18 @@ impl Dispatcher {
         self.publish_receipts(inputs, facts);
         self.has_undelivered_request =
             own.iter().any(|it| is_firing_request(it) && self.receivers.is_reported(&it.to) && !self.is_sent(it));
-        self.find_suppressed_requests(cx.now.wall, inputs, &own);
+        self.find_requested_after_hours(&own);
         for notification in own {
             self.send(cx, notification);
         }
     }
 
-    fn find_suppressed_requests(&mut self, now: Wall, inputs: &Inputs<'_>, due: &[Notification]) {
+    fn find_requested_after_hours(&mut self, due: &[Notification]) {
         let current = due.iter().filter(|it| is_firing_request(it)).cloned().collect();
         let earlier = std::mem::replace(&mut self.recent_requests, current);
-        let is_suppressed = |it: &&Notification| {
-            let is_silenced =
-                |region| inputs.rule_set.silences.iter().any(|silence| silence.applies(&it.alarm, region, now));
-            self.receivers.off_hours.contains(&it.to) || it.region.as_ref().is_some_and(is_silenced)
-        };
-        self.suppressed_requests = earlier.iter().chain(&self.recent_requests).filter(is_suppressed).cloned().collect();
+        let is_off_hours = |it: &&Notification| self.receivers.off_hours.contains(&it.to);
+        self.requested_after_hours =
+            earlier.iter().chain(&self.recent_requests).filter(is_off_hours).cloned().collect();
     }
 
     fn is_sent(&self, notification: &Notification) -> bool {

@@ -115,10 +115,10 @@ impl Incidents {
         }
     }
 
-    /// Handles a notification that another region withdraws because of a silence or the receiver's hours. If the
+    /// Handles a notification that another region withdraws because the receiver's hours have ended. If the
     /// receiver already has the alarm, that region may have missed the receipt, and would hold back the resolution. So
     /// the region is asked to resume the incident.
-    pub(crate) fn on_request_suppressed(&mut self, notification: Notification) {
+    pub(crate) fn on_requested_after_hours(&mut self, notification: Notification) {
         let Notification { region: Some(region), to, alarm, .. } = notification else { return };
         if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to))
             && incident.alarm.rang == alarm.rang

@@ -105,8 +105,8 @@ impl Alerting {
         self.dispatcher.tick(cx, inputs, self.evaluator.unconfirmed(), &mut self.facts);
         let started = std::mem::take(&mut self.dispatcher.started_unconfirmed);
         self.incidents.on_sending(&inputs.params.region, &started, &mut self.facts);
-        for notification in self.dispatcher.suppressed_requests.drain(..) {
-            self.incidents.on_request_suppressed(notification);
+        for notification in self.dispatcher.requested_after_hours.drain(..) {
+            self.incidents.on_requested_after_hours(notification);
         }
     }
 

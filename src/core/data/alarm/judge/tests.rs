@@ -224,6 +224,23 @@ fn a_silence_holds_back_messages_and_what_outlasts_it_is_sent() {
 }
 
 #[test]
+fn an_alarm_that_was_due_before_a_silence_is_sent_with_its_end() {
+    let rule = Rule { for_ms: 0, ..warm() };
+    let (mut alarms, there) = with_receiver(&rule);
+    let silences = [Silence { alarm: "*".into(), from: at(1), until: at(5), ..Silence::default() }];
+    for (minute, verdict) in [(0, Verdict::Wrong), (1, Verdict::Wrong), (2, Verdict::Right)] {
+        alarms.judge(&checked(rule.clone()), found(verdict, Some(9.0)), at(minute));
+        alarms.silence(&silences, &RegionId::new("main").unwrap(), at(minute));
+        alarms.address(&there);
+    }
+    for state in [State::Ringing, State::Over] {
+        let notification = alarms.letters("").next().unwrap();
+        assert_eq!(notification.alarm.state, state);
+        alarms.mark(&notification.mark(at(3), Ok(())));
+    }
+}
+
+#[test]
 fn it_is_told_again_until_somebody_has_seen_it() {
     let (rules, mut alarms) = (checked(Rule { repeat_ms: Some(60 * MINUTE), ..warm() }), Alarms::default());
     let go = |alarms: &mut Alarms, minute| {
