@@ -138,11 +138,13 @@ pub struct Checked {
     pub(super) is_expected: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
+    /// How long an alarm stays pending. Without a leader this is longer than `for`, which defines a silent sensor.
+    delay: Duration,
 }
 
 impl PartialEq for Checked {
     fn eq(&self, other: &Self) -> bool {
-        self.rule == other.rule && self.units == other.units
+        self.rule == other.rule && self.units == other.units && self.delay == other.delay
     }
 }
 
@@ -230,7 +232,8 @@ impl Rule {
             return Err(refuse("unit", "is empty; write the unit of the limit, or leave it out"));
         }
         self.check_escalation()?;
-        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new() })
+        let delay = Duration::from_millis(self.for_ms);
+        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new(), delay })
     }
 
     fn check_escalation(&self) -> Result<(), RuleError> {
@@ -338,7 +341,7 @@ impl Checked {
 
     /// How long the condition must last before the alarm fires.
     pub fn delay(&self) -> Duration {
-        Duration::from_millis(self.rule.for_ms)
+        self.delay
     }
 
     /// The rule's subject if it names exactly one, which may not exist.
@@ -367,7 +370,7 @@ impl Checked {
     }
 
     pub(crate) fn with_double_delay(mut self) -> Self {
-        self.rule.for_ms = self.rule.for_ms.saturating_mul(2);
+        self.delay = Duration::from_millis(self.rule.for_ms.saturating_mul(2));
         self
     }
 

@@ -72,6 +72,13 @@ impl Fleet {
         self.world.told.drain(..).map(|(_, notification)| notification.alarm.state).collect()
     }
 
+    /// Leaves `gw-1` alone, until it evaluates the rules itself.
+    fn lose_majority(&mut self) {
+        self.world.kill("gw-2");
+        self.world.kill("gw-3");
+        self.world.pass(SECONDS(15));
+    }
+
     /// All gateways are off for this long. None runs afterwards.
     fn power_cut(&mut self, hours: u64) {
         self.voters.values().flatten().for_each(|node| self.world.kill(node.as_str()));
@@ -653,7 +660,6 @@ fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
     fleet.world.kill("gw-2");
     fleet.world.kill("gw-3");
     fleet.world.pass(SECONDS(15));
-    // Without a majority the rule waits twice as long, so the reading is recent enough for it.
     fleet.put_reading("gw-1", "temp", reading);
     assert_eq!(fleet.states(10), []);
 }
@@ -796,6 +802,17 @@ fn an_unconfirmed_alarm_gets_its_end_although_its_sender_died_before_the_answer(
     assert_eq!(fleet.states(60), [State::Ringing, State::Over]);
     fleet.restart("gw-1");
     assert_eq!(fleet.states(30), []);
+}
+
+#[test]
+fn a_reading_older_than_the_delay_does_not_end_a_silence_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, silent(200));
+    let slightly_newer = Reading::new(1.0, fleet.world.now.wall + SECONDS(5));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(210), [State::Ringing]);
+    fleet.lose_majority();
+    fleet.put_reading("gw-1", "temp", slightly_newer);
+    assert_eq!(fleet.states(10), []);
 }
 
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
