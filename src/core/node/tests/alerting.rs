@@ -72,6 +72,12 @@ impl Fleet {
         self.world.told.drain(..).map(|(_, notification)| notification.alarm.state).collect()
     }
 
+    /// Like `states`, with the cause and the ending of each notification.
+    fn causes(&mut self, seconds: u64) -> Vec<(Option<Cause>, Option<Ending>)> {
+        self.world.pass(SECONDS(seconds));
+        self.world.told.drain(..).map(|(_, it)| (it.alarm.sight.cause, it.alarm.ended)).collect()
+    }
+
     /// Leaves `gw-1` alone, until it evaluates the rules itself.
     fn lose_majority(&mut self) {
         self.world.kill("gw-2");
@@ -813,6 +819,41 @@ fn a_reading_older_than_the_delay_does_not_end_a_silence_without_a_majority() {
     fleet.lose_majority();
     fleet.put_reading("gw-1", "temp", slightly_newer);
     assert_eq!(fleet.states(10), []);
+}
+
+#[test]
+fn a_silent_sensor_is_reported_although_only_its_gateway_was_running() {
+    let mut fleet = Fleet::new(FLAT, silent(30));
+    fleet.put("gw-3", 1.0);
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-2");
+    fleet.world.pass(SECONDS(40));
+    fleet.put("gw-3", 1.0);
+    fleet.world.pass(SECONDS(5));
+    THREE.iter().for_each(|node| fleet.restart(node));
+    assert_eq!(fleet.causes(20), [(Some(Cause::Silent), Some(Ending::Past))]);
+}
+
+#[test]
+fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() {
+    let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.lose_majority();
+    fleet.world.pass(SECONDS(30));
+    fleet.restart("gw-2");
+    fleet.restart("gw-3");
+    fleet.world.pass(SECONDS(20));
+    fleet.world.failing.clear();
+    assert_eq!(fleet.causes(40), [(Some(Cause::Lost), Some(Ending::Past)); 2]);
+}
+
+#[test]
+fn a_gateway_that_was_cut_off_does_not_report_the_others_as_lost() {
+    let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
+    fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
+    fleet.world.pass(SECONDS(50));
+    fleet.world.tamper = losing_entries(|_| false);
+    assert_eq!(fleet.causes(60), [(Some(Cause::Lost), None), (None, None)]);
 }
 
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {

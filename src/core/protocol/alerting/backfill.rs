@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::conditions::Conditions;
 use super::evaluator::Unconfirmed;
 use super::fired::FiredAlarms;
 use crate::alarm::about::Sight;
@@ -48,6 +49,8 @@ const OPEN_MAX: Duration = Duration::from_secs(6 * 3600);
 const LISTED_MAX: usize = 32;
 /// An open episode is stored again when it has gone on for this long.
 const STORED_EVERY: Duration = Duration::from_secs(60);
+/// The detail of an episode that stands for several.
+const MERGED_DETAIL: &str = "several times";
 
 /// `@missed`: the episodes that the writer's region has not taken over yet, each with an id that rises.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -79,6 +82,7 @@ pub(super) struct Backfill {
     gap: Option<Tracker>,
     late: Late,
     skipped: Skipped,
+    conditions: Conditions,
     fired: FiredAlarms,
     /// Agreed alarms as this gateway continues them without a leader. A leader may have resolved them unseen, so an
     /// episode in their time is still listed for the next leader.
@@ -173,7 +177,8 @@ impl Backfill {
 
     /// An unconfirmed alarm that has reached all its receivers was not missed. It counts only since this gateway
     /// has `started`: an alarm of an old document may have been resolved before that.
-    pub(crate) fn note_unconfirmed(&mut self, unconfirmed: &Unconfirmed, started: Wall, now: Wall) {
+    pub(crate) fn note_unconfirmed(&mut self, unconfirmed: &Unconfirmed, started: Wall, now: Now) {
+        self.conditions.observe(now, unconfirmed);
         let is_delivered =
             |alarm: &&Alarm| !alarm.told.is_empty() && alarm.told.values().all(|delivery| delivery.news > 0);
         for alarm in unconfirmed.alarms.alarms.iter().filter(is_delivered) {
@@ -184,7 +189,7 @@ impl Backfill {
                 ..alarm.clone()
             });
             let fired = if unconfirmed.is_agreed(alarm) { &mut self.continued } else { &mut self.fired };
-            fired.note(std::iter::once(observed.as_ref().unwrap_or(alarm)), Some(now));
+            fired.note(std::iter::once(observed.as_ref().unwrap_or(alarm)), Some(now.wall));
         }
     }
 
@@ -207,7 +212,9 @@ impl Backfill {
             self.follow_late(now.mono, inputs, UPLOAD_PAUSE);
         }
         self.follow_skipped(now, inputs, UPLOAD_PAUSE);
-        self.list_open(STORED_EVERY);
+        let ended = self.conditions.take_ended(now.mono, inputs);
+        self.queue_unless_fired(ended);
+        self.list_open(inputs, STORED_EVERY);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(&self.listed, facts);
     }
@@ -224,7 +231,7 @@ impl Backfill {
             self.follow_late(now.mono, inputs, Duration::ZERO);
         }
         self.follow_skipped(now, inputs, Duration::ZERO);
-        self.list_open(Duration::ZERO);
+        self.list_open(inputs, Duration::ZERO);
         self.list(now.wall, inputs);
         inputs.publish_if_changed(&self.listed, facts);
     }
@@ -297,7 +304,11 @@ impl Backfill {
                 self.gap = None;
             }
         }
-        for episode in fired.into_iter().filter(|episode| !self.fired.covers(episode)) {
+        self.queue_unless_fired(fired);
+    }
+
+    fn queue_unless_fired(&mut self, episodes: Vec<Episode>) {
+        for episode in episodes.into_iter().filter(|episode| !self.fired.covers(episode)) {
             let is_full = self.waiting.len() >= LISTED_MAX;
             push_or_merge(&mut self.waiting, episode, is_full);
         }
@@ -394,9 +405,10 @@ impl Backfill {
     }
 
     /// Lists the episodes that go on without a leader. One that is listed already may be this much out of date.
-    fn list_open(&mut self, tolerance: Duration) {
+    fn list_open(&mut self, inputs: &Inputs<'_>, tolerance: Duration) {
         let before = std::mem::take(&mut self.listed.open);
-        let due = self.gap.iter().flat_map(Tracker::due).filter(|episode| !self.fired.covers(episode));
+        let due = self.gap.iter().flat_map(Tracker::due).chain(self.conditions.open(inputs));
+        let due = due.filter(|episode| !self.fired.covers(episode));
         for episode in due.take(LISTED_MAX) {
             let listed = before.iter().find(|it| it.is_same(episode) && episode.until <= it.until + tolerance);
             self.listed.open.push(listed.unwrap_or(episode).clone());
@@ -430,7 +442,7 @@ impl Backfill {
                     continue;
                 }
                 alarms.backfilled.insert(node.clone(), id);
-                let is_merged = episode.peak.detail.is_some();
+                let is_merged = episode.peak.detail.as_deref() == Some(MERGED_DETAIL);
                 let is_continued = inputs.leadership == Leadership::None && self.continued.covers(&episode);
                 let is_notified =
                     !is_merged && (is_continued || self.fired.covers(&episode) || current.covers(&episode));
@@ -461,7 +473,7 @@ fn push_or_merge(episodes: &mut VecDeque<Episode>, episode: Episode, merges: boo
         last.until = last.until.max(episode.until);
         last.resolved = None;
         last.raise_peak(episode.peak);
-        last.peak.detail = Some("several times".to_owned());
+        last.peak.detail = Some(MERGED_DETAIL.to_owned());
     } else {
         episodes.push_back(episode);
     }

@@ -17,7 +17,7 @@ use crate::time::Wall;
 /// A reading is late if it is older than this when it arrives.
 pub(super) const LATE_MIN: Duration = Duration::from_secs(10);
 
-/// A time in which a value was beyond a limit.
+/// A time in which a value was beyond a limit, or another alarm condition held.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Episode {
@@ -43,7 +43,7 @@ impl Episode {
 
     pub(crate) fn raise_peak(&mut self, other: Sight) {
         let excess = |observation: &Sight| Some((observation.value? - observation.limit?).abs());
-        if excess(&other) > excess(&self.peak) {
+        if self.peak.cause.is_none() || excess(&other) > excess(&self.peak) {
             self.peak = other;
         }
     }

@@ -237,14 +237,14 @@ impl Evaluator {
         }
     }
 
-    /// Starts or continues evaluation without a leader. Each gateway with a receiver evaluates the rules. The first
-    /// live gateway also does, in order to notify receivers in other regions.
+    /// Starts or continues evaluation without a leader. Each gateway evaluates the rules, and the first live one also
+    /// notifies receivers in other regions.
     fn go_on_without_leader(&mut self, inputs: &Inputs<'_>) {
         let requests_remote =
             inputs.has_other_regions && inputs.local_members().find(|node| inputs.is_alive(node)) == Some(inputs.me());
         if let Some(unconfirmed) = self.unconfirmed.as_mut().filter(|it| it.shown.is_some()) {
             unconfirmed.requests_remote = requests_remote;
-        } else if requests_remote || !inputs.params.alarms.sends.is_empty() {
+        } else {
             let alarms = inputs.committed.clone();
             let visible = Some(alarms.clone());
             self.unconfirmed = Some(Unconfirmed {

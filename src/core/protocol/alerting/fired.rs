@@ -1,4 +1,4 @@
-//! The periods covered by fired limit alarms, used to tell which episodes have already been notified.
+//! The periods covered by fired alarms, used to tell which episodes have already been notified.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +15,16 @@ const LEADERLESS_MARGIN: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Default)]
 pub(super) struct FiredAlarms {
-    /// By rule and subject, and then by number and start.
-    alarms: BTreeMap<(String, About), BTreeMap<(u64, Wall), Coverage>>,
+    /// By rule and subject, and then by alarm.
+    alarms: BTreeMap<(String, About), BTreeMap<CoverageId, Coverage>>,
+}
+
+/// An alarm's number and start. Its time beyond a limit is recorded apart from its other causes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CoverageId {
+    number: u64,
+    since: Wall,
+    is_beyond_limit: bool,
 }
 
 /// The intervals that one alarm covers.
@@ -52,7 +60,7 @@ impl FiredAlarms {
     /// Records alarms. Firing ones extend to `now`; without `now`, as for a document of unknown age, to their last
     /// reading.
     pub(super) fn note<'a>(&mut self, alarms: impl Iterator<Item = &'a Alarm>, now: Option<Wall>) {
-        for alarm in alarms.filter(|alarm| alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit()) {
+        for alarm in alarms {
             if alarm.is_provisional() {
                 continue;
             }
@@ -65,17 +73,20 @@ impl FiredAlarms {
                 (Some(over), Some(_)) => over,
             };
             let fired = alarm.rang.into_iter().chain(alarm.evidence).min().unwrap_or(since);
-            self.coverage(&alarm.rule, &alarm.about, (number, alarm.since), since, fired).extend(until);
+            let is_beyond_limit = alarm.last_wrong.as_ref().unwrap_or(&alarm.sight).is_beyond_limit();
+            let id = CoverageId { number, since: alarm.since, is_beyond_limit };
+            self.coverage(&alarm.rule, &alarm.about, id, since, fired).extend(until);
         }
     }
 
     /// An episode becomes the alarm with this number.
     pub(crate) fn note_episode(&mut self, number: u64, episode: &Episode) {
         let since = episode.since;
-        self.coverage(&episode.rule, &episode.about, (number, since), since, since).extend(episode.until);
+        let id = CoverageId { number, since, is_beyond_limit: episode.peak.is_beyond_limit() };
+        self.coverage(&episode.rule, &episode.about, id, since, since).extend(episode.until);
     }
 
-    fn coverage(&mut self, rule: &str, subject: &About, id: (u64, Wall), since: Wall, fired: Wall) -> &mut Coverage {
+    fn coverage(&mut self, rule: &str, subject: &About, id: CoverageId, since: Wall, fired: Wall) -> &mut Coverage {
         let of_subject = self.alarms.entry((rule.to_owned(), subject.clone())).or_default();
         of_subject.entry(id).or_insert(Coverage {
             earlier: Vec::new(),
@@ -96,7 +107,7 @@ impl FiredAlarms {
     /// Forgets alarms whose numbers are far below the `last`.
     pub(super) fn prune(&mut self, last: u64) {
         self.alarms.retain(|_, of_subject| {
-            of_subject.retain(|(number, _), _| *number >= last.saturating_sub(FIRED_MAX));
+            of_subject.retain(|id, _| id.number >= last.saturating_sub(FIRED_MAX));
             !of_subject.is_empty()
         });
     }
@@ -109,8 +120,9 @@ impl FiredAlarms {
         let of_subject = self.alarms.get(&(episode.rule.clone(), episode.about.clone()));
         // An alarm stays pending through a recovery that no leader has seen, and then fires for the next excursion.
         let fired_in_time = |alarm: &&Coverage| episode.resolved.is_none() || alarm.fired <= episode.until + margin;
-        let alarms = of_subject.into_iter().flat_map(BTreeMap::values).filter(fired_in_time);
-        let mut intervals = alarms.flat_map(Coverage::intervals);
+        let alarms =
+            of_subject.into_iter().flatten().filter(|(id, _)| id.is_beyond_limit || !episode.peak.is_beyond_limit());
+        let mut intervals = alarms.map(|(_, alarm)| alarm).filter(fired_in_time).flat_map(Coverage::intervals);
         intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)
     }
 }

@@ -4,13 +4,14 @@
 //!
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`backfill`], [`skipped`], [`episodes`] and [`fired`]: excursions that no leader has seen.
+//! - [`backfill`], [`skipped`], [`conditions`], [`episodes`] and [`fired`]: excursions that no leader has seen.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what receivers know, in case a region loses it.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
 mod backfill;
+mod conditions;
 mod dispatcher;
 mod episodes;
 mod evaluator;
@@ -80,7 +81,7 @@ impl Alerting {
         self.publish_config(inputs);
         // Only while there is no leader: afterwards, unconfirmed alarms list only the receivers that were notified.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
-            self.backfill.note_unconfirmed(unconfirmed, inputs.started, cx.now.wall);
+            self.backfill.note_unconfirmed(unconfirmed, inputs.started, cx.now);
         }
         self.backfill.tick(cx.now, inputs, &mut self.facts);
         self.incidents.tick(cx.now, inputs, &mut self.facts);
