@@ -62,6 +62,12 @@ impl Alarms {
                 {
                     firing.notify(now);
                 }
+            } else if firing.rang == incident.alarm.rang {
+                // A minority resolved this alarm, so it now stands for a new excursion. Receivers drop a message whose
+                // revision they have.
+                firing.seen.take_if(|seen| incident.alarm.evidence.is_none_or(|resolved| *seen < resolved));
+                firing.news = firing.news.max(incident.alarm.news);
+                firing.notify(now);
             } else if delivery.news == firing.news {
                 firing.notify(now);
             }

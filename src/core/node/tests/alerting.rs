@@ -856,6 +856,24 @@ fn a_gateway_that_was_cut_off_does_not_report_the_others_as_lost() {
     assert_eq!(fleet.causes(60), [(Some(Cause::Lost), None), (None, None)]);
 }
 
+#[test]
+fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_message() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+    fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
+    fleet.world.pass(SECONDS(3));
+    fleet.lose_majority();
+    fleet.put("gw-1", 1.0);
+    fleet.world.pass(SECONDS(3));
+    THREE.iter().for_each(|node| fleet.restart(node));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(20));
+    let messages: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
+    assert_eq!(messages, [(State::Over, 2), (State::Ringing, 3)]);
+    assert_eq!(fleet.world.told[1].1.alarm.seen, None);
+}
+
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
     crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }

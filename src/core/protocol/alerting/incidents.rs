@@ -186,11 +186,13 @@ impl Incidents {
 }
 
 fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
-    let Alarm { rule, about, state, since, sight, rang, severity, evidence, .. } = notification.alarm.clone();
+    let Alarm { rule, about, state, since, sight, rang, severity, evidence, news, .. } = notification.alarm.clone();
+    // Repeats of a firing alarm are the same incident.
+    let news = if state == State::Ringing { 0 } else { news };
     Incident {
         region: notification.region.as_ref().unwrap_or(home).clone(),
         receiver: notification.to.clone(),
-        alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, ..Alarm::default() },
+        alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, news, ..Alarm::default() },
         epoch: None,
         may_be_overtaken: false,
         is_unanswered: false,
