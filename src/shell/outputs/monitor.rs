@@ -128,7 +128,8 @@ impl Monitor {
 
     /// The output has stopped.
     pub(crate) fn clear_all(&self) {
-        for problem in [Problem::Failing, Problem::Behind, Problem::NoSender, Problem::Settings] {
+        self.problems.suspend(&self.key(Problem::Failing), self.clock.now().mono);
+        for problem in [Problem::Behind, Problem::NoSender, Problem::Settings] {
             self.clear(problem);
         }
     }

@@ -9,6 +9,8 @@ use sensorctl_core::time::Mono;
 
 /// A grace period, so that a restarting target is not reported.
 const REPORTED_AFTER: Duration = Duration::from_secs(60);
+/// The period of a problem that is hidden until it occurs again.
+const SUSPENDED: Range<Mono> = Mono::NEVER..Mono::NEVER;
 
 /// The problems of outputs, keyed by output and kind of problem. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -25,8 +27,21 @@ impl Problems {
 
     /// Records a problem, described in a sentence.
     pub fn set(&self, problem: &str, sentence: String, now: Mono) {
-        self.lock().entry(problem.to_owned()).or_insert((now + REPORTED_AFTER..Mono::NEVER, String::new())).1 =
-            sentence;
+        let mut problems = self.lock();
+        let period = match problems.remove(problem) {
+            Some((period, _)) if period == SUSPENDED => now..Mono::NEVER,
+            Some((period, _)) => period,
+            None => now + REPORTED_AFTER..Mono::NEVER,
+        };
+        problems.insert(problem.to_owned(), (period, sentence));
+    }
+
+    /// Hides a problem whose task has stopped. If it was reported, it gets no new grace period from the next task.
+    pub(crate) fn suspend(&self, problem: &str, now: Mono) {
+        let mut problems = self.lock();
+        if problems.remove(problem).is_some_and(|(period, _)| period == SUSPENDED || period.contains(&now)) {
+            problems.insert(problem.to_owned(), (SUSPENDED, String::new()));
+        }
     }
 
     /// Shows a problem from now until `until`.
@@ -74,6 +89,17 @@ impl Problems {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_outage_that_outlasts_a_reload_is_reported_at_once() {
+        let at = |s| Mono::ZERO + Duration::from_secs(s);
+        let problems = Problems::default();
+        problems.begin("db", "refused", at(0));
+        problems.suspend("db", at(70));
+        assert_eq!(problems.reasons(at(70)), Vec::<String>::new());
+        problems.begin("db", "refused", at(71));
+        assert_eq!(problems.reasons(at(71)), ["db cannot be reached: refused"]);
+    }
 
     #[test]
     fn only_persistent_problems_are_reported() {

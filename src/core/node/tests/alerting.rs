@@ -388,7 +388,7 @@ fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
     let sight = fleet.world.told.remove(0).1.alarm.sight;
     assert_eq!((sight.cause, sight.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
     fleet.restart("gw-1");
-    assert_eq!(fleet.states(50), []);
+    assert_eq!(fleet.states(110), []);
     assert_eq!(fleet.states(20), [State::Over]);
 }
 

@@ -32,8 +32,11 @@ const STAMP_AHEAD_MAX: Duration = Duration::from_secs(10);
 const SIGN_VALID: Duration = Duration::from_secs(60);
 /// A non-hub region waits this long before it reports other regions, so that a hub can claim that role.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(5);
-/// A gateway counts as healthy again after this time without a problem. It finds its problems anew after each start.
+/// A gateway counts as healthy again after this time without a problem.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+/// The same for a gateway that has restarted since its alarm began. It reports an outage again only after a request
+/// has timed out and the outage has lasted for another minute.
+const HEALTHY_AFTER_RESTART: Duration = Duration::from_secs(120);
 /// Characters of a gateway's problems that an alarm keeps.
 const DETAIL_CHARS_MAX: usize = 200;
 
@@ -103,7 +106,9 @@ impl Presence {
             alarms.members = survey.local_gateways(members, &regions);
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Unhealthy)) {
-            alarms.members.iter().for_each(|node| survey.health(node));
+            let unhealthy = alarms.alarms.iter().filter(|it| it.is_on() && it.sight.cause == Some(Cause::Unhealthy));
+            let since: BTreeMap<_, _> = unhealthy.filter_map(|it| Some((gateway_of(&it.about)?, it.since))).collect();
+            alarms.members.iter().for_each(|node| survey.health(node, since.get(node).copied()));
         }
         if rules.iter().any(|rule| rule.rule().when == Some(When::Lost)) {
             survey.regions(&regions);
@@ -386,7 +391,7 @@ impl Survey<'_> {
     }
 
     /// Notes what a present gateway reports of itself and of its receivers.
-    fn health(&mut self, node: &NodeId) {
+    fn health(&mut self, node: &NodeId, alarm_since: Option<Wall>) {
         let inputs = self.inputs;
         let (Some((Status::Present, _)), Some(info)) = (self.result.gateways.get(node), inputs.info(node)) else {
             return;
@@ -396,10 +401,12 @@ impl Survey<'_> {
         problems.extend(
             failing.iter().map(|(name, failure)| format!("it cannot send alarms to {name:?}: {}", failure.why)),
         );
+        let has_restarted = alarm_since.is_some_and(|since| since < info.start.wall());
+        let delay = if has_restarted { HEALTHY_AFTER_RESTART } else { HEALTHY_AFTER };
         let finding = if !problems.is_empty() {
             let detail = Some(problems.join("; ").chars().take(DETAIL_CHARS_MAX).collect());
             Finding::new(Verdict::Wrong, Sight { cause: Some(Cause::Unhealthy), detail, ..Sight::default() })
-        } else if self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), HEALTHY_AFTER) {
+        } else if self.has_lasted(Timer::Healthy(node.clone(), info.start.wall()), delay) {
             Finding::new(Verdict::Right, Sight::default())
         } else {
             Finding::new(Verdict::Between, Sight::default())
