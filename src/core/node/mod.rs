@@ -87,7 +87,7 @@ use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 use crate::writes::Writes;
 
 use clients::Clients;
@@ -109,6 +109,8 @@ pub use restart_leases::TURN_MAX;
 
 /// A node that leaves goes on sending for this long, so that the others learn of it.
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);
+/// A process that misses its deadline by this much was stalled.
+const STALL_MIN: Duration = Duration::from_secs(3);
 
 /// One sensor gateway, without I/O.
 pub struct Node {
@@ -131,6 +133,9 @@ pub struct Node {
     joining: Joining,
     clients: Clients,
     alerting: Alerting,
+    last_event: Option<Mono>,
+    /// When this process last resumed after a stall.
+    pub(crate) resumed_at: Option<Wall>,
     rule_state: RuleState,
     restart_leases: RestartLeases,
     shared_tree: SharedTree,
@@ -183,6 +188,8 @@ impl Node {
             joining: Joining::default(),
             clients: Clients::default(),
             alerting: Alerting::default(),
+            last_event: None,
+            resumed_at: None,
             rule_state: RuleState::new(&params),
             restart_leases: RestartLeases::new(&params),
             shared_tree: SharedTree::new(&params),
@@ -216,6 +223,10 @@ impl Node {
         let mut writes = std::mem::take(&mut self.writes);
         let before = fx.len();
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
+        let is_long_ago = |time: Mono| time < now.mono && now.mono.since(time) > STALL_MIN;
+        if self.last_event.replace(now.mono).is_some_and(is_long_ago) && is_long_ago(self.deadline()) {
+            self.resumed_at = Some(cx.now.wall);
+        }
         if self.replication.drop_future_entries(&mut cx) {
             self.region.retract_readings();
         }

@@ -343,3 +343,17 @@ fn a_gateway_of_which_only_suspicions_are_known_is_missing_from_answers() {
     assert_eq!(world.nodes["gw-2"].liveness_of(&name("gw-1")), Some(Liveness::Left));
     assert_ne!(coverage_at(&world, "gw-2", "gw-1"), Coverage::Complete);
 }
+
+#[test]
+fn a_gateway_that_died_while_its_replicas_were_stalled_is_missing_from_answers() {
+    for (stall, is_missing) in [(SECONDS(0), false), (SECONDS(30), true)] {
+        let mut world = began();
+        sense(&mut world, "gw-1", "temp", START + 10, None);
+        world.pass(SECONDS(5));
+        world.now.mono = world.now.mono + stall;
+        world.now.wall = world.now.wall + stall;
+        world.kill("gw-1");
+        world.pass(SECONDS(20));
+        assert_eq!(matches!(coverage_at(&world, "gw-2", "gw-1"), Coverage::MissingSince(_)), is_missing);
+    }
+}

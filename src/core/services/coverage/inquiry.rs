@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::coverage::{self, Answered, Holders, info_of};
 use crate::history::keepers_among;
@@ -27,7 +28,8 @@ pub struct Source {
     has_stopped: bool,
     /// True if only other regions remember it. Its replicas may then have been down while it took readings.
     is_known_indirectly: bool,
-    /// True if it was declared dead for its silence. It may have taken readings before its process ended.
+    /// True if it was declared dead for its silence, or died unobserved. It may have taken readings before its process
+    /// ended.
     was_cut_off: bool,
     /// False while this gateway belongs to no cluster.
     has_joined: bool,
@@ -102,7 +104,8 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
             // Its `@node` may expire before the entry that gives `last_seen`.
             is_known_indirectly: info.as_ref().map_or(members.contains(&origin), |info| info.confirms)
                 && !announcing.contains(&origin),
-            was_cut_off: liveness == Some(Liveness::Dead) && fell_silent(node, &origin, info.as_ref()),
+            was_cut_off: liveness == Some(Liveness::Dead)
+                && (fell_silent(node, &origin, info.as_ref()) || died_during_stall(node, &origin)),
             info,
             has_joined,
             is_held: history.holds(&origin),
@@ -121,6 +124,15 @@ fn fell_silent(node: &Node, origin: &NodeId, info: Option<&NodeInfo>) -> bool {
     let all = node.replica().of_channel(channel.as_str()).filter_map(|(_, entry)| entry.value.read().ok());
     let suspicions: Vec<system::Suspicion> = all.filter(|it: &system::Suspicion| it.of >= info.start).collect();
     !suspicions.is_empty() && suspicions.iter().all(|suspicion| !suspicion.refused)
+}
+
+/// Whether a gateway was suspected just as this one resumed from a stall, in which it could not take copies.
+fn died_during_stall(node: &Node, origin: &NodeId) -> bool {
+    const MARGIN: Duration = Duration::from_secs(10);
+    let Some(resumed) = node.resumed_at else { return false };
+    let channel = system::suspect_channel(origin);
+    let mut suspicions = node.replica().of_channel(channel.as_str());
+    suspicions.any(|(_, entry)| (resumed - MARGIN..resumed + MARGIN).contains(&entry.stamp.wall()))
 }
 
 /// Whether the answers have all readings of a gateway.
