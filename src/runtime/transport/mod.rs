@@ -109,9 +109,10 @@ pub fn dial<S: Sink>(addr: Addr, sink: Arc<S>) {
     task::spawn(dialing);
 }
 
-/// Runs an outbound link, over TLS if the cluster is closed.
+/// Runs an outbound link, over TLS if the cluster is or was closed.
 async fn greet<S: Sink>(stream: TcpStream, addr: Addr, sink: Arc<S>) {
-    let Some(keyring) = sink.keyring().filter(|keyring| keyring.is_closed()).cloned() else {
+    let Some(keyring) = sink.keyring().filter(|keyring| keyring.roster().dials_with_key(&keyring.key())).cloned()
+    else {
         return link::run_tcp(stream, Some(addr), sink).await;
     };
     // Boxed, or the future of every plain link would be as large as a handshake's.
@@ -136,6 +137,12 @@ async fn greet_by_tls<S: Sink>(stream: TcpStream, addr: Addr, keyring: Arc<Keyri
         },
         Err(_) => format!("no TLS handshake within {} s", HELLO_TIMEOUT.as_secs()),
     };
+    // An open cluster may have gateways of a release without TLS.
+    if !keyring.is_closed()
+        && let Ok(Ok(stream)) = tokio::time::timeout(DIAL_TIMEOUT, reach::connect(&addr)).await
+    {
+        return link::run_tcp(stream, Some(addr), sink).await;
+    }
     sink.dialed(&addr, Err(why));
     sink.event(Event::DialFailed { addr, refused: false }).await;
 }

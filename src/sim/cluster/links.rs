@@ -47,12 +47,12 @@ impl Cluster {
         }
         let [dialer, other] = [from, to].map(|m| (m, self.members[m].life, self.next_link(m)));
         let conn = self.net.connect(&mut self.queue, dialer, other);
-        // A gateway that knows the cluster is closed authenticates with its key.
-        let is_closed = self.members[from].node.as_ref().is_some_and(|node| node.roster().is_closed());
-        if is_closed {
+        let member = &self.members[from];
+        let proves_key = member.node.as_ref().is_some_and(|node| node.roster().dials_with_key(&member.key));
+        if proves_key {
             self.proving.insert(conn);
         }
-        let key = is_closed.then_some(self.members[to].key);
+        let key = proves_key.then_some(self.members[to].key);
         self.step(from, Event::LinkUp { link: dialer.2, dialed: Some(addr), key });
     }
 

@@ -243,6 +243,13 @@ impl Roster {
         self.closed().links
     }
 
+    /// Whether the gateway with this key proves it when it dials. A member of a reopened cluster does, since the others
+    /// may have closed the cluster again while it was offline (A7).
+    #[doc(hidden)]
+    pub fn dials_with_key(&self, key: &Hash) -> bool {
+        self.is_closed() || self.gateway(key).is_some()
+    }
+
     /// The change that closes or opens the cluster, overriding earlier ones.
     pub fn closing(&self, closed: Closed, by: &NodeId, now: Wall) -> Change {
         let last = self.closed.as_ref().map(|(at, ..)| Wall::from_millis(at.as_millis() + 1));
