@@ -37,9 +37,10 @@ impl Cluster {
 
     /// True if the others know no key of this gateway, so that it must join first. Starts the join.
     pub(super) fn must_join(&mut self, m: usize) -> bool {
+        let is_joining = self.entries.values().any(|entry| entry.member == m && entry.key == self.members[m].key);
         let outside = self.plan.scenario.closed
             && !self.members[m].disk.store().roster.is_closed()
-            && (!self.plan.scenario.begins_open || self.is_shut_out(m));
+            && (!self.plan.scenario.begins_open || is_joining || self.is_shut_out(m));
         if outside {
             self.ask_for_token(m);
         }
