@@ -1,0 +1,269 @@
+//! Alarms of a region without a majority, and their handover to the next leader.
+
+use super::*;
+
+#[test]
+fn a_lost_majority_does_not_resolve_a_silent_sensor() {
+    let mut fleet = Fleet::new(FLAT, silent(40));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(45), [State::Ringing]);
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    assert_eq!(fleet.states(60), []);
+}
+
+#[test]
+fn an_unsent_alarm_is_sent_after_a_restart_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.put("gw-1", 9.0);
+    fleet.world.run_until(SECONDS(10), |w| !w.told.is_empty());
+    // No receipt has been recorded yet, so this is equivalent to a failed attempt.
+    fleet.world.told.clear();
+    fleet.power_cut(0);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), [State::Ringing]);
+}
+
+#[test]
+fn a_site_without_a_majority_notifies_through_the_hub() {
+    let mut fleet = Fleet::new(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2"])], warm());
+    fleet.world.kill("shop-1");
+    fleet.world.pass(SECONDS(3));
+    fleet.put("shop-2", 9.0);
+    assert_eq!(fleet.states(30), [State::Ringing]);
+    fleet.put("shop-2", 1.0);
+    assert_eq!(fleet.states(10), [State::Over]);
+    fleet.restart("shop-1");
+    assert_eq!(fleet.states(20), []);
+}
+
+#[test]
+fn an_unconfirmed_alarm_that_no_leader_takes_over_gets_its_end() {
+    let mut fleet = Fleet::new(FLAT, Rule { for_ms: 20_000, ..warm() });
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(60), [State::Ringing]);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(10), []);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(10), [State::Over]);
+}
+
+#[test]
+fn an_alarm_that_a_minority_has_resolved_is_sent_again_if_the_next_leader_continues_with_it() {
+    let mut fleet = Fleet::new(FLAT, Rule { for_ms: 10_000, ..warm() });
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(15), [State::Ringing]);
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.states(15);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(5), [State::Over]);
+    fleet.put("gw-1", 9.0);
+    fleet.states(3);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn an_unconfirmed_alarm_gets_its_end_after_its_sender_has_restarted() {
+    for returning in [&["gw-1"][..], &THREE] {
+        let mut fleet = Fleet::new(FLAT, warm());
+        fleet.world.kill("gw-2");
+        fleet.world.kill("gw-3");
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(20), [State::Ringing]);
+        fleet.power_cut(0);
+        returning.iter().for_each(|node| fleet.restart(node));
+        fleet.put("gw-1", 1.0);
+        assert_eq!(fleet.states(40).pop(), Some(State::Over), "{returning:?}");
+    }
+}
+
+#[test]
+fn the_heartbeat_stops_while_an_alarm_of_a_site_without_a_leader_is_undelivered() {
+    let mut fleet = Fleet::with(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2"])], warm(), |params| {
+        params.retain = SECONDS(3600);
+    });
+    let beats = |w: &World| w.nodes["gw-1"].keeps_guarantees(w.now.wall);
+    fleet.world.kill("shop-1");
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.world.pass(SECONDS(15));
+    assert!(beats(&fleet.world));
+    fleet.put("shop-2", 9.0);
+    fleet.world.run_until(SECONDS(70), |w| !beats(w) && has_undelivered_alarm(&w.nodes["gw-1"], w.now.wall));
+    fleet.world.failing.clear();
+    fleet.world.run_until(SECONDS(70), beats);
+}
+
+#[test]
+fn an_excursion_right_after_the_majority_is_lost_is_sent_without_one() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.put("gw-1", 9.0);
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(40), [State::Ringing, State::Over]);
+}
+
+#[test]
+fn an_excursion_that_nobody_could_be_notified_of_outlasts_a_crash_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-2");
+    fleet.world.pass(SECONDS(15));
+    fleet.put("gw-3", 9.0);
+    assert_eq!(fleet.states(3), []);
+    fleet.restart("gw-3");
+    fleet.world.pass(SECONDS(3));
+    fleet.put("gw-3", 1.0);
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(15));
+    assert!(fleet.world.told.iter().any(|(_, notification)| notification.alarm.sight.value == Some(9.0)));
+}
+
+#[test]
+fn a_gateway_without_a_vote_notifies_when_its_leader_has_lost_the_majority() {
+    let voters = ["gw-2", "gw-3", "gw-4"];
+    let mut fleet = Fleet::new(&[("main", &voters)], warm());
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(10));
+    let leader = fleet.world.leader().unwrap();
+    voters.iter().filter(|node| **node != leader).for_each(|node| fleet.world.kill(node));
+    fleet.world.pass(SECONDS(15));
+    assert!(!fleet.world.nodes["gw-1"].group().unwrap().is_voter());
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_gateway_with_a_new_disk_notifies_in_a_region_that_has_long_been_without_a_leader() {
+    for (dead, retentions) in [(&["shop-1", "shop-2"][..], 0), (&["shop-1", "shop-2"], 2), (&["shop-1", "shop-3"], 0)] {
+        let mut fleet = Fleet::new(&[("hub", &["gw-1"]), ("shop", &["shop-1", "shop-2", "shop-3"])], warm());
+        dead.iter().for_each(|node| fleet.world.kill(node));
+        fleet.world.pass(RETAIN * retentions);
+        fleet.world.start_in("shop-1", "shop", &fleet.voters, 9);
+        fleet.world.pass(SECONDS(20));
+        fleet.put("shop-1", 9.0);
+        assert_eq!(fleet.states(20), [State::Ringing], "without {dead:?}");
+    }
+}
+
+#[test]
+fn an_unconfirmed_alarm_that_one_receiver_has_is_still_sent_to_the_other() {
+    let mut fleet = Fleet::with(FLAT, Rule { for_ms: 20_000, ..warm() }, |params| {
+        params.retain = SECONDS(3600);
+        params.alarms.sends.extend((params.node.as_str() == "gw-1").then(|| "manager".to_owned()));
+    });
+    fleet.world.failing.insert("manager".to_owned());
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(15));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(45), [State::Ringing]);
+    fleet.restart("gw-2");
+    fleet.world.pass(SECONDS(10));
+    fleet.put("gw-1", 1.0);
+    fleet.world.failing.clear();
+    let has_it = |it: &(String, Notification)| it.1.to == "manager" && it.1.alarm.sight.value == Some(9.0);
+    fleet.world.run_until(SECONDS(90), |world| world.told.iter().any(has_it));
+}
+
+#[test]
+fn an_alarm_that_begins_without_a_majority_is_not_acknowledged_by_an_earlier_one() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+    fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
+    fleet.world.pass(SECONDS(3));
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.pass(SECONDS(15));
+    for (value, state) in [(1.0, State::Over), (20.0, State::Ringing)] {
+        fleet.put("gw-1", value);
+        assert_eq!(fleet.states(3), [state]);
+    }
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(25), [State::Ringing]);
+    let alarms = &fleet.world.nodes["gw-1"].alarms().unwrap().alarms;
+    assert!(alarms.iter().any(|alarm| alarm.is_on() && alarm.seen.is_none()), "{alarms:?}");
+}
+
+#[test]
+fn an_unconfirmed_alarm_gets_its_end_although_its_sender_died_before_the_answer() {
+    let mut fleet = Fleet::new(FLAT, Rule { gateway: Some("gw-3".into()), ..gateways(When::Lost) });
+    fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
+    fleet.world.kill("gw-2");
+    fleet.world.kill("gw-3");
+    fleet.world.run_until(SECONDS(120), |world| world.hanging.as_ref().is_some_and(|(_, sent)| !sent.is_empty()));
+    fleet.world.hanging = None;
+    THREE.iter().for_each(|node| fleet.restart(node));
+    assert_eq!(fleet.states(60), [State::Ringing, State::Over]);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(30), []);
+}
+
+#[test]
+fn a_reading_older_than_the_delay_does_not_end_a_silence_without_a_majority() {
+    let mut fleet = Fleet::new(FLAT, silent(200));
+    let slightly_newer = Reading::new(1.0, fleet.world.now.wall + SECONDS(5));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(210), [State::Ringing]);
+    fleet.lose_majority();
+    fleet.put_reading("gw-1", "temp", slightly_newer);
+    assert_eq!(fleet.states(10), []);
+}
+
+#[test]
+fn a_silent_sensor_is_reported_although_only_its_gateway_was_running() {
+    let mut fleet = Fleet::new(FLAT, silent(30));
+    fleet.put("gw-3", 1.0);
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-2");
+    fleet.world.pass(SECONDS(40));
+    fleet.put("gw-3", 1.0);
+    fleet.world.pass(SECONDS(5));
+    THREE.iter().for_each(|node| fleet.restart(node));
+    assert_eq!(fleet.causes(20), [(Some(Cause::Silent), Some(Ending::Past))]);
+}
+
+#[test]
+fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() {
+    let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.lose_majority();
+    fleet.world.pass(SECONDS(30));
+    fleet.restart("gw-2");
+    fleet.restart("gw-3");
+    fleet.world.pass(SECONDS(20));
+    fleet.world.failing.clear();
+    assert_eq!(fleet.causes(40), [(Some(Cause::Lost), Some(Ending::Past)); 2]);
+}
+
+#[test]
+fn a_gateway_that_was_cut_off_does_not_report_the_others_as_lost() {
+    let mut fleet = Fleet::new(FLAT, gateways(When::Lost));
+    fleet.world.tamper = Box::new(|from, to, message| (from != "gw-3" && to != "gw-3").then_some(message));
+    fleet.world.pass(SECONDS(50));
+    fleet.world.tamper = losing_entries(|_| false);
+    assert_eq!(fleet.causes(60), [(Some(Cause::Lost), None), (None, None)]);
+}
+
+#[test]
+fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_message() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+    fleet.world.ask(&fleet.world.leader().unwrap(), Command::SeeAlarm { number: 1 });
+    fleet.world.pass(SECONDS(3));
+    fleet.lose_majority();
+    fleet.put("gw-1", 1.0);
+    fleet.world.pass(SECONDS(3));
+    THREE.iter().for_each(|node| fleet.restart(node));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(20));
+    let messages: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
+    assert_eq!(messages, [(State::Over, 2), (State::Ringing, 3)]);
+    assert_eq!(fleet.world.told[1].1.alarm.seen, None);
+}
