@@ -22,6 +22,16 @@ jobs:
       - run: apt-get update && apt-get install -y python3-venv
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+  # The parts that `tools/check --quick` shortens, in full.
+  full:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: rustup component add clippy rustfmt
+      - run: tools/check lint protocol library
   dependencies:
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm

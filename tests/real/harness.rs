@@ -27,11 +27,11 @@ pub(crate) fn free(count: usize) -> Vec<String> {
     std::iter::repeat_with(|| format!("127.0.0.1:{}", free_row(1))).take(count).collect()
 }
 
-/// The first port of a range of consecutive free ports.
+/// The first port of a range of consecutive free ports, below those of `tools/check`, which may run at the same time.
 pub(crate) fn free_row(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = (std::process::id() % 97) as u16 * 128;
-    let draw = || 20_000 + (first + NEXT.fetch_add(count, Ordering::Relaxed)) % 12_500;
+    let first = (std::process::id() % 61) as u16 * 128;
+    let draw = || 10_000 + (first + NEXT.fetch_add(count, Ordering::Relaxed)) % 8_000;
     let is_free = |first: &u16| (*first..first + count).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok());
     std::iter::repeat_with(draw).find(is_free).expect("it goes on until there is one")
 }
