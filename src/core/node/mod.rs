@@ -111,6 +111,8 @@ pub use restart_leases::TURN_MAX;
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);
 /// A process that misses its deadline by this much was stalled.
 const STALL_MIN: Duration = Duration::from_secs(3);
+/// Maximum number of remembered stalls.
+const STALLS_MAX: usize = 1024;
 
 /// One sensor gateway, without I/O.
 pub struct Node {
@@ -134,8 +136,8 @@ pub struct Node {
     clients: Clients,
     alerting: Alerting,
     last_event: Option<Mono>,
-    /// When this process last resumed after a stall.
-    pub(crate) resumed_at: Option<Wall>,
+    /// When this process resumed after each of its stalls, the newest first.
+    pub(crate) resumed_at: Vec<Wall>,
     rule_state: RuleState,
     restart_leases: RestartLeases,
     shared_tree: SharedTree,
@@ -189,7 +191,7 @@ impl Node {
             clients: Clients::default(),
             alerting: Alerting::default(),
             last_event: None,
-            resumed_at: None,
+            resumed_at: Vec::new(),
             rule_state: RuleState::new(&params),
             restart_leases: RestartLeases::new(&params),
             shared_tree: SharedTree::new(&params),
@@ -225,7 +227,8 @@ impl Node {
         let mut cx = Cx { now: self.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx };
         let is_long_ago = |time: Mono| time < now.mono && now.mono.since(time) > STALL_MIN;
         if self.last_event.replace(now.mono).is_some_and(is_long_ago) && is_long_ago(self.deadline()) {
-            self.resumed_at = Some(cx.now.wall);
+            self.resumed_at.insert(0, cx.now.wall);
+            self.resumed_at.truncate(STALLS_MAX);
         }
         if self.replication.drop_future_entries(&mut cx) {
             self.region.retract_readings();

@@ -138,7 +138,7 @@ pub struct Checked {
     pub(super) is_expected: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
-    /// How long an alarm stays pending. Without a leader this is longer than `for`, which defines a silent sensor.
+    /// How long an alarm stays pending. It is doubled without a leader, but a sensor is still silent after `for`.
     delay: Duration,
 }
 

@@ -354,6 +354,10 @@ fn a_gateway_that_died_while_its_replicas_were_stalled_is_missing_from_answers()
         world.now.wall = world.now.wall + stall;
         world.kill("gw-1");
         world.pass(SECONDS(20));
+        // A later stall changes nothing.
+        world.now.mono = world.now.mono + SECONDS(30);
+        world.now.wall = world.now.wall + SECONDS(30);
+        world.pass(SECONDS(5));
         assert_eq!(matches!(coverage_at(&world, "gw-2", "gw-1"), Coverage::MissingSince(_)), is_missing);
     }
 }

@@ -43,7 +43,7 @@ impl Episode {
 
     pub(crate) fn raise_peak(&mut self, other: Sight) {
         let excess = |observation: &Sight| Some((observation.value? - observation.limit?).abs());
-        if self.peak.cause.is_none() || excess(&other) > excess(&self.peak) {
+        if excess(&other) > excess(&self.peak) {
             self.peak = other;
         }
     }

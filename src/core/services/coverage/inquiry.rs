@@ -129,10 +129,10 @@ fn fell_silent(node: &Node, origin: &NodeId, info: Option<&NodeInfo>) -> bool {
 /// Whether a gateway was suspected just as this one resumed from a stall, in which it could not take copies.
 fn died_during_stall(node: &Node, origin: &NodeId) -> bool {
     const MARGIN: Duration = Duration::from_secs(10);
-    let Some(resumed) = node.resumed_at else { return false };
+    let is_near_resume = |time: Wall| node.resumed_at.iter().any(|at| (*at - MARGIN..*at + MARGIN).contains(&time));
     let channel = system::suspect_channel(origin);
     let mut suspicions = node.replica().of_channel(channel.as_str());
-    suspicions.any(|(_, entry)| (resumed - MARGIN..resumed + MARGIN).contains(&entry.stamp.wall()))
+    suspicions.any(|(_, entry)| is_near_resume(entry.stamp.wall()))
 }
 
 /// Whether the answers have all readings of a gateway.
