@@ -15,7 +15,7 @@ use crate::task;
 use sensorctl_core::id::{NodeId, RegionId};
 use sensorctl_core::message::SessionMessage;
 use sensorctl_core::message::session::{ErrorCode, ErrorMessage};
-use sensorctl_core::roster::{Assignment, Change, Grant, Line, Roster};
+use sensorctl_core::roster::{Assignment, Change, Closed, Grant, Line, Roster};
 use sensorctl_core::time::Wall;
 
 /// Generous for slow machines; a passing test never waits this long.
@@ -239,6 +239,27 @@ async fn an_open_cluster_takes_plain_frames_and_tls() {
     let (key, ahead) = (ahead.key(), Gateway::start(Some(ahead)).await);
     ahead.dial(&open);
     assert_eq!(open.up().await.1, Some(key));
+}
+
+#[tokio::test]
+async fn a_member_of_a_reopened_cluster_dials_by_tls_and_falls_back_to_plain_frames() {
+    let [reopened, closed_again] = closed();
+    let key = reopened.key();
+    let opening = reopened.roster().closing(Closed { links: false, api: false }, &name("gw-1"), Wall::from_millis(2));
+    reopened.set(Arc::new([member(key, "gw-0"), member(closed_again.key(), "gw-1"), opening].into_iter().collect()));
+    let reopened = Gateway::start(Some(reopened)).await;
+
+    let closed_again = Gateway::start(Some(closed_again)).await;
+    reopened.dial(&closed_again);
+    assert_eq!(closed_again.up().await.1, Some(key));
+    assert!(reopened.up().await.1.is_some());
+
+    let older = Gateway::start(None).await;
+    reopened.dial(&older);
+    let (link, key) = reopened.up().await;
+    assert_eq!(key, None);
+    link.send(&framed(&message(5)), false);
+    assert!(older.message().await == message(5));
 }
 
 #[tokio::test]
