@@ -108,8 +108,12 @@ fn a_flat_cluster_grows_and_takes_a_region_in() {
     c.until("a global checkpoint has estimates of both regions", || of_both(global(&newest()?)?));
     c.ok(&["cluster", "remove-region", "asia"]);
     // The document that takes the region out still has estimates of its readings.
-    let verified = c.json(&["checkpoint", "verify", "--group", "top"]);
-    assert!(verified["ok"] == true && verified["estimates_checked"].as_u64() > Some(0), "{verified}");
+    // Those readings are gone with the region, so only other documents can be recomputed.
+    c.until("global estimates are recomputed", || {
+        let verified = c.json(&["checkpoint", "verify", "--group", "top"]);
+        assert!(verified["ok"] == true, "{verified}");
+        (verified["estimates_checked"].as_u64() > Some(0)).then_some(())
+    });
 }
 
 #[test]
