@@ -80,6 +80,12 @@ fn alarms_survive_a_re_election_and_a_sender_that_is_cut_off_from_the_quorum() {
 }
 
 #[test]
+fn a_sender_that_restarts_at_once_leaves_the_request_to_its_substitute() {
+    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/alarms-regions.toml")).unwrap();
+    assert_eq!(go(&Scenario { name: "alarms-regions".into(), ..scenario }, 110_070).violation, None);
+}
+
+#[test]
 fn every_death_is_noticed_in_time() {
     let expect = Expect { warm_up_s: 2.0, dead_within_ms: Some(2000.0), no_false_death: true, ..Expect::default() };
     let faults = BTreeMap::from([(Fault::Crash, 0.3)]);

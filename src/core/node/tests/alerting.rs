@@ -341,6 +341,22 @@ fn the_heartbeat_stays_stopped_when_the_site_of_an_undelivered_alarm_dies() {
 }
 
 #[test]
+fn an_undelivered_alarm_is_sent_although_its_site_has_shut_down() {
+    // The shutdown is short, so only some of its start times let a tick fall into it.
+    for offset_ms in (0..1000).step_by(100) {
+        let mut fleet = Fleet::with(SITES, warm(), |params| params.retain = SECONDS(3600));
+        fleet.world.failing.insert("duty".to_owned());
+        fleet.put("shop-1", 9.0);
+        fleet.world.pass(SECONDS(20) + Duration::from_millis(offset_ms));
+        fleet.world.queue.push_back(("shop-1".into(), Event::Leave));
+        fleet.world.pass(SECONDS(20));
+        assert!(!fleet.world.nodes["gw-1"].keeps_guarantees(fleet.world.now.wall), "offset {offset_ms}");
+        fleet.world.failing.clear();
+        assert_eq!(fleet.states(40), [State::Ringing], "offset {offset_ms}");
+    }
+}
+
+#[test]
 fn an_orderly_restart_loses_no_excursion_and_repeats_none() {
     let both = [State::Ringing, State::Over];
     for (age, wait, expected) in [(0, 0, &both[..]), (0, 8, &both[..]), (900, 0, &both[1..])] {

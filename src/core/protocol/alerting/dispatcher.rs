@@ -27,11 +27,17 @@ const RETAINED_MAX: usize = 4096;
 /// Up to this many receipts are published one by one. More wait for the next tick, so that the cost of an alarm storm
 /// stays linear.
 const PUBLISHED_AT_ONCE_MAX: usize = 32;
+/// Requests of other regions wait this long after a start. Their leader may have seen this gateway die, and be about to
+/// name another sender.
+const START_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct Dispatcher {
     /// The newest document that was committed before this start, once that is known.
     index_at_start: Option<Option<Index>>,
+    first_tick: Option<Mono>,
+    /// A gateway that shuts down leaves its requests in place, since its region may have no next leader to repeat them.
+    pub is_stopping: bool,
     in_flight: BTreeSet<DeliveryId>,
     /// In-flight deliveries whose receiver was reported as failing.
     retried: BTreeSet<DeliveryId>,
@@ -87,8 +93,11 @@ impl Dispatcher {
     ) {
         // While the newest document is from before our start, its notifications may have been sent already.
         let is_current = *self.index_at_start.get_or_insert(inputs.index) < inputs.index;
+        let is_starting = cx.now.mono < *self.first_tick.get_or_insert(cx.now.mono) + START_DELAY;
         let (mut own, remote) = due(inputs, unconfirmed, is_current);
-        request_remote(inputs, remote, facts);
+        if !self.is_stopping {
+            request_remote(inputs, remote, facts);
+        }
         if !is_current && unconfirmed.is_none() {
             // In an idle region, the next document may be a minute away.
             if inputs.leadership == Leadership::Own && !inputs.params.alarms.sends.is_empty() {
@@ -102,7 +111,7 @@ impl Dispatcher {
         self.has_undelivered_request =
             own.iter().any(|it| is_firing_request(it) && self.receivers.is_reported(&it.to) && !self.is_sent(it));
         self.find_requested_after_hours(&own);
-        for notification in own {
+        for notification in own.into_iter().filter(|it| !is_starting || it.region.is_none()) {
             self.send(cx, notification);
         }
     }

@@ -91,6 +91,7 @@ impl Alerting {
 
     /// This gateway is about to stop.
     pub(crate) fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
+        self.dispatcher.is_stopping = true;
         self.backfill.flush(now, inputs, &mut self.facts);
     }
 
