@@ -78,7 +78,7 @@ use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
-use crate::message::{Message, SessionMessage};
+use crate::message::{AccessMessage, Message, SessionMessage};
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::probes::Probes;
@@ -494,13 +494,13 @@ impl Node {
             Message::Probe(message) if self.accept_message(cx, link, is_in_use, kind) => {
                 probes::on_message(cx, &self.sessions, &mut self.probes, link, message);
             }
+            Message::Access(AccessMessage::Roster(message)) => self.access.on_early_message(link, &message),
             // These came on a link that is no longer in use. Repair brings what they contained.
             Message::Gossip(_)
             | Message::Agreement(_)
             | Message::Relay(_)
             | Message::News(_)
             | Message::Uplink(_)
-            | Message::Access(_)
             | Message::History(_)
             | Message::Probe(_)
             | Message::Query(_) => {}

@@ -28,6 +28,9 @@ impl Node {
         if let Some(greeting) = self.access.greeting(peer.link) {
             cx.send(peer.link, greeting);
         }
+        for message in self.access.answer_early_message(peer.link) {
+            cx.send(peer.link, message);
+        }
         if self.has_hub_time() {
             hub_time::send_if_follower(cx, self.topology(), &peer);
         }

@@ -47,6 +47,8 @@ pub struct Access {
     old_due: Mono,
     /// Roster lines received while the cluster is open and this node is not yet among them.
     offered: Roster,
+    /// Fingerprints that came on links which the peer already used, but this node did not yet (T9).
+    early_fingerprints: VecMap<LinkId, Hash>,
     /// Own changes that are not on disk yet, with the request that waits for them.
     pending: Vec<PendingChanges>,
     facts: Vec<Fact>,
@@ -89,6 +91,7 @@ impl Access {
             old: BTreeSet::new(),
             old_due: Mono::NEVER,
             offered: Roster::default(),
+            early_fingerprints: VecMap::new(),
             pending: Vec::new(),
             revoked: Vec::new(),
             facts: Vec::new(),
@@ -134,6 +137,7 @@ impl Access {
     /// A connection is gone.
     pub fn on_link_down(&mut self, link: LinkId) {
         self.keys.remove(&link);
+        self.early_fingerprints.remove(&link);
         self.old.remove(&link);
     }
 
@@ -196,7 +200,24 @@ impl Access {
         if !was_closed && self.roster.is_closed() {
             self.facts.push(Fact::Closed);
         }
-        match message.fingerprint {
+        self.answer_fingerprint(message.fingerprint)
+    }
+
+    /// Remembers the fingerprint of a message on a link that is not in use. A peer sends it only once.
+    pub(crate) fn on_early_message(&mut self, link: LinkId, message: &RosterMessage) {
+        if let Some(fingerprint) = message.fingerprint.filter(|_| self.key_on(link).is_some()) {
+            self.early_fingerprints.insert(link, fingerprint);
+        }
+    }
+
+    /// What the peer lacks, if its fingerprint came before the link was in use.
+    pub(crate) fn answer_early_message(&mut self, link: LinkId) -> Vec<AccessMessage> {
+        let fingerprint = self.early_fingerprints.remove(&link);
+        self.answer_fingerprint(fingerprint)
+    }
+
+    fn answer_fingerprint(&self, fingerprint: Option<Hash>) -> Vec<AccessMessage> {
+        match fingerprint {
             Some(theirs) if theirs != self.roster.fingerprint() => self.full_roster(),
             _ => Vec::new(),
         }
