@@ -334,13 +334,19 @@ impl Replication {
             // The old batch may have replaced one that was signed since this start.
             self.sign_all_again();
         }
-        // Skip the notification if republishing another recovered entry has already replaced this one.
-        if self.replica.get(&key).is_some_and(|stored| stored.stamp == stamp) {
+        // Republishing another recovered entry may have replaced this one already.
+        let is_current = self.replica.get(&key).is_some_and(|stored| stored.stamp == stamp);
+        // A new disk has no clock mark, so the `@node` of the lost one may have the later stamp.
+        let names_other_store = key.channel.as_str() == system::NODE
+            && entry.value.read::<NodeInfo>().is_ok_and(|info| info.store != self.me.store);
+        if is_current {
             cx.fx.push(Effect::Changed { key, entry });
         }
         if stamp > self.clock.last() {
             self.clock.observe(stamp);
             self.publish_live_again(cx, part);
+        } else if is_current && names_other_store {
+            self.publish_self(cx, part, self.is_leaving());
         }
     }
 

@@ -88,7 +88,7 @@ const KNOWN_SILENCE_MAX: Duration = Duration::from_secs(7);
 const TRIAL_GRACE: Duration = Duration::from_millis(600);
 /// Frames of a dead peer may arrive late, in one burst. Only two frames this far apart prove that the link is alive.
 const TRIAL_FRAME_GAP: Duration = Duration::from_millis(400);
-/// A slow link may deliver the frames of a dead peer one by one. So a peer with the same store and address is refused
+/// A slow link may deliver the frames of a dead peer one by one. So a peer with the same address is refused
 /// only if the older link is still alive this long after it has won its first trial.
 const RESTART_GRACE: Duration = Duration::from_secs(15);
 /// If the older link has not proved alive within this time, the newer one replaces it.
@@ -414,7 +414,7 @@ impl Sessions {
             let newer = self.links.get(&loser).and_then(|link| link.peer.clone());
             let Some(winner) = self.links.get_mut(&older) else { continue };
             let Some((older, newer)) = winner.peer.clone().zip(newer) else { continue };
-            let may_have_restarted = older.store == newer.store && older.addr == newer.addr;
+            let may_have_restarted = older.addr == newer.addr;
             if may_have_restarted && now < *winner.contested.get_or_insert(now) + RESTART_GRACE {
                 self.close(cx, loser);
                 continue;
