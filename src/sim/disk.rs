@@ -312,6 +312,15 @@ impl Disk {
         }
     }
 
+    /// The stored documents in which a bit has flipped.
+    pub(crate) fn corrupted_documents(&self) -> impl Iterator<Item = &Hash> {
+        self.corrupted.iter().filter(|hash| self.store.documents.contains_key(hash))
+    }
+
+    pub(crate) fn has_intact_document(&self, hash: &Hash) -> bool {
+        self.store.documents.contains_key(hash) && !self.corrupted.contains(hash)
+    }
+
     /// Replaces the disk by an empty one with another identity.
     pub fn wipe(&mut self, id: StoreId) {
         *self = Self::new(id);

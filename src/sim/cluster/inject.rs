@@ -416,6 +416,14 @@ impl Cluster {
                 })
             })
             && !self.members.iter().any(|member| member.disk.is_damaged())
+            && !self.holds_last_copy(m)
+    }
+
+    /// Whether this gateway has the only intact copy of a document that is corrupted on another disk.
+    fn holds_last_copy(&self, m: usize) -> bool {
+        self.members.iter().flat_map(|member| member.disk.corrupted_documents()).any(|hash| {
+            (0..self.members.len()).filter(|other| self.members[*other].disk.has_intact_document(hash)).eq([m])
+        })
     }
 
     fn join_one(&mut self, rng: &mut Rng) -> bool {
