@@ -62,27 +62,47 @@ fn rules_hold_under_a_storm_of_faults() {
     assert!(on.keys().all(|fault| struck.contains_key(fault)), "every kind of fault must strike: {struck:?}");
 }
 
+fn assert_seeds_pass(name: &str, seeds: &[u64]) {
+    let path = format!("{}/configs/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
+    let scenario = Scenario { name: name.into(), ..toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap() };
+    for seed in seeds {
+        assert_eq!(go(&scenario, *seed).violation, None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_new_leader_waits_for_an_observer_that_restarts_in_turn() {
-    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/turns.toml")).unwrap();
-    for seed in [339_511_652, 339_511_657] {
-        assert_eq!(go(&Scenario { name: "turns".into(), ..scenario.clone() }, seed).violation, None, "seed {seed}");
-    }
+    assert_seeds_pass("turns", &[339_511_652, 339_511_657]);
 }
 
 #[test]
 fn alarms_survive_a_re_election_and_a_sender_that_is_cut_off_from_the_quorum() {
-    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/alarms-regions.toml")).unwrap();
-    let scenario = Scenario { name: "alarms-regions".into(), ..scenario };
-    for seed in [70_261, 80_022] {
-        assert_eq!(go(&scenario, seed).violation, None, "seed {seed}");
-    }
+    assert_seeds_pass("alarms-regions", &[70_261, 80_022]);
 }
 
 #[test]
 fn a_sender_that_restarts_at_once_leaves_the_request_to_its_substitute() {
-    let scenario: Scenario = toml::from_str(include_str!("../configs/scenarios/alarms-regions.toml")).unwrap();
-    assert_eq!(go(&Scenario { name: "alarms-regions".into(), ..scenario }, 110_070).violation, None);
+    assert_seeds_pass("alarms-regions", &[110_070]);
+}
+
+#[test]
+fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() {
+    assert_seeds_pass("alarms-regions", &[120_482]);
+}
+
+#[test]
+fn a_gateway_that_restarts_quickly_gets_the_roster_changes_that_it_missed() {
+    assert_seeds_pass("closed", &[120_202]);
+}
+
+#[test]
+fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
+    assert_seeds_pass("queries", &[120_072, 120_926]);
+}
+
+#[test]
+fn a_replacement_announces_its_new_store() {
+    assert_seeds_pass("recovery", &[120_170]);
 }
 
 #[test]

@@ -44,7 +44,7 @@ impl Alarms {
     /// Ensures that the incident's receiver is notified of the alarm's next change. There must be no pending alarm
     /// about the same subject.
     pub(crate) fn resume(&mut self, sender: NodeId, incident: Incident, now: Wall) {
-        self.resumed.insert(sender, incident.request.unwrap_or_default());
+        self.resumed.insert(sender.clone(), incident.request.unwrap_or_default());
         let receiver = incident.receiver.clone();
         let has_ended = incident.alarm.state != State::Ringing;
         let delivered_at = if incident.is_unanswered { None } else { incident.alarm.rang };
@@ -91,7 +91,7 @@ impl Alarms {
             number: Some(self.last),
             news: 1,
             news_at: Some(now),
-            told: [(receiver, Delivery { news, ..Delivery::default() })].into(),
+            told: [(receiver, Delivery { news, by: Some(sender), at: delivered_at, ..Delivery::default() })].into(),
             rang: if incident.may_be_overtaken { None } else { incident.alarm.rang },
             ..incident.alarm
         });

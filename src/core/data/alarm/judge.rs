@@ -242,6 +242,11 @@ impl Alarm {
             || (self.ended.is_some() && now < ended + ENDING_LISTED_FOR)
     }
 
+    /// Whether the alarm has ended, and a receiver knows only that it fired.
+    fn owes_end(&self) -> bool {
+        !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
+    }
+
     pub(super) fn notify(&mut self, now: Wall) {
         self.news += 1;
         self.news_at = Some(now);
@@ -360,13 +365,17 @@ impl Alarms {
     }
 
     /// Ended alarms accumulate while a receiver is offline, and document size is limited. Each rule's oldest are merged
-    /// into one notification with their count.
+    /// into one notification with their count, except those that are still open at a receiver.
     fn merge_oldest_ends(&mut self, now: Wall) {
         if self.alarms.iter().filter(|alarm| !alarm.is_on()).count() <= 2 * ALARMS_MAX {
             return;
         }
         let mut summaries: BTreeMap<String, Alarm> = BTreeMap::new();
-        for alarm in self.alarms.extract_if(.., |alarm| !alarm.is_on()).take(ALARMS_MAX) {
+        let owed = self.alarms.iter().filter(|alarm| alarm.owes_end()).take(ALARMS_MAX);
+        let owed: BTreeSet<_> = owed.map(|alarm| alarm.number).collect();
+        for alarm in
+            self.alarms.extract_if(.., |alarm| !alarm.is_on() && !owed.contains(&alarm.number)).take(ALARMS_MAX)
+        {
             let summary = summaries.entry(alarm.rule.clone()).or_insert_with(|| Alarm {
                 rule: alarm.rule.clone(),
                 state: State::Over,
@@ -377,8 +386,7 @@ impl Alarms {
                 sight: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
                 ..Alarm::default()
             });
-            let count = if alarm.sight.cause == Some(Cause::Overflow) { alarm.sight.value } else { None };
-            *summary.sight.value.get_or_insert(0.0) += count.unwrap_or(1.0);
+            *summary.sight.value.get_or_insert(0.0) += alarm.sight.alarm_count();
             summary.over = summary.over.max(alarm.over);
             let unsent = alarm.told.into_iter().filter(|(_, delivery)| delivery.news < alarm.news);
             summary.told.extend(unsent.map(|(to, _)| (to, Delivery::default())));

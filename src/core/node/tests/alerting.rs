@@ -68,6 +68,16 @@ impl Fleet {
         self.world.ask(node, Command::Put { readings: readings.collect(), ack: Ack::Memory });
     }
 
+    /// This many sensors of a gateway are too warm for two seconds.
+    fn excursions(&mut self, node: &str, sensors: usize) {
+        for value in [9.0, 1.0] {
+            let reading = Reading::new(value, self.world.now.wall);
+            let readings = (0..sensors).map(|i| (Channel::new(&format!("temp{i}")).unwrap(), reading.clone()));
+            self.world.ask(node, Command::Put { readings: readings.collect(), ack: Ack::Memory });
+            self.world.pass(SECONDS(2));
+        }
+    }
+
     /// Runs for `seconds`, and returns the alarm states that the receiver has got since the last call.
     fn states(&mut self, seconds: u64) -> Vec<State> {
         self.world.pass(SECONDS(seconds));
@@ -100,6 +110,10 @@ const SITES: &[(&str, &[&str])] = &[("hub", &["gw-1"]), ("shop", &["shop-1"]), (
 
 fn warm() -> Rule {
     Rule { name: "warm".into(), sensor: Some("temp".into()), above: Some(5.0), ..Rule::default() }
+}
+
+fn warm_anywhere() -> Rule {
+    Rule { sensor: Some("temp*".into()), ..warm() }
 }
 
 fn silent(seconds: u64) -> Rule {
@@ -354,6 +368,23 @@ fn an_undelivered_alarm_is_sent_although_its_site_has_shut_down() {
         fleet.world.failing.clear();
         assert_eq!(fleet.states(40), [State::Ringing], "offset {offset_ms}");
     }
+}
+
+#[test]
+fn a_delivered_alarm_gets_its_end_although_the_backlog_is_merged() {
+    let mut fleet = Fleet::with(SINGLE, warm_anywhere(), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put("gw-1", 1.0);
+    for _ in 0..3 {
+        fleet.excursions("gw-1", 400);
+    }
+    fleet.world.failing.clear();
+    fleet.world.run_until(SECONDS(40), |w| !w.told.is_empty());
+    let sent = || fleet.world.told.iter().map(|(_, it)| &it.alarm);
+    assert!(sent().any(|alarm| alarm.sight.cause == Some(Cause::Overflow)));
+    assert!(sent().any(|alarm| alarm.number == Some(1) && alarm.state == State::Over));
 }
 
 #[test]

@@ -15,12 +15,12 @@ use super::fired::FiredAlarms;
 use crate::alarm::about::Sight;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::rule::Checked;
-use crate::alerting::episodes::{Episode, LATE_MIN, Tracker};
+use crate::alerting::episodes::{Episode, LATE_MIN, Tracker, summarize_excess};
 use crate::alerting::skipped::Skipped;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::{Channel, Index, NodeId, Term};
 use crate::reading::Reading;
-use crate::state::entry::{Entry, Key};
+use crate::state::entry::{Entry, Key, VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
 use crate::view::Liveness;
@@ -57,7 +57,7 @@ const MERGED_DETAIL: &str = "several times";
 #[serde(default)]
 pub(super) struct Missed {
     episodes: Vec<(u64, Episode)>,
-    /// Ongoing episodes that no leader has seen. Only their writer reads them, after a restart.
+    /// Episodes that wait for room above, and ongoing ones. Only their writer reads them, after a restart.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     open: Vec<Episode>,
 }
@@ -214,8 +214,8 @@ impl Backfill {
         self.follow_skipped(now, inputs, UPLOAD_PAUSE);
         let ended = self.conditions.take_ended(now.mono, inputs);
         self.queue_unless_fired(ended);
-        self.list_open(inputs, STORED_EVERY);
         self.list(now.wall, inputs);
+        self.list_open(inputs, STORED_EVERY);
         inputs.publish_if_changed(&self.listed, facts);
     }
 
@@ -231,8 +231,8 @@ impl Backfill {
             self.follow_late(now.mono, inputs, Duration::ZERO);
         }
         self.follow_skipped(now, inputs, Duration::ZERO);
-        self.list_open(inputs, Duration::ZERO);
         self.list(now.wall, inputs);
+        self.list_open(inputs, Duration::ZERO);
         inputs.publish_if_changed(&self.listed, facts);
     }
 
@@ -295,12 +295,18 @@ impl Backfill {
         let readings: Vec<_> =
             watched.filter_map(|(_, key, entry)| Some((key, on_time(&entry)?))).take(READINGS_PER_TICK).collect();
         tracker.feed(inputs, &self.rules, &readings);
-        let fired = std::mem::take(&mut tracker.fired);
+        let mut fired = std::mem::take(&mut tracker.fired);
+        if inputs.leadership == Leadership::None {
+            for episode in &mut fired {
+                episode.follows = self.continued.ended_before(episode);
+            }
+        }
         if !is_gap {
             // The leader sees what has begun since. An older episode may end before the leader has seen it for its delay.
             let handed_over = now.wall - (stable_for - HANDOVER);
             tracker.drop_open(|episode| stable_for > OPEN_MAX || self.fired.covers(episode));
-            if tracker.open().all(|episode| handed_over < episode.since) {
+            // An episode that has lasted waits for its committed alarm: the next gap would not have its readings.
+            if tracker.open().all(|episode| handed_over < episode.since) && tracker.due().next().is_none() {
                 self.gap = None;
             }
         }
@@ -336,7 +342,7 @@ impl Backfill {
                 since: alarm.since,
                 until: alarm.since,
                 peak: alarm.sight.clone(),
-                resolved: None,
+                ..Episode::default()
             };
             tracker.resume(episode, rule.delay());
         }
@@ -404,15 +410,16 @@ impl Backfill {
         }
     }
 
-    /// Lists the episodes that go on without a leader. One that is listed already may be this much out of date.
+    /// Lists the episodes that wait or go on. An ongoing one that is listed already may be this much out of date.
     fn list_open(&mut self, inputs: &Inputs<'_>, tolerance: Duration) {
         let before = std::mem::take(&mut self.listed.open);
         let due = self.gap.iter().flat_map(Tracker::due).chain(self.conditions.open(inputs));
         let due = due.filter(|episode| !self.fired.covers(episode));
-        for episode in due.take(LISTED_MAX) {
-            let listed = before.iter().find(|it| it.is_same(episode) && episode.until <= it.until + tolerance);
-            self.listed.open.push(listed.unwrap_or(episode).clone());
-        }
+        let due = due.map(|episode| {
+            before.iter().find(|it| it.is_same(episode) && episode.until <= it.until + tolerance).unwrap_or(episode)
+        });
+        let room = VALUE_BYTES_MAX.saturating_sub(Value::of(&self.listed).as_str().len() + r#","open":[]"#.len());
+        self.listed.open = summarize_excess(self.waiting.iter().chain(due), room);
     }
 
     /// Replaces the listed episodes that a committed document has taken over by waiting ones.
@@ -482,7 +489,7 @@ fn push_or_merge(episodes: &mut VecDeque<Episode>, episode: Episode, merges: boo
 /// Adds an episode as an alarm that is over. Receivers get its start and its end, or one notification about the past if the
 /// end could be taken for an all-clear that nobody can give.
 fn add_alarm(alarms: &mut Alarms, inputs: &Inputs<'_>, rule: &Checked, episode: Episode, now: Wall) {
-    let Episode { rule: name, about, since, until, peak, resolved } = episode;
+    let Episode { rule: name, about, since, until, peak, resolved, .. } = episode;
     let is_active = alarms.alarms.iter().any(|alarm| alarm.is_on() && alarm.rule == name && alarm.about == about);
     let fired = (since + rule.delay()).min(until);
     alarms.last += 1;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::about::{About, Sight};
+use crate::alarm::about::{About, Cause, Sight};
 use crate::alarm::look::{Finding, Scene, Verdict, of_groups_with, of_reading};
 use crate::alarm::rule::Checked;
 use crate::alerting::Inputs;
 use crate::fusion::groups::Groups;
 use crate::reading::Reading;
-use crate::state::entry::Key;
+use crate::state::entry::{Key, Value};
 use crate::time::Wall;
 
 /// A reading is late if it is older than this when it arrives.
@@ -30,6 +30,9 @@ pub(super) struct Episode {
     /// The value that ended it, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resolved: Option<Sight>,
+    /// The number of an agreed alarm that had ended, without a leader, before this episode began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<u64>,
 }
 
 impl Episode {
@@ -47,6 +50,34 @@ impl Episode {
             self.peak = other;
         }
     }
+}
+
+/// The first episodes that fit into this many bytes of JSON. The others are counted in one overflow episode per rule.
+pub(super) fn summarize_excess<'a>(episodes: impl Iterator<Item = &'a Episode>, bytes_max: usize) -> Vec<Episode> {
+    let mut bytes = 0;
+    let mut fits = |episode: &Episode, limit: usize| {
+        bytes += Value::of(episode).as_str().len() + 1;
+        bytes <= limit
+    };
+    let mut episodes = episodes.peekable();
+    // A quarter of the room is left for the summaries.
+    let mut kept: Vec<Episode> =
+        std::iter::from_fn(|| episodes.next_if(|episode| fits(episode, bytes_max / 4 * 3))).cloned().collect();
+    let mut summaries: BTreeMap<&str, Episode> = BTreeMap::new();
+    for episode in episodes {
+        let summary = summaries.entry(&episode.rule).or_insert_with(|| Episode {
+            rule: episode.rule.clone(),
+            since: episode.since,
+            peak: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
+            ..Episode::default()
+        });
+        summary.since = summary.since.min(episode.since);
+        // The end of an ongoing episode would change the stored entry with every reading.
+        summary.until = summary.until.max(episode.since);
+        *summary.peak.value.get_or_insert(0.0) += episode.peak.alarm_count();
+    }
+    kept.extend(summaries.into_values().take_while(|summary| fits(summary, bytes_max)));
+    kept
 }
 
 /// An episode whose end is not known yet. Its `until` is the time of its last reading.

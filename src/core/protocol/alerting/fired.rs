@@ -112,6 +112,13 @@ impl FiredAlarms {
         });
     }
 
+    /// The number of the newest alarm about an episode's subject, if it ended before the episode began.
+    pub(super) fn ended_before(&self, episode: &Episode) -> Option<u64> {
+        let of_subject = self.alarms.get(&(episode.rule.clone(), episode.about.clone()))?;
+        let (newest, _) = of_subject.last_key_value()?;
+        of_subject.values().all(|alarm| alarm.until < episode.since).then_some(newest.number)
+    }
+
     pub(super) fn covers(&self, episode: &Episode) -> bool {
         self.covers_within(episode, Duration::ZERO)
     }
@@ -122,6 +129,7 @@ impl FiredAlarms {
         let fired_in_time = |alarm: &&Coverage| episode.resolved.is_none() || alarm.fired <= episode.until + margin;
         let alarms =
             of_subject.into_iter().flatten().filter(|(id, _)| id.is_beyond_limit || !episode.peak.is_beyond_limit());
+        let alarms = alarms.filter(|(id, _)| Some(id.number) != episode.follows);
         let mut intervals = alarms.map(|(_, alarm)| alarm).filter(fired_in_time).flat_map(Coverage::intervals);
         intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)
     }

@@ -267,3 +267,40 @@ fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_me
     assert_eq!(messages, [(State::Over, 2), (State::Ringing, 3)]);
     assert_eq!(fleet.world.told[1].1.alarm.seen, None);
 }
+
+#[test]
+fn an_agreed_alarm_that_ended_without_a_majority_does_not_hide_the_next_excursion() {
+    let mut fleet = Fleet::new(FLAT, warm());
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(5), [State::Ringing]);
+    fleet.lose_majority();
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(5), [State::Over]);
+    fleet.world.failing.insert("duty".to_owned());
+    for value in [99.0, 1.0] {
+        fleet.put("gw-1", value);
+        fleet.world.pass(SECONDS(5));
+    }
+    fleet.restart("gw-2");
+    fleet.world.pass(SECONDS(10));
+    fleet.world.failing.clear();
+    fleet.world.pass(SECONDS(40));
+    assert!(fleet.world.told.iter().any(|(_, it)| it.alarm.sight.value == Some(99.0)));
+}
+
+#[test]
+fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
+    let mut fleet = Fleet::with(FLAT, warm_anywhere(), |params| params.retain = SECONDS(3600));
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-2");
+    fleet.world.pass(SECONDS(15));
+    fleet.excursions("gw-3", 400);
+    for _ in 0..2 {
+        fleet.restart("gw-3");
+        fleet.world.pass(SECONDS(3));
+    }
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(30));
+    let starts = fleet.world.told.iter().map(|(_, it)| &it.alarm.sight).filter(|sight| sight.value != Some(1.0));
+    assert_eq!(starts.map(|sight| sight.alarm_count()).sum::<f64>(), 400.0);
+}
