@@ -105,8 +105,12 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
                 history.roster(roster)?;
             }
             written.blocks = write_history(&client, &mut history, &mut missing).await?;
+            let status: Status = client.get("/v1/status", TIMEOUT).await?;
+            if let Some(home) = home_region(&status) {
+                missing.extend(unrestored(&client, home).await);
+            }
             if args.all {
-                written.blocks += write_other_regions(&client, &mut history, &mut missing).await?;
+                written.blocks += write_other_regions(&client, &status, &mut history, &mut missing).await?;
             }
             history.finish()?;
         }
@@ -172,14 +176,19 @@ async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
     }
 }
 
+/// The region of the gateway that answers.
+fn home_region(status: &Status) -> Option<&String> {
+    status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region)
+}
+
 /// Writes the history of the other regions, like [`write_history`].
 async fn write_other_regions(
     client: &Client,
+    status: &Status,
     file: &mut HistoryWriter<impl Write>,
     missing: &mut Vec<String>,
 ) -> Result<u64, CliError> {
-    let status: Status = client.get("/v1/status", TIMEOUT).await?;
-    let home = status.nodes.iter().find(|node| node.id == status.answered_by).map(|node| &node.region);
+    let home = home_region(status);
     let mut absent: BTreeSet<&String> =
         status.nodes.iter().filter(|node| !node.has_left()).map(|node| &node.region).collect();
     absent.retain(|id| status.regions.iter().all(|region| region.id != **id));
@@ -192,7 +201,7 @@ async fn write_other_regions(
             continue;
         }
         file.region(RegionId::new(id).map_err(|error| CliError::because("a region's name", &error))?)?;
-        match write_history(&client.of_region(&status, id), file, missing).await {
+        match write_history(&client.of_region(status, id), file, missing).await {
             Ok(written) => blocks += written,
             Err(error) if error.kind == Kind::Unreachable => missing.push(format!("region {id}: {}", error.message)),
             Err(error) => return Err(error),
@@ -232,11 +241,22 @@ async fn write_history(
             headers => headers?,
         };
         let mut lost = newest.saturating_sub(headers.len() as u64);
+        let mut absent = BTreeSet::new();
         for header in headers {
             let mut payload = client.get_unless_pruned(&format!("{}/{}", path(&chain), header.number), TIMEOUT).await?;
+            if payload.is_none() {
+                absent.insert(header.number);
+            }
             lost += u64::from(payload.take_if(|payload| !header.holds(payload)).is_some());
             file.block(header, payload.as_deref())?;
             blocks += 1;
+        }
+        if !absent.is_empty() {
+            // A damaged block is answered like a pruned one. Damage may have been found or repaired meanwhile.
+            let after: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
+            let damaged = found.damaged.iter().chain(&after.damaged);
+            let of_chain = damaged.filter(|it| it.node == chain.node.as_str() && it.store == chain.store.to_string());
+            lost += of_chain.filter(|it| absent.remove(&it.number)).count() as u64;
         }
         if lost > 0 {
             missing.push(format!("{lost} blocks of {}, which are damaged or whose replicas do not answer", chain.node));
