@@ -7,7 +7,7 @@ use crate::history::headers::{Extent, Line};
 use crate::history::written::Written;
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Hash, NodeId, Voter};
-use sensorctl_core::series::{Header, Kind, Mark};
+use sensorctl_core::series::{self, Due, Header, Kind, Mark};
 use sensorctl_core::time::Wall;
 
 /// A block.
@@ -15,7 +15,7 @@ use sensorctl_core::time::Wall;
 pub(super) struct Entry {
     /// Chain number in the index, and block number.
     pub key: (u32, u64),
-    id: Hash,
+    pub id: Hash,
     /// Its line in the file of headers.
     pub line: Extent,
     /// File and location of its payload, while that is stored.
@@ -33,6 +33,10 @@ pub(super) struct Entry {
 impl Entry {
     fn is_gone(&self, kind: Kind) -> bool {
         self.kind == kind && self.payload.is_none()
+    }
+
+    fn mark(&self) -> Mark {
+        Mark { number: self.key.1, kind: self.kind, from: self.from, to: self.to, count: self.count }
     }
 
     pub(super) fn new(line: &Line, extent: Extent) -> Self {
@@ -82,6 +86,10 @@ pub(super) struct Index {
     pub headers: u64,
     /// Whether a file was deleted since this flag was last taken.
     pub has_deleted: bool,
+    /// Whether own blocks are deleted only after their rollups are stored.
+    pub awaits_rollups: bool,
+    /// The file that is deleted as soon as its blocks have rollups.
+    pub postponed_file: Option<u32>,
     pub written: Written,
     pub damage: BTreeMap<(u32, u64), Damage>,
 }
@@ -174,9 +182,26 @@ impl Index {
         };
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let counting = all.filter(|(_, entry)| counts(entry));
-        counting
-            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
-            .collect()
+        counting.map(|(_, entry)| entry.mark()).collect()
+    }
+
+    /// The first rollup that the blocks of a chain in this file lack, even if its day or month is not over.
+    pub(super) fn missing_rollup(&self, owner: &Voter, file: u32) -> Option<Due> {
+        let (kind, rollup) = match self.segments.get(&file)?.class? {
+            Class::Retained | Class::Of(Kind::Raw) => (Kind::Raw, Kind::Minute),
+            Class::Of(Kind::Minute) => (Kind::Minute, Kind::Hour),
+            Class::Of(Kind::Hour) => return None,
+        };
+        let end = Wall::from_millis(u64::MAX);
+        let due = |in_file: &dyn Fn(u32) -> bool| {
+            let is_input = |it: &Entry| it.kind == kind && it.payload.is_some_and(|(file, _)| in_file(file));
+            let all = self.overlapping(Wall::default(), end, Some(owner)).map(|(_, entry)| entry);
+            let marks: Vec<_> = all.filter(|it| it.kind == rollup || is_input(it)).map(|it| it.mark()).collect();
+            series::all_due(&marks, end).into_iter().filter(|due| due.kind == rollup)
+        };
+        let first = due(&|it| it == file).next()?;
+        // The blocks of all files determine how much fits into one rollup.
+        due(&|_| true).find(|due| due.to > first.from)
     }
 
     /// The earliest block of a kind within this time whose payload is gone.
@@ -256,9 +281,7 @@ impl Index {
     pub(super) fn marks(&self, owner: &Voter) -> Vec<Mark> {
         let all = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(owner));
         let existing = all.filter(|(_, entry)| entry.payload.is_some());
-        existing
-            .map(|((_, number), Entry { kind, from, to, count, .. })| Mark { number, kind, from, to, count })
-            .collect()
+        existing.map(|(_, entry)| entry.mark()).collect()
     }
 
     /// The end of a prefix of `from..to` that holds about `samples_max` samples. The prefix ends at a block's start, so

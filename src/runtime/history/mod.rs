@@ -18,6 +18,7 @@
 
 mod damage;
 mod folder;
+mod gaps;
 mod headers;
 mod index;
 #[doc(hidden)]
@@ -75,6 +76,8 @@ struct Inner {
     tails: Mutex<Tails>,
     /// The rollups known to be due, the next one last. Finding them takes a pass over all blocks.
     due: Mutex<Vec<Due>>,
+    /// `None` for a history in memory.
+    gaps: Mutex<Option<gaps::GapTracker>>,
     /// The rules for each channel's rollups, and the region they are applied to.
     profiles: RwLock<Option<(LiveRules, RegionId)>>,
 }
@@ -115,9 +118,10 @@ impl History {
         let mut copies = Vec::new();
         let mut has_released = false;
         let blocks = items.iter().filter_map(|item| if let Keep::Block(block) = item { Some(&**block) } else { None });
-        self.write_blocks(&blocks.collect::<Vec<&Block>>())?;
+        let blocks: Vec<&Block> = blocks.collect();
+        self.write_blocks(&blocks)?;
         // The blocks are durable even if this fails, and the next write retries.
-        if items.iter().any(|item| matches!(item, Keep::Block(_)))
+        if (!blocks.is_empty() || self.needs_rollup())
             && let Err(error) = self.make_room()
         {
             tracing::warn!(err = %error, "the history cannot move retained readings to make room");
@@ -146,10 +150,12 @@ impl History {
         if self.is_in_memory() {
             return Ok(());
         }
+        let segments: Vec<_> = own.iter().map(|((), segment)| Arc::clone(segment)).collect();
         if !own.is_empty() {
             let bytes = tails.own.write(&self.0.folder, own)?;
             self.index().written.add(bytes as u64);
         }
+        self.update_gaps(&blocks, &segments);
         if !copies.is_empty() || has_released {
             let bytes = tails.copies.write(&self.0.folder, copies)?;
             self.index().written.add(bytes as u64);

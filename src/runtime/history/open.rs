@@ -25,11 +25,12 @@ impl History {
     /// Opens or creates the history of the store `me` in this data directory, or in memory without one. It uses at most
     /// `size_max` bytes, with the same durability as the store.
     pub fn open(dir: Option<&Path>, me: &Voter, size_max: u64, depth: Depth) -> (Self, RecoveredHistory) {
-        let Some(dir) = dir.map(|dir| dir.join(FOLDER)) else {
+        let Some(data_dir) = dir else {
             let folder = Folder::Memory(Mutex::default());
             let size_max = size_max.min(MEMORY_BYTES_MAX);
             return Self::new(me, folder, size_max, Contents::default());
         };
+        let dir = data_dir.join(FOLDER);
         let folder = Folder::Disk { dir: dir.clone(), depth };
         let contents = Contents::read(&folder, size_max).unwrap_or_else(|error| {
             match set_aside(&dir) {
@@ -40,7 +41,10 @@ impl History {
             }
             Contents::default()
         });
-        Self::new(me, folder, size_max, contents)
+        let (history, found) = Self::new(me, folder, size_max, contents);
+        let own: Vec<_> = found.heads.iter().filter(|(chain, _)| chain.node == me.node).collect();
+        history.find_gaps(data_dir, &own, &found.tail);
+        (history, found)
     }
 
     /// An in-memory history, for a gateway that stores none.
@@ -71,6 +75,7 @@ impl History {
             index,
             tails,
             due: Mutex::default(),
+            gaps: Mutex::default(),
             profiles: RwLock::default(),
         }));
         for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {

@@ -1,4 +1,6 @@
 //! Makes room in a full history. Blocks with readings that a rule retains have files of their own, which go last.
+//!
+//! A running gateway deletes its own blocks only once they have rollups, and exceeds the size limit meanwhile.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +17,44 @@ use sensorctl_core::series::{self, Kind};
 const SAMPLED_BLOCKS: usize = 200;
 /// Minimum time that the sampled blocks must cover to estimate growth.
 const SAMPLED_MS_MIN: u64 = 30 * 60_000;
+/// How far a history may exceed its limit while it waits for a rollup: several of the largest seals.
+const EXCESS_BYTES_MAX: u64 = 32 << 20;
 
 impl History {
+    /// From now on, deletions wait for rollups. The caller must make one whenever [`Self::needs_rollup`] is true.
+    pub(crate) fn await_rollups(&self) {
+        self.index().awaits_rollups = true;
+    }
+
+    /// True if a deletion waits for a rollup.
+    pub(crate) fn needs_rollup(&self) -> bool {
+        self.index().postponed_file.is_some()
+    }
+
+    /// Postpones the deletion of a file if a rollup needs its blocks. Returns true if so.
+    fn postpone(&self, file: u32, is_rollup_running: bool) -> bool {
+        let mut index = self.index();
+        if !index.awaits_rollups || !is_rollup_running && index.missing_rollup(&self.0.me, file).is_none() {
+            return false;
+        }
+        if index.bytes() > self.0.size_max.saturating_add(EXCESS_BYTES_MAX) {
+            warn!(file = payloads(file), "the history is far over its limit: deleted readings may lack summaries");
+            return false;
+        }
+        index.postponed_file = Some(file);
+        true
+    }
+
     /// Deletes files of payloads until the history is within its limit.
     pub(super) fn make_room(&self) -> io::Result<()> {
+        // A rollup holds this lock while it reads blocks, which must not vanish meanwhile.
+        let rollups = self.0.due.try_lock();
+        self.index().postponed_file = None;
         while self.index().bytes() > self.0.size_max {
             let Some(file) = self.next_to_delete()? else { break };
+            if self.postpone(file, rollups.is_err()) {
+                break;
+            }
             self.index().remove_file(file);
             info!(file = payloads(file), "the history is full: its oldest readings are deleted");
             // If the deletion fails, the next start finds the file again.

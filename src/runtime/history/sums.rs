@@ -83,7 +83,10 @@ impl History {
     pub fn sum_up(&self, now: Wall) -> Option<Sealed> {
         let me = &self.0.me;
         let mut pending = self.0.due.lock().expect("the lock is not poisoned");
-        if pending.is_empty() {
+        let postponed = self.index().postponed_file;
+        if let Some(due) = postponed.and_then(|file| self.index().missing_rollup(me, file)) {
+            *pending = vec![due];
+        } else if pending.is_empty() {
             let marks = self.index().current_marks(me);
             pending.extend(series::all_due(&marks, now).into_iter().rev());
         }

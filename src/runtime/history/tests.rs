@@ -386,3 +386,59 @@ fn a_busy_sensor_does_not_push_out_retained_readings() {
     assert_eq!(fridge.values().flatten().count(), 140 * 360);
     assert!(history.usage().earliest > Some(Wall::from_millis(100 * HOUR)), "only from then on is nothing missing");
 }
+
+#[test]
+fn a_backlog_is_deleted_only_after_its_rollups_are_stored() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = store("gw-1");
+    let size_max = 200_000;
+    let (history, _) = open(&dir, size_max);
+    history.await_rollups();
+    let mut number = 0;
+    for at in 0..100 {
+        number += 1;
+        let noise = |n: u64| ((n * n + at) * 7919 % 1009) as f64 / 8.0;
+        keep_block(&history, &block(&own, number, at, &hour("gw-1", at, 10, noise)));
+        while history.needs_rollup() {
+            number += 1;
+            // At this time no day is over, so no rollup is due by the schedule.
+            keep_block(&history, &next(&own, number, history.sum_up(Wall::default()).unwrap()));
+        }
+        assert!(history.usage().bytes <= size_max);
+    }
+    assert!(history.lacks_minutes(Wall::default(), Wall::from_millis(HOUR)));
+    assert_eq!(samples_in(&history.rows(hours(Kind::Hour, 0, 100), &question(&Series::new()))), 100 * 3600);
+}
+
+#[test]
+fn damage_within_the_tail_is_a_gap_and_a_torn_end_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let (history, _) = open(&dir, LARGE);
+    (1..=4).for_each(|number| keep_tail(&history, number..=number));
+    let path = file(&dir, "tail-1");
+    flip(&path, 0);
+    assert_eq!(open(&dir, LARGE).0.gap(), None);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[PAGE] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    keep_block(&open(&dir, LARGE).0, &block(&store("gw-1"), 1, 1, &Series::new()));
+    let (history, _) = open(&dir, LARGE);
+    assert!(history.gap().is_some(), "neither a seal nor a restart ends it");
+    keep_tail(&history, 2..=2);
+    assert_eq!((history.gap(), open(&dir, LARGE).0.gap()), (None, None));
+}
+
+#[test]
+fn a_chain_that_is_cut_short_is_a_gap_until_the_same_blocks_are_back() {
+    for (hour_of_second, is_repaired) in [(2, true), (3, false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let append = |number, at| keep_block(&open(&dir, LARGE).0, &block(&store("gw-1"), number, at, &Series::new()));
+        append(1, 1);
+        append(2, 2);
+        fs::remove_dir_all(file(&dir, "")).unwrap();
+        append(1, 1);
+        assert!(open(&dir, LARGE).0.gap().is_some());
+        append(2, hour_of_second);
+        assert_eq!(open(&dir, LARGE).0.gap().is_none(), is_repaired);
+    }
+}

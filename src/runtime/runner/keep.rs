@@ -62,6 +62,7 @@ impl HistoryWorker {
             // A node without a history sends no jobs.
             let Some(history) = history else { return };
             let _storage = storage;
+            history.await_rollups();
             let mut jobs = Vec::new();
             while waiting.recv_many(&mut jobs, JOBS_MAX).await > 0 {
                 let jobs = std::mem::take(&mut jobs);
@@ -150,7 +151,9 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
         let block = history.block(&chain, number).map(Into::into);
         Event::BlockRead { chain, number, block }
     });
-    let mut events: Vec<Event> = stored.chain(read).collect();
+    // This comes first, since the node starts its next seal as soon as a block is stored.
+    let needed = (!all.is_empty() && outcome.is_ok() && history.needs_rollup()).then_some(Event::RollupNeeded);
+    let mut events: Vec<Event> = needed.into_iter().chain(stored).chain(read).collect();
     events.extend(damaged(history));
     events
 }

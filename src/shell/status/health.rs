@@ -80,6 +80,7 @@ impl Health {
             || condition.history_dropped > 0
             || !condition.forks.is_empty()
             || self.damage().is_some()
+            || self.gap().is_some()
             || self.outputs.has_any(now.mono, |name| !Notifier::is_self_test(name))
     }
 
@@ -92,6 +93,15 @@ impl Health {
                 "its disk has lost {blocks} of the history, which it fetches anew if another gateway has a copy; \
                  `sensorctl history verify` on it names them. Check the disk"
             )
+        })
+    }
+
+    fn gap(&self) -> Option<String> {
+        let (_, age) = self.node.history().gap()?;
+        (age < DAMAGE_REPORTED_FOR).then(|| {
+            "its disk has lost some of its own readings, which it fetches anew if another gateway has a copy. Check the \
+             disk. To accept the loss, delete history-gaps.json in its data directory and restart it"
+                .to_owned()
         })
     }
 
@@ -150,6 +160,7 @@ impl Health {
             reasons.push(format!("{count} readings of its sources are not in the history, which could not store them"));
         }
         reasons.extend(self.damage());
+        reasons.extend(self.gap());
         let delay = self.intake.delay();
         if delay > INTAKE_DELAY_MAX {
             let delay = duration(delay);

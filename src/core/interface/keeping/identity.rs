@@ -7,6 +7,8 @@
 //! tag                    8 bytes: `copy-of1`, or `follows1` in the first segment after a start
 //! ```
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::hlc::Hlc;
@@ -65,6 +67,25 @@ impl Segment {
         let incarnation = Hlc::from_bits(u64::from_le_bytes(*incarnation));
         Some((store, TailPosition { life: incarnation, number: u64::from_le_bytes(*number) }))
     }
+}
+
+/// The positions after `covered` that a recovered tail lacks although a later segment follows them, in order. What a
+/// crash has cut off the end of an incarnation is not among them.
+pub fn missing_segments<'a>(
+    covered: TailPosition,
+    tail: impl IntoIterator<Item = &'a Arc<Segment>>,
+) -> impl Iterator<Item = TailPosition> {
+    let mut last = covered;
+    tail.into_iter().filter(move |segment| segment.place > covered).flat_map(move |segment| {
+        let found = std::mem::replace(&mut last, segment.place);
+        let expected = match segment.place.number {
+            0 | 1 => segment.previous().unwrap_or(found),
+            number => TailPosition { number: number - 1, ..segment.place },
+        };
+        let TailPosition { life, number: end } = expected.max(found);
+        let start = if life == found.life { found.number } else { 0 };
+        (start..end).map(move |number| TailPosition { life, number: number + 1 })
+    })
 }
 
 /// The segments that a gateway has sealed into its blocks. The list may be incomplete, which can cause duplicates but
@@ -130,6 +151,15 @@ mod tests {
         assert_eq!(original.previous(), Some(at(1, 9)));
         assert_eq!(copy.id(StoreId(3)), original.id(StoreId(1)));
         assert_eq!(unpack(&copy.samples, |_, _| true), Ok(Series::new()));
+    }
+
+    #[test]
+    fn a_segment_is_missing_only_if_a_later_one_follows_it() {
+        let plain = |place| Arc::new(Segment { place, samples: Vec::new() });
+        let first = |life, previous| Arc::new(Segment::first(at(life, 1), Vec::new(), (StoreId(1), previous)));
+        let tail = [plain(at(1, 5)), first(2, at(1, 5)), plain(at(2, 3)), first(3, at(2, 4)), plain(at(4, 1))];
+        assert_eq!(missing_segments(at(1, 3), &tail).collect::<Vec<_>>(), [at(1, 4), at(2, 2), at(2, 4)]);
+        assert_eq!(missing_segments(at(2, 4), &tail).next(), None);
     }
 
     #[test]

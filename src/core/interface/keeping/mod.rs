@@ -17,7 +17,7 @@ use crate::time::Wall;
 use crate::{base64_bytes, series};
 
 #[doc(hidden)]
-pub use identity::Inventory;
+pub use identity::{Inventory, missing_segments};
 
 /// A position in a tail: the gateway's incarnation, and the segment number within it. Each start begins a new
 /// incarnation, since a crash may have lost the last segments.

@@ -232,6 +232,44 @@ fn restarts_do_not_multiply_readings() {
 }
 
 #[test]
+fn replicas_return_a_segment_from_the_middle_of_a_tail() {
+    for earlier_restarts in 0..2 {
+        let mut world = began();
+        for time in 1..=3 {
+            sense(&mut world, "gw-1", "temp", START + time, None);
+            wait(&mut world, 70);
+        }
+        for _ in 0..earlier_restarts {
+            restart(&mut world, "gw-1");
+            wait(&mut world, 70);
+        }
+        let lost = world.pasts.get_mut("gw-1").unwrap().tail.remove(2);
+        assert_eq!(series::count(&lost.samples), 1);
+        restart(&mut world, "gw-1");
+        wait(&mut world, 70);
+        assert_eq!(world.pasts["gw-1"].tail.iter().map(|it| series::count(&it.samples)).sum::<usize>(), 3);
+        assert_eq!(times(&world, "gw-1", "gw-1", "temp").len(), 3);
+    }
+}
+
+#[test]
+fn a_needed_rollup_goes_before_the_next_seal() {
+    let mut world = began();
+    world.waiting = Some(Vec::new());
+    for days in [5, 4, 3] {
+        sense_much(&mut world, "gw-1", START - days * 86_400_000);
+        wait(&mut world, 2);
+    }
+    world.queue.push_back(("gw-1".into(), Event::RollupNeeded));
+    for (node, work) in world.waiting.take().unwrap() {
+        world.queue.push_back((node, Event::Computed { done: Box::new(work.run()) }));
+    }
+    wait(&mut world, 2);
+    let kinds: Vec<_> = world.pasts["gw-1"].blocks.values().map(|block| block.header.kind).collect();
+    assert_eq!(kinds[..3], [Kind::Raw, Kind::Minute, Kind::Raw]);
+}
+
+#[test]
 fn a_dead_holder_does_not_delay_fetching() {
     let mut world = began();
     world.kill("gw-3");

@@ -112,7 +112,7 @@ impl Copy {
     }
 
     /// The segments from before `incarnation` that their gateway may have lost, given that it has recovered the segment
-    /// `remembered`. Each is returned only once, and stays stored until a block covers its position.
+    /// `remembered`. Each is returned once per start, and stays stored until a block covers its position.
     fn forgotten(&mut self, incarnation: Hlc, remembered: TailPosition) -> Vec<Arc<Segment>> {
         let settled = self.settled;
         if settled >= incarnation {
@@ -127,7 +127,9 @@ impl Copy {
         let ends: Vec<TailPosition> = std::iter::successors(Some(remembered), previous).collect();
         let is_remembered =
             |position: TailPosition| ends.iter().any(|end| end.life == position.life && position <= *end);
-        let earlier = self.pieces().filter(|segment| (settled..incarnation).contains(&segment.place.life));
+        // A damaged disk may lose segments that an earlier start had recovered.
+        let first = settled.min(remembered.life);
+        let earlier = self.pieces().filter(|segment| (first..incarnation).contains(&segment.place.life));
         earlier.filter(|segment| !is_remembered(segment.place)).cloned().collect()
     }
 }

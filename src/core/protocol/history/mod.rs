@@ -30,7 +30,7 @@ use crate::cx::Cx;
 use crate::fusion::params::Rules;
 use crate::hlc::Hlc;
 use crate::id::{Channel, NodeId, RegionId, RequestId, Voter};
-use crate::keeping::{Block, Head, Inventory, RecoveredHistory, Segment, TailPosition};
+use crate::keeping::{Block, Head, Inventory, RecoveredHistory, Segment, TailPosition, missing_segments};
 use crate::message::HistoryMessage;
 use crate::message::history::{HistoryFetch, HistoryTail, Part};
 use crate::params::HistoryParams;
@@ -108,7 +108,7 @@ pub struct History {
     dropped: (u64, Mono),
     /// Position of the newest segment.
     last: TailPosition,
-    /// The last known position of the previous incarnation.
+    /// The position up to which earlier incarnations were recovered without a gap. Replicas return what follows it.
     before: TailPosition,
     /// False until this incarnation has its first stamp. Its segments have no position before that.
     has_begun: bool,
@@ -124,6 +124,8 @@ pub struct History {
     is_seal_waiting: bool,
     /// Whether a rollup of our chain is in progress.
     is_rollup_running: bool,
+    /// Whether the next rollup takes priority over sealing.
+    is_rollup_needed: bool,
     /// The last block of each write that the driver has not answered.
     pending_blocks: VecMap<u64, Arc<Block>>,
     seq: u64,
@@ -165,6 +167,8 @@ impl History {
         // A tail that was on its way to the disk may have been written after its block.
         tail.retain(|segment| segment.place > covered);
         let last = tail.back().map_or(covered, |segment| segment.place);
+        let gap = missing_segments(covered, &tail).next();
+        let before = tail.iter().map(|it| it.place).rfind(|it| gap.is_none_or(|gap| *it < gap)).unwrap_or(covered);
         let bytes = tail.iter().map(|segment| segment.samples.len()).sum();
         let tail_samples = tail.iter().map(|segment| series::count(&segment.samples)).sum();
         let mut inventory = found.inventory;
@@ -187,7 +191,7 @@ impl History {
             inventory,
             dropped: (0, Mono::ZERO),
             last,
-            before: last,
+            before,
             has_begun: false,
             started: None,
             storing: Storing::new(last),
@@ -198,6 +202,7 @@ impl History {
             sealing: None,
             is_seal_waiting: false,
             is_rollup_running: false,
+            is_rollup_needed: false,
             pending_blocks: VecMap::new(),
             seq: 0,
             heads: found.heads,

@@ -68,11 +68,21 @@ impl History {
         }
     }
 
-    /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years.
+    /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years, unless a full
+    /// history waits for one.
     pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
+        if self.is_rollup_needed {
+            self.sum_up(cx);
+        }
         if self.is_seal_waiting || self.is_tail_long() {
             self.seal(cx);
         }
+        self.sum_up(cx);
+    }
+
+    /// The driver cannot make room until a rollup is stored.
+    pub(crate) fn on_rollup_needed(&mut self, cx: &mut Cx<'_>) {
+        self.is_rollup_needed = true;
         self.sum_up(cx);
     }
 
@@ -141,6 +151,7 @@ impl History {
     fn sum_up(&mut self, cx: &mut Cx<'_>) {
         if self.sealing.is_none() && !self.is_rollup_running && !self.is_behind() {
             self.is_rollup_running = true;
+            self.is_rollup_needed = false;
             cx.fx.push(Effect::SumUp { now: cx.now.wall });
         }
     }
@@ -154,6 +165,9 @@ impl History {
             }
             None => {
                 self.is_rollup_running = false;
+                if self.is_rollup_needed {
+                    self.sum_up(cx);
+                }
                 if self.is_seal_waiting {
                     self.seal(cx);
                 }
