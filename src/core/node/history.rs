@@ -144,6 +144,11 @@ impl Node {
         }
     }
 
+    /// Whether there is a direct link to that gateway. Its tail comes by no other route.
+    pub(crate) fn has_link_to(&self, node: &NodeId) -> bool {
+        self.sessions.link_of(node).is_some()
+    }
+
     /// The node's history, if enabled.
     pub fn history(&self) -> Option<&History> {
         self.history.as_ref()

@@ -4,6 +4,7 @@ mod bootstrap;
 mod background;
 mod clock;
 mod closed;
+mod coverage;
 mod fleet;
 mod foreign;
 mod forgetting;

@@ -44,11 +44,43 @@ impl Roster {
     pub fn replaced_alone(&self, node: &NodeId, founders: &Founders) -> Option<Wall> {
         let keys = Keys::new(self, founders);
         let [.., former, present] = keys.by_node.get(node)?[..] else { return None };
-        let region = keys.region(former)?;
-        let mut others = keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
-        let has_keeper = others.any(|line| line.holds() && keys.region(line) == Some(region));
-        (!has_keeper).then_some(present.at)
+        (!self.has_others_in(keys.region(former)?, node, founders)).then_some(present.at)
     }
+
+    /// Whether a region has another gateway than `node`.
+    pub fn has_others_in(&self, region: &RegionId, node: &NodeId, founders: &Founders) -> bool {
+        let keys = Keys::new(self, founders);
+        let mut others = keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
+        others.any(|line| line.holds() && keys.region(line) == Some(region))
+    }
+
+    /// When each gateway was last removed or replaced. Its replicas may then have had the only copies of its tail.
+    pub(crate) fn disk_losses(&self) -> BTreeMap<&NodeId, Wall> {
+        static NO_FOUNDERS: Founders = Founders::new();
+        let keys = Keys::new(self, &NO_FOUNDERS).by_node.into_iter();
+        keys.filter_map(|(node, lines)| Some((node, former_disks(&lines).pop()?.1.end))).collect()
+    }
+
+    /// The periods in which a gateway used disks that were replaced while it was alone in its region.
+    pub fn disks_replaced_alone(&self, node: &NodeId, founders: &Founders) -> Vec<Range<Wall>> {
+        let keys = Keys::new(self, founders);
+        let others = || keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
+        let was_valid = |line: &Line, at| line.at <= at && line.removed.as_ref().is_none_or(|(end, _)| at < *end);
+        let mut disks = former_disks(keys.by_node.get(node).map_or(&[], Vec::as_slice));
+        disks.retain(|(key, used)| !others().any(|it| was_valid(it, used.end) && keys.region(it) == keys.region(key)));
+        disks.into_iter().map(|(_, used)| used).collect()
+    }
+}
+
+/// The last key and the period of use of each former disk, given a gateway's keys in order. Keys whose validity
+/// overlaps are those of one disk: `rekey` adds the new key before it removes the old one.
+fn former_disks<'a>(keys: &[&'a Line]) -> Vec<(&'a Line, Range<Wall>)> {
+    let overlap = |old: &&Line, new: &&Line| old.removed.as_ref().is_none_or(|(at, _)| new.at < *at);
+    let disk = |keys: &[&'a Line]| {
+        let last = *keys.last()?;
+        Some((last, keys[0].at..last.removed.as_ref()?.0))
+    };
+    keys.chunk_by(overlap).filter_map(disk).collect()
 }
 
 /// The keys of each gateway, the oldest first.
@@ -107,5 +139,13 @@ mod tests {
         );
         let alone = ["h", "b", "k"].map(|node| roster.replaced_alone(&name(node), &founders));
         assert_eq!(alone, [None, None, Some(Wall::from_millis(5))]);
+
+        // A rekey loses no disk.
+        let old: Vec<_> = roster.keys_of(&name("k")).collect();
+        let new = Line { at: Wall::from_millis(6), ..roster.line(&old[0]).unwrap().clone() };
+        roster.merge([(Hash::of(b"new"), new)]);
+        roster.merge(roster.removing(old, &name("k"), Wall::from_millis(7)));
+        let disks = ["h", "b", "k"].iter().flat_map(|node| roster.disks_replaced_alone(&name(node), &founders));
+        assert_eq!(disks.map(|it| (it.start.as_millis(), it.end.as_millis())).collect::<Vec<_>>(), [(3, 5)]);
     }
 }

@@ -13,6 +13,11 @@ use crate::system::{self, NodeInfo};
 use crate::time::Wall;
 use crate::view::Liveness;
 
+/// A reading reaches the replicas within this time.
+const COPIED_WITHIN: Duration = Duration::from_secs(3);
+/// A running replica returns or adopts the tail of a lost disk within this time.
+const HANDED_OVER_WITHIN: Duration = Duration::from_secs(15);
+
 /// A gateway of this region for whose readings others have to be asked.
 pub struct Source {
     pub origin: NodeId,
@@ -24,6 +29,12 @@ pub struct Source {
     synced: Option<Wall>,
     /// The time of its newest entry here.
     last_seen: Option<Wall>,
+    /// When it wrote its newest reading that is known here. Gossip also brings those that miss its replicas.
+    last_reading: Option<Wall>,
+    lost_disk: Option<LostDisk>,
+    /// True if it was removed before it sealed a block, so that only the roster remembers it.
+    is_forgotten: bool,
+    is_linked: bool,
     /// True if it shut down cleanly or no longer belongs to the cluster.
     has_stopped: bool,
     /// True if only other regions remember it. Its replicas may then have been down while it took readings.
@@ -38,6 +49,20 @@ pub struct Source {
     is_alive: bool,
     /// True if this gateway is one of its history replicas.
     is_kept: bool,
+}
+
+/// The disk of a gateway that was replaced or removed.
+struct LostDisk {
+    at: Wall,
+    /// The replicas that are not known to have run since. Each may have the only copy of a part of its tail.
+    replicas: Vec<NodeId>,
+}
+
+impl Source {
+    /// Whether a copy of the tail from this time lacks a reading that is known to exist.
+    fn is_stale(&self, synced: Wall) -> bool {
+        self.last_reading.is_some_and(|written| synced + COPIED_WITHIN < written)
+    }
 }
 
 /// The gateways of this region whose history the pattern can match, also if they have no current reading.
@@ -75,15 +100,27 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
     }
     // A released gateway lets its `@history` expire while it seals nothing.
     let known = node.replica().of_channel(system::NODE).map(|(origin, _)| origin);
-    let origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
+    let mut origins: BTreeSet<NodeId> = members.iter().chain(known).chain(stored.keys()).cloned().collect();
+    let removed = node.roster().removed_names();
+    let mut forgotten = removed.clone();
+    forgotten.retain(|it| !origins.contains(*it) && node.region_of(it).is_none_or(|region| region == *home));
+    origins.extend(forgotten.iter().copied().cloned());
     let origins: Vec<NodeId> =
         origins.into_iter().filter(|it| is_near(it) && pattern.matches_node(home.as_str(), it.as_str())).collect();
     let usual_keepers = keepers_among(members.iter().cloned(), &origins);
     let mut last_seen = BTreeMap::<&NodeId, Wall>::new();
+    let mut last_reading = BTreeMap::<&NodeId, Wall>::new();
     for (key, entry) in node.replica().iter() {
         let time = last_seen.entry(key.origin).or_default();
         *time = entry.stamp.wall().max(*time);
+        if !key.channel.is_system() {
+            let time = last_reading.entry(key.origin).or_default();
+            *time = entry.stamp.wall().max(*time);
+        }
     }
+    let mut disk_losses = node.roster().disk_losses();
+    // Other removed gateways count as stopped.
+    disk_losses.retain(|it, _| forgotten.contains(it) || !removed.contains(it));
     let source = |(origin, default_keepers): (NodeId, Vec<NodeId>)| {
         let mut keepers: Vec<NodeId> = Vec::new();
         for keeper in history.keepers_of(&origin).cloned().chain(history.holders_of(&origin)) {
@@ -94,8 +131,16 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         let liveness = node.liveness_of(&origin);
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
         let info = info_of(node, &origin);
+        let lost_disk = disk_losses.get(&origin).map(|&at| {
+            let is_unseen = |it: &&NodeId| last_seen.get(*it).is_none_or(|seen| *seen < at + HANDED_OVER_WITHIN);
+            LostDisk { at, replicas: default_keepers.iter().filter(is_unseen).cloned().collect() }
+        });
         Source {
             keepers,
+            last_reading: last_reading.get(&origin).copied(),
+            lost_disk,
+            is_forgotten: forgotten.contains(&origin),
+            is_linked: node.has_link_to(&origin),
             holders: Holders::new(stored.get(&origin).map_or(&[], Vec::as_slice), default_keepers),
             synced: history.synced().get(&origin).copied(),
             last_seen: last_seen.get(&origin).copied(),
@@ -168,8 +213,11 @@ impl<'a> Inquiry<'a> {
             unasked.push_front(origin);
         }
         let answered = Answered::from_iter(is_usable.then(|| (me.clone(), source.synced)));
-        let is_local = is_usable && source.is_held && source.is_alive && origin != me;
-        Self { source, me, times, is_local, unasked, answered, has_tail: origin == me }
+        let mut inquiry = Self { source, me, times, is_local: false, unasked, answered, has_tail: origin == me };
+        let is_current = source.is_alive && source.is_linked && !source.synced.is_some_and(|at| source.is_stale(at));
+        let has_copy = is_usable && source.is_held && is_current && !inquiry.lacks_lost_tail();
+        inquiry.is_local = has_copy || source.is_forgotten && inquiry.lost_disk().is_none();
+        inquiry
     }
 
     /// The next gateway to ask for its own copy, and up to which time.
@@ -190,7 +238,7 @@ impl<'a> Inquiry<'a> {
         }
         self.answered.insert(from.clone(), synced);
         // A dead gateway's last readings may have reached any one of its replicas, so all are queried.
-        if !is_origin && self.running().is_some() && self.has_blocks(&self.answered) {
+        if !is_origin && self.running().is_some() && self.has_blocks(&self.answered) && !self.lacks_lost_tail() {
             self.unasked.clear();
         }
     }
@@ -201,12 +249,24 @@ impl<'a> Inquiry<'a> {
         if self.is_local {
             return Coverage::Complete;
         }
+        let fresh = answered
+            .iter()
+            .map(|(it, synced)| (it.clone(), synced.filter(|at| *at >= times.end || !source.is_stale(*at))));
+        let has_copied_tail = source.holders.has_tail(&fresh.collect());
+        if source.is_forgotten {
+            let is_complete = has_copied_tail || !self.lacks_lost_tail();
+            return if is_complete { Coverage::Complete } else { Coverage::MissingSince(times.start) };
+        }
+        // That a replica is in sync with the new disk says nothing about the former one.
+        if self.lacks_lost_tail() {
+            return Coverage::MissingSince(times.start);
+        }
         if answered.contains_key(&source.origin) {
-            let is_covered = self.has_blocks(answered) && (source.has_joined || source.holders.has_tail(answered));
+            let is_covered = self.has_blocks(answered) && (source.has_joined || has_copied_tail);
             let is_complete = is_covered || self.until() <= times.start;
             return if is_complete { Coverage::Complete } else { Coverage::MissingSince(times.start) };
         }
-        if answered.is_empty() || !self.has_blocks(answered) || !(self.has_tail || source.holders.has_tail(answered)) {
+        if answered.is_empty() || !self.has_blocks(answered) || !(self.has_tail || has_copied_tail) {
             return Coverage::MissingSince(times.start);
         }
         let synced = answered.values().flatten().max().copied();
@@ -237,6 +297,16 @@ impl<'a> Inquiry<'a> {
     /// exist only on its replicas.
     fn until(&self) -> Wall {
         self.running().map_or(self.times.end, |info| info.start.wall().min(self.times.end))
+    }
+
+    /// The source's lost disk, if it may have had readings of the requested time.
+    fn lost_disk(&self) -> Option<&LostDisk> {
+        self.source.lost_disk.as_ref().filter(|disk| self.times.start < disk.at)
+    }
+
+    /// Whether a replica that may have the only copy of a lost disk's tail has not answered.
+    fn lacks_lost_tail(&self) -> bool {
+        self.lost_disk().is_some_and(|disk| disk.replicas.iter().any(|it| !self.answered.contains_key(it)))
     }
 
     fn has_blocks(&self, answered: &Answered) -> bool {

@@ -1,0 +1,92 @@
+//! An answer has an acknowledged reading, or says that readings are missing.
+
+use super::world::key_of;
+use super::*;
+use crate::coverage::{self, Coverage, Inquiry};
+use crate::pattern::Pattern;
+use crate::roster::{Grant, Newcomer};
+use crate::series;
+
+/// The replicas of gw-5 are gw-3 and gw-4.
+const FIVE: [&str; 5] = ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"];
+
+fn began() -> World {
+    let mut world = World::empty();
+    world.roster = World::closed(&FIVE).roster;
+    for (node, store) in FIVE.into_iter().zip(1..) {
+        world.pasts.entry(node.to_owned()).or_default();
+        world.start(node, &FIVE, store);
+    }
+    world.pass(SECONDS(30));
+    world
+}
+
+fn measure(world: &mut World) {
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];
+    world.queue.push_back(("gw-5".into(), Event::Sensed { readings }));
+    world.drain();
+    world.pass(SECONDS(5));
+}
+
+/// Whether the answer of `asker` has the reading of gw-5, and whether it claims to be complete once gw-5 has stopped.
+fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
+    let history = |node: &NodeId| world.nodes[node.as_str()].history().unwrap();
+    let has_reading = |node| history(node).recent().0.iter().any(|segment| series::count(&segment.samples) > 0);
+    let sources = coverage::sources(&world.nodes[asker], &Pattern::parse("gw-5:**").unwrap());
+    let asker = name(asker);
+    let mut is_shown = has_reading(&asker);
+    let Some(source) = sources.first() else { return (is_shown, true) };
+    let mut inquiry = Inquiry::new(source, &asker, Wall::default()..world.now.wall, false);
+    while let Some((peer, _)) = inquiry.next_request() {
+        if world.nodes.contains_key(peer.as_str()) && !unreachable.contains(&peer.as_str()) {
+            is_shown |= has_reading(peer);
+            inquiry.on_answer(peer, history(peer).synced().get(&source.origin).copied(), true);
+        }
+    }
+    (is_shown, !matches!(inquiry.coverage(), Coverage::MissingSince(_)))
+}
+
+#[test]
+fn a_replica_behind_a_broken_link_does_not_answer_from_its_stale_copy() {
+    let mut world = began();
+    world.undialable.extend([("gw-3".into(), "gw-5".into()), ("gw-5".into(), "gw-3".into())]);
+    world.cut(world.nodes["gw-3"].sessions.link_of(&name("gw-5")).unwrap());
+    world.pass(SECONDS(20));
+    measure(&mut world);
+    assert_eq!(answer(&world, "gw-3", &[]), (true, true));
+    assert_eq!(answer(&world, "gw-3", &["gw-4", "gw-5"]), (false, false));
+}
+
+#[test]
+fn a_new_disk_does_not_answer_for_the_lost_one() {
+    let mut world = began();
+    measure(&mut world);
+    FIVE[2..].iter().for_each(|node| world.kill(node));
+    let [token, key] = ["token", "new key"].map(key_of);
+    let until = world.now.wall + SECONDS(60);
+    let issuer = key_of("gw-1");
+    let grant = Grant::Newcomers { issuer, uses: 1, until, node: Some(name("gw-5")), region: None, outpost: false };
+    world.ask("gw-1", Command::Grant { token, grant });
+    world.ask("gw-1", Command::Admit { newcomer: Newcomer { key, token, node: None, region: None }, me: issuer });
+    world.roster = world.nodes["gw-1"].roster().clone();
+    world.keys.insert("gw-5".into(), key);
+    world.pasts.entry("gw-5".into()).and_modify(|past| drop(std::mem::take(past)));
+    world.start("gw-5", &FIVE, 6);
+    world.pass(SECONDS(30));
+    for asker in ["gw-1", "gw-5"] {
+        assert_eq!(answer(&world, asker, &[]), (false, false), "{asker}");
+    }
+}
+
+#[test]
+fn the_replicas_of_a_removed_gateway_are_asked_for_its_tail() {
+    let mut world = began();
+    measure(&mut world);
+    world.kill("gw-5");
+    world.ask("gw-1", Command::Revoke { about: vec![key_of("gw-5")] });
+    world.ask("gw-1", Command::Forget { node: name("gw-5") });
+    for _ in 0..20 {
+        world.pass(SECONDS(1));
+        assert_eq!(answer(&world, "gw-1", &[]), (true, true));
+    }
+}
