@@ -146,6 +146,7 @@ const LINE_BYTES_MAX: u64 = 128 << 20;
 pub(crate) struct Contents {
     /// The text for [`read`].
     pub checkpoint: String,
+    pub has_history: bool,
     pub roster: Option<RosterBackup>,
     /// The regions whose history follows that of the checkpoint's region.
     pub regions: Vec<RegionId>,
@@ -184,6 +185,7 @@ pub(crate) fn read_file(
         }
         let damaged = |why: &dyn std::fmt::Display| BackupError::DamagedLine { number, why: why.to_string() };
         is_complete = false;
+        contents.has_history = true;
         match serde_json::from_str(&line).map_err(|error| damaged(&error))? {
             Line::Block { header, payload } => {
                 let payload = payload.map(|text| BASE64.decode(text.as_bytes())).transpose();

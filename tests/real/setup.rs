@@ -165,6 +165,41 @@ fn a_gateway_that_rejoins_a_restored_hub_keeps_its_latest_readings() {
 }
 
 #[test]
+fn a_restored_gateway_without_replicas_names_the_gap_of_each_lost_disk() {
+    let files = tempfile::tempdir().unwrap();
+    let backup = files.path().join("backup").display().to_string();
+    let restore = |machine: &Machine| {
+        machine.ok(&["restore", &backup]);
+        machine.ok(&["cluster", "start", "--name", "greenhouse", "--detach"]);
+    };
+    let code = |machine: &Machine, range: &[&str]| machine.run(&[&["get", "door"], range].concat()).status.code();
+    let now = || sensorctl_shell::api::rfc3339(sensorctl_runtime::clock::Clock::default().now().wall);
+    let first = Machine::new();
+    first.ok(&["init", "greenhouse", "--address", "127.0.0.1", "--port", &port()]);
+    first.ok(&["put", "door", "1", "--ack", "checkpoint"]);
+    first.ok(&["backup", &backup]);
+    first.ok(&["cluster", "stop"]);
+    restore(&first);
+    assert_eq!(code(&first, &["--since", "1h"]), Some(0), "the same disk has no gap");
+    first.ok(&["cluster", "stop"]);
+
+    let second = Machine::new();
+    restore(&second);
+    let restored = now();
+    assert_eq!(code(&second, &["--since", "1h"]), Some(4));
+    let backed_up = now();
+    second.ok(&["put", "door", "2", "--ack", "checkpoint"]);
+    second.ok(&["backup", &backup]);
+    second.ok(&["cluster", "stop"]);
+
+    let third = Machine::new();
+    restore(&third);
+    assert_eq!(code(&third, &["--since", "1h", "--until", &restored]), Some(4));
+    assert_eq!(code(&third, &["--since", &restored, "--until", &backed_up]), Some(0));
+    assert_eq!(code(&third, &["--since", &backed_up]), Some(4));
+}
+
+#[test]
 fn a_member_that_has_lost_its_data_founds_no_second_cluster() {
     let image = Image::new();
     image.begin();

@@ -5,12 +5,15 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::backup_file::read_file;
+use crate::backup_file::{Contents, read_file};
 use crate::error::CliError;
 use crate::print::output::{print_note, size};
+use crate::print::time;
 use sensorctl_core::id::{RegionId, StoreId, Voter};
 use sensorctl_core::keeping::Keep;
-use sensorctl_runtime::history::{self, History};
+use sensorctl_core::roster::Roster;
+use sensorctl_core::time::Wall;
+use sensorctl_runtime::history::{self, History, lost};
 use sensorctl_runtime::storage::Depth;
 use sensorctl_shell::config::NodeConfig;
 
@@ -80,6 +83,22 @@ impl Part<'_> {
         });
         read.map(drop).map_err(|why| CliError::failed(format!("the history is not restored: {why}")))
     }
+}
+
+/// Records and prints what remains lost of a gateway's former disks, once a backup is restored to `dir`.
+pub(crate) fn record_gaps(config: &NodeConfig, dir: &Path, backup: &Contents, backed_up: Wall) -> Result<(), CliError> {
+    if backup.has_history {
+        let roster: Roster = backup.roster.iter().flat_map(|roster| roster.lines.clone()).collect();
+        let earlier = roster.disks_replaced_alone(&config.params.node, &config.params.initial_voters);
+        lost::on_restored(dir, backed_up, &earlier)?;
+    }
+    for period in lost::periods(dir) {
+        let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
+        print_note(&format!(
+            "readings from {from} to {to} may have existed only on the lost disk; queries report this gap"
+        ));
+    }
+    Ok(())
 }
 
 fn bytes_of(item: &Keep) -> u64 {

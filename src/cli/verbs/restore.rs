@@ -4,13 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::backup_file::{BackupError, read, read_file};
+use crate::backup_file::{BackupError, Contents, read, read_file};
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::process;
-use crate::local::restore::Part;
+use crate::local::restore::{Part, record_gaps};
 use crate::print::output::print_note;
-use crate::print::time;
 use crate::signals::wait_for;
 use crate::values;
 use crate::verbs::cluster::{ClusterName, recover};
@@ -18,7 +17,6 @@ use crate::verbs::membership;
 use sensorctl_core::id::{GroupId, RegionId};
 use sensorctl_core::ledger::document::DocumentError;
 use sensorctl_core::time::Wall;
-use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_shell::config::NodeConfig;
 
@@ -57,7 +55,7 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
         )));
     };
     if args.history_only {
-        return wait_for(add_history(cx, &args, region, &contents.regions, document.header().taken_at.time.wall()));
+        return wait_for(add_history(cx, &args, region, &contents, document.header().taken_at.time.wall()));
     }
     if let Some(roster) = &contents.roster
         && args.config.is_none()
@@ -69,17 +67,17 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
     recover::from_file(cx, &args.file, args.config, args.named)
 }
 
-/// Restores the history of the gateway's region, which is the backup's `first` or one of its `further` ones.
+/// Restores the history of the gateway's region, which is the backup's `first` or one of its further ones.
 async fn add_history(
     cx: &Context,
     args: &RestoreArgs,
     first: &RegionId,
-    further: &[RegionId],
+    contents: &Contents,
     backed_up: Wall,
 ) -> Result<(), CliError> {
     let restore = |config: &NodeConfig| {
         let region = &config.params.region;
-        if region != first && !further.contains(region) {
+        if region != first && !contents.regions.contains(region) {
             return Err(CliError::failed(format!("{} has no history of region {region}", args.file.display())));
         }
         // The open store keeps the gateway from starting meanwhile.
@@ -88,14 +86,7 @@ async fn add_history(
         let part = Part { file: &args.file, region: (region != first).then_some(region) };
         part.restore(config, opened.identity.id)?;
         print_note(&format!("{} has the history of region {region} from the backup", config.params.node));
-        lost::on_restored(dir, backed_up)?;
-        if let Some(period) = lost::period(dir) {
-            let [from, to] = [period.start, period.end].map(|time| time::minute_at(time.as_millis()));
-            print_note(&format!(
-                "readings from {from} to {to} may have existed only on the lost disk; queries report this gap"
-            ));
-        }
-        Ok(())
+        record_gaps(config, dir, contents, backed_up)
     };
     if let Some(path) = &args.config {
         return restore(&recover::load_with_environment(path)?);

@@ -1,4 +1,4 @@
-//! The period whose readings were only on a disk that this gateway has lost: a file in its data directory.
+//! The periods whose readings were only on disks that this gateway has lost: a file in its data directory.
 
 use std::ops::Range;
 use std::path::Path;
@@ -12,14 +12,15 @@ const FILE: &str = "lost-history.json";
 /// Prefix of the gateway name under which an incomplete response lists these readings.
 pub const LOST_DISK_OF: &str = "the lost disk of ";
 
-/// The lost period. If its record cannot be read, any reading may be missing.
-pub fn period(dir: &Path) -> Option<Range<Wall>> {
-    match fs::read(dir.join(FILE)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        bytes => {
-            let period = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            Some(period.unwrap_or(Wall::default()..Wall::from_millis(u64::MAX)))
-        }
+/// The lost periods, the oldest first. If their record cannot be read, any reading may be missing.
+pub fn periods(dir: &Path) -> Vec<Range<Wall>> {
+    let bytes = match fs::read(dir.join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Vec::new(),
+        bytes => bytes.unwrap_or_default(),
+    };
+    match serde_json::Deserializer::from_slice(&bytes).into_iter().collect::<Result<Vec<_>, _>>() {
+        Ok(periods) if !periods.is_empty() => periods,
+        _ => vec![Wall::default()..Wall::from_millis(u64::MAX)],
     }
 }
 
@@ -31,22 +32,37 @@ pub fn period(dir: &Path) -> Option<Range<Wall>> {
 pub fn on_joined(dir: &Path, welcome: &Welcome) -> io::Result<()> {
     let roster: Roster = welcome.roster.iter().cloned().collect();
     match roster.replaced_alone(&welcome.node, &welcome.voters) {
-        Some(replaced) => write(dir, &(Wall::default()..replaced)),
+        Some(replaced) => on_replaced(dir, replaced),
         None => Ok(()),
     }
 }
 
-/// Shortens the lost period after a backup is restored. A backup made after the loss covers none of the period.
+/// Records that a gateway without replicas begins again on an empty disk.
 ///
 /// # Errors
 /// If the directory cannot be written.
-pub fn on_restored(dir: &Path, backed_up: Wall) -> io::Result<()> {
-    match period(dir) {
-        Some(lost) if lost.contains(&backed_up) => write(dir, &(backed_up..lost.end)),
-        _ => Ok(()),
-    }
+pub fn on_replaced(dir: &Path, now: Wall) -> io::Result<()> {
+    write(dir, &[Wall::default()..now])
 }
 
-fn write(dir: &Path, period: &Range<Wall>) -> io::Result<()> {
-    file::replace(&dir.join(FILE), &serde_json::to_vec(period)?)
+/// Shortens a lost period after a backup is restored. A backup made after the loss covers none of the period.
+///
+/// `earlier` has the periods of the disks that were lost before the backup. They stay lost, since a backup does not say
+/// how much of them was restored.
+///
+/// # Errors
+/// If the directory cannot be written.
+pub fn on_restored(dir: &Path, backed_up: Wall, earlier: &[Range<Wall>]) -> io::Result<()> {
+    let mut periods = periods(dir);
+    let Some(index) = periods.iter().position(|lost| lost.contains(&backed_up)) else { return Ok(()) };
+    let lost = periods[index].clone();
+    let earlier = earlier.iter().map(|disk| disk.start.max(lost.start)..disk.end.min(backed_up));
+    periods[index].start = backed_up;
+    periods.splice(index..index, earlier.filter(|period| !period.is_empty()));
+    write(dir, &periods)
+}
+
+fn write(dir: &Path, periods: &[Range<Wall>]) -> io::Result<()> {
+    let lines = periods.iter().map(serde_json::to_string).collect::<Result<Vec<_>, _>>()?;
+    file::replace(&dir.join(FILE), lines.join("\n").as_bytes())
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::backup_file::{self, Contents};
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
-use crate::local::restore::Part;
+use crate::local::restore::{Part, record_gaps};
 use crate::local::{keys, process};
 use crate::print::time;
 use crate::verbs::cluster::ClusterName;
@@ -18,6 +18,7 @@ use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
 use sensorctl_runtime::access::{Identity, seed};
 use sensorctl_runtime::clock::Clock;
+use sensorctl_runtime::history::lost;
 
 use sensorctl_core::ledger::document::Document;
 
@@ -180,6 +181,12 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         }
         None => (find(&opened.storage, config, from)?, None),
     };
+    // Comes first: after an interrupted restore, the disk no longer looks new.
+    if let Some(contents) = contents
+        && has_lost_only_disk(config, &document, contents, &opened.recovered.roster)?
+    {
+        lost::on_replaced(dir, Clock::default().now().wall)?;
+    }
     let part = Part { file: Path::new(from), region: None };
     let blocks = if contents.is_some() { part.restore(config, NO_STORE)? } else { 0 };
     if let Some(body) = body {
@@ -237,7 +244,30 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         );
         eprintln!("  if it was closed before, run `sensorctl secure links` and `sensorctl secure api` once it runs");
     }
+    if let Some(contents) = contents {
+        record_gaps(config, dir, contents, header.taken_at.time.wall())?;
+    }
     Ok(roster)
+}
+
+/// Whether the gateway was alone in its region at the time of the backup, and has another disk now. `stored` is the
+/// roster on that disk.
+fn has_lost_only_disk(
+    config: &NodeConfig,
+    document: &Document,
+    backup: &Contents,
+    stored: &Roster,
+) -> Result<bool, CliError> {
+    let params = &config.params;
+    let roster: Roster = backup.roster.iter().flat_map(|roster| roster.lines.clone()).collect();
+    let mut voters = document.header().voters.iter();
+    let is_alone = voters.all(|voter| voter.node == params.node)
+        && !roster.has_others_in(&params.region, &params.node, &params.initial_voters);
+    // A gateway that has started by itself on the new disk has a history, but has never heard of its former key.
+    let dir = data_dir(config)?;
+    let seeded = seed::read(dir)?;
+    let has_other_key = roster.keys_of(&params.node).any(|key| !stored.mentions(&key) && !seeded.mentions(&key));
+    Ok(is_alone && config.history_bytes_max.is_some() && (has_other_key || !dir.join("history").exists()))
 }
 
 fn find(storage: &Storage, config: &NodeConfig, from: &str) -> Result<Document, CliError> {

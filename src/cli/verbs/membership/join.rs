@@ -92,7 +92,7 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
     if !args.rejoin {
         print_location(&own);
     }
-    if !args.rejoin && lost::period(&own.dir.join("data")).is_some() {
+    if !args.rejoin && !lost::periods(&own.dir.join("data")).is_empty() {
         print_note("no other gateway of this region has its earlier history: `sensorctl restore FILE --history-only`");
     }
     Ok(())

@@ -123,9 +123,9 @@ fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
 /// lists them as missing, and their earliest time.
 fn lost_disk(api: &Api, request: &HistoryRequest) -> Option<(String, Wall)> {
     let params = api.node.params();
-    let period = lost::period(api.node.storage().dir()?)?;
-    let since = period.start.max(request.since);
-    let is_in_range = since < period.end.min(request.until)
-        && request.pattern.matches_node(params.region.as_str(), params.node.as_str());
-    is_in_range.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
+    let periods = lost::periods(api.node.storage().dir()?);
+    let mut overlaps = periods.iter().map(|lost| lost.start.max(request.since)..lost.end.min(request.until));
+    let since = overlaps.find(|overlap| !overlap.is_empty())?.start;
+    let is_wanted = request.pattern.matches_node(params.region.as_str(), params.node.as_str());
+    is_wanted.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
 }
