@@ -161,3 +161,36 @@ fn consecutive_batches_without_times_overwrite_nothing() {
     let stored = values(&c.json(&["get", "counter", "--since", "1h", "--node", "gw-1"]));
     assert_eq!(stored, (0..900).map(f64::from).collect::<Vec<_>>());
 }
+
+#[test]
+fn a_lone_gateway_reports_lost_blocks_and_keeps_the_last_complete_backup() {
+    for lost in ["payloads-", ""] {
+        let c = Cluster::of(1);
+        c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+        let reading = |n: u64| json!({ "channel": "level", "value": n, "note": format!("{n:0200}") });
+        for first in (0..6000).step_by(1000) {
+            let readings = Value::from_iter((first..first + 1000).map(reading)).to_string();
+            assert_eq!(crate::single_gateway::ask(&c.apis[0], "POST", "/v1/readings", HOST, &readings).unwrap().0, 200);
+        }
+        c.until("a checkpoint names the block", || {
+            c.json(&["history", "verify", "level"])["chains"][0]["readings"].as_u64().filter(|count| *count > 0)
+        });
+        let file = c.dir("gw-1").with_extension("backup").display().to_string();
+        c.ok(&["backup", &file, "--all"]);
+        let complete = fs::read(&file).unwrap();
+        c.ok(&["cluster", "kill", "gw-1"]);
+        for entry in fs::read_dir(c.dir("gw-1").join("data/history")).unwrap().map(Result::unwrap) {
+            if entry.file_name().to_string_lossy().starts_with(lost) {
+                fs::remove_file(entry.path()).unwrap();
+            }
+        }
+        c.ok(&["cluster", "restart", "gw-1"]);
+        c.until("it is unhealthy", || c.status_of("gw-1").filter(|it| it.to_string().contains("its disk has lost")));
+        c.fails(4, &["get", "level", "--since", "1h"]);
+        c.until("the loss is before the last second", || {
+            c.run(&["get", "**", "--since", "1s"]).status.success().then_some(())
+        });
+        c.fails(4, &["backup", &file, "--all"]);
+        assert!(fs::read(format!("{file}.before-gap")).unwrap() == complete);
+    }
+}

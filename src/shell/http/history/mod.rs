@@ -119,12 +119,13 @@ fn damaged(api: &Api, request: &HistoryRequest) -> BTreeSet<NodeId> {
         .collect()
 }
 
-/// If the request covers readings that were lost with this gateway's former disk: the name under which the response
+/// If the request covers readings that this gateway's disk or a former one has lost: the name under which the response
 /// lists them as missing, and their earliest time.
 fn lost_disk(api: &Api, request: &HistoryRequest) -> Option<(String, Wall)> {
     let params = api.node.params();
-    let periods = lost::periods(api.node.storage().dir()?);
-    let mut overlaps = periods.iter().map(|lost| lost.start.max(request.since)..lost.end.min(request.until));
+    let gap = api.node.history().gap().map(|(until, _)| Wall::default()..until);
+    let periods = gap.into_iter().chain(lost::periods(api.node.storage().dir()?));
+    let mut overlaps = periods.map(|lost| lost.start.max(request.since)..lost.end.min(request.until));
     let since = overlaps.find(|overlap| !overlap.is_empty())?.start;
     let is_wanted = request.pattern.matches_node(params.region.as_str(), params.node.as_str());
     is_wanted.then(|| (format!("{LOST_DISK_OF}{}", params.node), since))
