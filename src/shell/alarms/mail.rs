@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tracing::warn;
@@ -20,7 +21,7 @@ use crate::alarms::services::{and_more, line};
 use crate::config::SendConfig;
 use crate::text::chain;
 
-use backlog::{Deferred, WriteError};
+use backlog::{Deferred, Partial, Progress, WriteError};
 use smtp::{Failure, Mail, mailbox, submit};
 
 pub(super) use backlog::Backlog;
@@ -28,19 +29,14 @@ pub(super) use backlog::Backlog;
 /// Once another address has a message, the notification stays due this long for a temporarily refused address, which
 /// outlasts greylisting. The alarm's resolution waits meanwhile. Then the mail joins that address's backlog.
 const DEFERRED_MAX: Duration = Duration::from_secs(15 * 60);
+/// The node retries at least twice in this time. Without a retry, the notification is no longer this gateway's to send.
+const RETRIED_WITHIN: Duration = Duration::from_secs(60);
 
 /// The mail of one receiver.
 pub(super) struct Mailer {
-    progress: Mutex<Progress>,
+    /// When the last attempt to send messages ended. Locked while any mail is sent.
+    last_attempt: Mutex<Instant>,
     backlog: Backlog,
-}
-
-#[derive(Default)]
-struct Progress {
-    /// Partly delivered messages: since when, and which addresses have received them.
-    partial: BTreeMap<String, (Instant, BTreeSet<String>)>,
-    /// The addresses whose last mail was refused, and why.
-    refused: BTreeMap<String, String>,
 }
 
 /// Why messages have to be sent again.
@@ -68,7 +64,7 @@ impl fmt::Display for RefusedAddresses {
 
 impl Mailer {
     pub(super) fn new(backlog: Backlog) -> Self {
-        Self { progress: Mutex::default(), backlog }
+        Self { last_attempt: Mutex::new(Instant::now()), backlog }
     }
 
     /// Sends each address one mail with those of the messages that it lacks.
@@ -77,13 +73,31 @@ impl Mailer {
     /// If no address got the messages, an address should be retried, or the backlog cannot be written.
     pub(super) async fn send(&self, send: &SendConfig, messages: &[&Message]) -> Result<(), MailError> {
         self.send_deferred(send).await;
-        let Progress { partial, refused } = &mut *self.progress.lock().await;
-        partial.retain(|_, (since, _)| since.elapsed() < 4 * DEFERRED_MAX);
+        let mut last_attempt = self.last_attempt.lock().await;
+        let mut progress = self.backlog.progress(&send.name).await;
+        let outcome = self.send_lacking(send, messages, &mut progress).await;
+        self.backlog.set_progress(&send.name, progress).await;
+        self.backlog.flush().await;
+        *last_attempt = Instant::now();
+        outcome
+    }
+
+    async fn send_lacking(
+        &self,
+        send: &SendConfig,
+        messages: &[&Message],
+        progress: &mut Progress,
+    ) -> Result<(), MailError> {
+        let Progress { partial, refused } = progress;
+        let now_s = Timestamp::now().as_second();
+        let age = |since_s: i64| Duration::from_secs(now_s.abs_diff(since_s));
+        partial.retain(|_, it| age(it.since_s) < 4 * DEFERRED_MAX);
+        refused.clear();
         let waiting = self.backlog.refusals(&send.name).await;
         let mut deferred = Vec::new();
+        let mut rejected = BTreeMap::new();
         for to in &send.to {
-            let lacks =
-                |message: &&Message| partial.get(&message.identity()).is_none_or(|(_, done)| !done.contains(to));
+            let lacks = |message: &&Message| partial.get(&message.identity()).is_none_or(|it| !it.reached.contains(to));
             let lacking: Vec<&Message> = messages.iter().copied().filter(lacks).collect();
             if lacking.is_empty() {
                 continue;
@@ -95,29 +109,33 @@ impl Mailer {
             }
             match submit(send, to, &mail).await {
                 Ok(()) => {
-                    refused.remove(to);
+                    self.backlog.set_rejection(&send.name, to, None).await;
                     for message in lacking {
-                        partial
-                            .entry(message.identity())
-                            .or_insert((Instant::now(), BTreeSet::new()))
-                            .1
-                            .insert(to.clone());
+                        let first = Partial { since_s: now_s, reached: BTreeSet::new() };
+                        partial.entry(message.identity()).or_insert(first).reached.insert(to.clone());
                     }
                 }
                 Err(Failure::Server(why)) => return Err(MailError::Server(why)),
-                Err(Failure::Address { why, is_permanent }) => {
-                    if !is_permanent {
-                        deferred.push(Deferred { to: to.clone(), mail, refusal: why.clone() });
-                    }
-                    refused.insert(to.clone(), why);
+                Err(Failure::Address { why, is_permanent: true }) => {
+                    rejected.insert(to.clone(), why);
                 }
+                Err(Failure::Address { why, .. }) => deferred.push(Deferred { to: to.clone(), mail, refusal: why }),
             }
         }
-        let ages: Option<Vec<Duration>> =
-            messages.iter().map(|it| Some(partial.get(&it.identity())?.0.elapsed())).collect();
-        let is_deferred = deferred.iter().any(|it| !waiting.contains_key(&it.to));
-        if ages.is_none_or(|ages| is_deferred && ages.iter().all(|age| *age < DEFERRED_MAX)) {
-            return Err(MailError::Addresses(self.refusals(send, refused).await));
+        if !messages.iter().all(|message| partial.contains_key(&message.identity())) {
+            // The notification stays due and may go to another gateway, so this one would not learn of a recovery.
+            rejected.extend(deferred.into_iter().map(|it| (it.to, it.refusal)));
+            return Err(MailError::Addresses(RefusedAddresses(rejected)));
+        }
+        for (to, why) in rejected {
+            self.backlog.set_rejection(&send.name, &to, Some(why)).await;
+        }
+        let is_recent = messages.iter().all(|message| age(partial[&message.identity()].since_s) < DEFERRED_MAX);
+        if is_recent && deferred.iter().any(|it| !waiting.contains_key(&it.to)) {
+            refused.extend(deferred.into_iter().map(|it| (it.to, it.refusal)));
+            let mut all = self.backlog.rejections(&send.name).await;
+            all.extend(refused.clone());
+            return Err(MailError::Addresses(RefusedAddresses(all)));
         }
         self.backlog.push(&send.name, deferred).await.map_err(MailError::Backlog)?;
         for message in messages {
@@ -128,18 +146,18 @@ impl Mailer {
 
     /// Sends each address its backlog in order, until a mail is refused. Returns true if any mail was sent.
     pub(crate) async fn send_deferred(&self, send: &SendConfig) -> bool {
-        let refused = &mut self.progress.lock().await.refused;
+        let _only_sender = self.last_attempt.lock().await;
         let mut has_sent = false;
         for to in &send.to {
             while let Some(mail) = self.backlog.front(&send.name, to).await {
                 match submit(send, to, &mail).await {
                     Ok(()) => {
-                        refused.remove(to);
+                        self.backlog.set_rejection(&send.name, to, None).await;
                         has_sent = true;
                     }
                     Err(Failure::Address { why, is_permanent: true }) => {
                         warn!(to = send.name, address = to, err = %why, "deferred mail is dropped: permanently refused");
-                        refused.insert(to.clone(), why);
+                        self.backlog.set_rejection(&send.name, to, Some(why)).await;
                     }
                     Err(Failure::Address { why, .. } | Failure::Server(why)) => {
                         self.backlog.set_refusal(&send.name, to, why).await;
@@ -153,32 +171,40 @@ impl Mailer {
         has_sent
     }
 
+    /// Forgets temporary refusals whose notification is no longer retried here. The gateway that has taken it over reports
+    /// its own. Returns true if there were any.
+    pub(super) async fn expire_refusals(&self, send: &SendConfig, now: Instant) -> bool {
+        let Ok(last_attempt) = self.last_attempt.try_lock() else { return false };
+        if now < *last_attempt + RETRIED_WITHIN || !self.backlog.clear_refused(&send.name).await {
+            return false;
+        }
+        self.backlog.flush().await;
+        true
+    }
+
     /// Checks that all addresses got their last mail.
     ///
     /// # Errors
     /// The addresses that did not get it, with the reasons.
     pub(super) async fn check_addresses(&self, send: &SendConfig) -> Result<(), RefusedAddresses> {
-        let refused = &self.progress.lock().await.refused;
-        let refusals = self.refusals(send, refused).await;
-        if refusals.0.is_empty() { Ok(()) } else { Err(refusals) }
-    }
-
-    /// The addresses that are in `refused` or have a backlog.
-    async fn refusals(&self, send: &SendConfig, refused: &BTreeMap<String, String>) -> RefusedAddresses {
-        let mut refusals = refused.clone();
+        let mut refusals = self.backlog.rejections(&send.name).await;
+        refusals.extend(self.backlog.progress(&send.name).await.refused);
         for (to, (why, dropped)) in self.backlog.refusals(&send.name).await {
             let why = if dropped > 0 { format!("{why} (its backlog is full; mails dropped: {dropped})") } else { why };
             refusals.insert(to, why);
         }
-        RefusedAddresses(refusals)
+        if refusals.is_empty() { Ok(()) } else { Err(RefusedAddresses(refusals)) }
     }
 }
 
 #[cfg(test)]
 impl Mailer {
     /// Simulates that [`DEFERRED_MAX`] has passed.
-    pub(super) async fn outlast_greylisting(&self) {
-        self.progress.lock().await.partial.values_mut().for_each(|(since, _)| *since -= DEFERRED_MAX);
+    pub(super) async fn outlast_greylisting(&self, receiver: &str) {
+        let mut progress = self.backlog.progress(receiver).await;
+        progress.partial.values_mut().for_each(|it| it.since_s -= DEFERRED_MAX.as_secs() as i64);
+        self.backlog.set_progress(receiver, progress).await;
+        self.backlog.flush().await;
     }
 }
 
@@ -191,6 +217,7 @@ pub(super) async fn adopt_backlog(backlog: &Backlog, sends: &[&SendConfig]) {
         let same = all.filter(|(_, other)| address(other) == address(to));
         same.min_by_key(|(name, other)| (*name != receiver, *other != to))
     };
+    backlog.retain_progress(|receiver| sends.iter().any(|send| send.name == receiver)).await;
     backlog.reassign(successor).await;
     backlog.flush().await;
 }

@@ -31,6 +31,7 @@ use crate::config::receivers::Service;
 use crate::config::{NodeConfig, SendConfig};
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
+use sensorctl_core::event::Command;
 use sensorctl_core::id::RegionId;
 use sensorctl_runtime::access::Identity;
 use sensorctl_runtime::runner::{LiveRules, NodeHandle, Notify};
@@ -144,7 +145,7 @@ impl Notifier {
             let name = send.name.clone();
             if let Some(every) = send.heartbeat {
                 let report = move |outcome| notifier.report(&format!("{WATCHER} {name:?}"), outcome);
-                tasks.push(task::spawn(heartbeat::run(node, send.clone(), every.0, report)));
+                tasks.push(task::spawn(heartbeat::run(node, send.clone(), every.0, self.0.backlog.clone(), report)));
             } else if let Some(minute) = send.test_minute() {
                 tasks.push(task::spawn(async move {
                     while hours::next_start(&node, &minute).await {
@@ -163,6 +164,11 @@ impl Notifier {
         name.starts_with(WATCHER) || name.starts_with(RECEIVER) || name == BACKLOG
     }
 
+    /// Whether a name is that of a stored problem, which this notifier takes over from the one that it replaces.
+    pub(crate) fn inherits(&self, name: &str) -> bool {
+        self.mail_receivers().any(|receiver| name == BACKLOG || name == address_problem(receiver))
+    }
+
     /// Whether a name is that of a heartbeat or a test message, whose failure blocks no notification.
     pub(crate) fn is_self_test(name: &str) -> bool {
         Self::reports(name) && !name.ends_with(ADDRESS) && name != BACKLOG
@@ -179,6 +185,13 @@ impl Notifier {
             if due <= Instant::now() {
                 self.send_deferred_mail().await;
                 due = Instant::now() + MAIL_RETRY;
+            }
+            for receiver in self.mail_receivers() {
+                if receiver.mailer.expire_refusals(&receiver.send, Instant::now()).await {
+                    self.report_addresses(receiver).await;
+                    // The server took the mail for other addresses. An error only means that the node has stopped.
+                    let _ = node.order(Command::ReceiverWorks { name: receiver.send.name.clone() }).await;
+                }
             }
             sleep(heartbeat::POLL_INTERVAL).await;
         }
@@ -243,7 +256,7 @@ impl Notifier {
 
     async fn report_addresses(&self, receiver: &Receiver) {
         let outcome = receiver.mailer.check_addresses(&receiver.send).await.map_err(|error| error.to_string());
-        self.report(&format!("{RECEIVER} {:?} {ADDRESS}", receiver.send.name), outcome);
+        self.report(&address_problem(receiver), outcome);
     }
 
     fn report_damaged_backlog(&self) {
@@ -289,6 +302,11 @@ impl Notifier {
     fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.0.receivers.iter().find(|receiver| receiver.send.name == name)
     }
+}
+
+/// The name under which the refused addresses of a receiver are reported.
+fn address_problem(receiver: &Receiver) -> String {
+    format!("{RECEIVER} {:?} {ADDRESS}", receiver.send.name)
 }
 
 impl Notify for Notifier {

@@ -297,7 +297,7 @@ async fn an_address_that_is_refused_for_long_gets_its_mails_later_and_holds_up_n
     ));
     let receiver = notifier.receiver("duty").unwrap();
     assert!(notifier.send(&notification(1, "warm")).await.is_err());
-    receiver.mailer.outlast_greylisting().await;
+    receiver.mailer.outlast_greylisting("duty").await;
     for (number, rule) in [(1, "warm"), (2, "cold")] {
         notifier.send(&notification(number, rule)).await.unwrap();
     }
@@ -326,7 +326,7 @@ fn start_mailing(dir: &Path, port: u16) -> Notifier {
 /// Sends an alarm, and again after greylisting would be over. `full@` refuses it twice.
 async fn defer_mail(notifier: &Notifier) -> Result<(), String> {
     notifier.send(&notification(1, "warm")).await.unwrap_err();
-    notifier.receiver("duty").unwrap().mailer.outlast_greylisting().await;
+    notifier.receiver("duty").unwrap().mailer.outlast_greylisting("duty").await;
     notifier.send(&notification(1, "warm")).await
 }
 
@@ -372,6 +372,63 @@ async fn deferred_mail_and_its_refusal_survive_a_restart_and_it_is_sent_once() {
     start_mailing(dir.path(), port).send_deferred_mail().await;
     assert_eq!(recipients(&lines), ["b@example.org", "full@example.org"]);
     assert_eq!(lines.lock().unwrap().iter().filter(|line| line.starts_with("Subject: alarm 1 rings: warm")).count(), 2);
+}
+
+#[tokio::test]
+async fn a_permanent_refusal_lasts_until_the_address_takes_a_mail_or_is_removed() {
+    let (port, _) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    let sends = [mail_receiver("duty", port, &["closed@example.org", "b@example.org"])];
+    let start = || start_mailing(dir.path(), port).with_receivers(&sends);
+    let first = start();
+    first.0.backlog.set_rejection("duty", "b@example.org", Some("550".into())).await;
+    first.send(&notification(1, "warm")).await.unwrap();
+
+    for notifier in [first.with_receivers(&sends), start()] {
+        let problems = problems_of(&notifier);
+        notifier.send_deferred_mail().await;
+        let (name, why) = problems.lock().unwrap().pop_first().unwrap();
+        assert!(why.starts_with("closed@example.org: ") && !why.contains("b@"), "{why}");
+        assert!(notifier.inherits(&name));
+    }
+    start_mailing(dir.path(), port).send_deferred_mail().await;
+    assert!(Backlog::open(dir.path()).is_empty().await);
+}
+
+#[tokio::test]
+async fn a_notification_that_no_address_took_stays_due_and_leaves_no_refusal_behind() {
+    let (port, _) = mail_server().await;
+    let notifier = Notifier::default().with_receivers(&[mail_receiver("duty", port, &["full@example.org"])]);
+    assert!(notifier.send(&notification(1, "warm")).await.unwrap_err().starts_with("full@example.org: "));
+    let problems = problems_of(&notifier);
+    notifier.send_deferred_mail().await;
+    assert!(problems.lock().unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_restart_neither_repeats_a_partly_delivered_message_nor_prolongs_its_wait() {
+    let (port, lines) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    let start = || start_mailing(dir.path(), port);
+    start().send(&notification(1, "warm")).await.unwrap_err();
+    assert!(!start().0.backlog.is_empty().await, "the heartbeat waits");
+    start().receiver("duty").unwrap().mailer.outlast_greylisting("duty").await;
+    start().send(&notification(1, "warm")).await.unwrap();
+    assert_eq!(recipients(&lines), ["b@example.org"]);
+}
+
+#[tokio::test]
+async fn a_temporary_refusal_ends_once_its_notification_is_no_longer_retried_here() {
+    let (port, _) = mail_server().await;
+    let dir = tempfile::tempdir().unwrap();
+    let notifier = start_mailing(dir.path(), port);
+    notifier.send(&notification(1, "warm")).await.unwrap_err();
+    let Receiver { mailer, send, .. } = notifier.receiver("duty").unwrap();
+    for (seconds, has_ended) in [(30, false), (60, true)] {
+        let now = tokio::time::Instant::now() + Duration::from_secs(seconds);
+        assert_eq!(mailer.expire_refusals(send, now).await, has_ended);
+        assert_eq!(mailer.check_addresses(send).await.is_ok(), has_ended);
+    }
 }
 
 #[tokio::test]

@@ -1,11 +1,12 @@
-//! The mail that waits for temporarily refused addresses, in one file of the data directory for all receivers.
+//! The mail that waits for temporarily refused addresses, the refusals, and the progress of partly delivered messages, in one
+//! file of the data directory for all receivers.
 //!
 //! Sends nothing, and does not decide when a mail is deferred (see `mail`).
 //!
 //! Invariant: a mail that [`Backlog::push`] has accepted is on disk. It may still be there after it was sent, so a crash can
 //! repeat a mail, but loses none.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -44,6 +45,28 @@ struct State {
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Queues {
     receivers: BTreeMap<String, BTreeMap<String, Queue>>,
+    /// Why an address has refused its last mail permanently, by receiver and address.
+    #[serde(default)]
+    rejections: BTreeMap<String, BTreeMap<String, String>>,
+    /// By receiver.
+    #[serde(default)]
+    progress: BTreeMap<String, Progress>,
+}
+
+/// The messages of a receiver that are still due, although some addresses have them.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// By the identity of the message.
+    pub partial: BTreeMap<String, Partial>,
+    /// The temporarily refused addresses that they wait for, each with the reason.
+    pub refused: BTreeMap<String, String>,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Partial {
+    /// When the first address got the message, in seconds since 1970.
+    pub since_s: i64,
+    pub reached: BTreeSet<String>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -91,8 +114,56 @@ impl Backlog {
         self.damaged.as_deref().filter(|path| path.exists())
     }
 
+    /// Whether every address has got its last mail.
     pub(crate) async fn is_empty(&self) -> bool {
-        self.state.lock().await.queues.receivers.is_empty()
+        let queues = &self.state.lock().await.queues;
+        queues.receivers.is_empty()
+            && queues.rejections.is_empty()
+            && queues.progress.values().all(|it| it.refused.is_empty())
+    }
+
+    pub(super) async fn progress(&self, receiver: &str) -> Progress {
+        self.state.lock().await.queues.progress.get(receiver).cloned().unwrap_or_default()
+    }
+
+    /// [`Backlog::flush`] makes this durable, unless only the text of a refusal has changed.
+    pub(super) async fn set_progress(&self, receiver: &str, new: Progress) {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let progress = queues.progress.entry(receiver.to_owned()).or_default();
+        *is_dirty |= progress.partial != new.partial || progress.refused.keys().ne(new.refused.keys());
+        *progress = new;
+    }
+
+    /// Empties [`Progress::refused`]. Returns true if that is a change.
+    pub(super) async fn clear_refused(&self, receiver: &str) -> bool {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let had_any = queues.progress.get_mut(receiver).is_some_and(|it| !std::mem::take(&mut it.refused).is_empty());
+        *is_dirty |= had_any;
+        had_any
+    }
+
+    /// Drops the progress of receivers that no longer exist.
+    pub(super) async fn retain_progress(&self, exists: impl Fn(&str) -> bool) {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let before = queues.progress.len();
+        queues.progress.retain(|receiver, _| exists(receiver));
+        *is_dirty |= queues.progress.len() != before;
+    }
+
+    /// Records or clears the permanent refusal of an address. [`Backlog::flush`] makes that durable.
+    pub(crate) async fn set_rejection(&self, receiver: &str, to: &str, why: Option<String>) {
+        let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        let rejections = queues.rejections.entry(receiver.to_owned()).or_default();
+        *is_dirty |= match why {
+            Some(why) => rejections.insert(to.to_owned(), why).is_none(),
+            None => rejections.remove(to).is_some(),
+        };
+        queues.remove_empty();
+    }
+
+    /// The permanently refused addresses of a receiver, each with the reason.
+    pub(super) async fn rejections(&self, receiver: &str) -> BTreeMap<String, String> {
+        self.state.lock().await.queues.rejections.get(receiver).cloned().unwrap_or_default()
     }
 
     /// Appends mails to the queues of a receiver, durably.
@@ -148,9 +219,18 @@ impl Backlog {
         queues.map(|(to, queue)| (to.clone(), (queue.refusal.clone(), dropped(queue)))).collect()
     }
 
-    /// Moves each queue to the receiver and address that `successor` names for it, and drops one that has none.
+    /// Moves each queue and refusal to the receiver and address that `successor` names for it, and drops one that has none.
     pub(super) async fn reassign<'a>(&self, successor: impl Fn(&str, &str) -> Option<(&'a str, &'a str)>) {
         let State { queues, is_dirty, .. } = &mut *self.state.lock().await;
+        for (receiver, addresses) in std::mem::take(&mut queues.rejections) {
+            for (to, why) in addresses {
+                let next = successor(&receiver, &to);
+                *is_dirty |= next != Some((receiver.as_str(), to.as_str()));
+                if let Some((receiver, to)) = next {
+                    queues.rejections.entry(receiver.to_owned()).or_default().insert(to.to_owned(), why);
+                }
+            }
+        }
         for (receiver, addresses) in std::mem::take(&mut queues.receivers) {
             for (to, queue) in addresses {
                 let next = successor(&receiver, &to);
@@ -177,7 +257,7 @@ impl Backlog {
             Ok(())
         });
         if let Err(WriteError { path, source }) = written.await {
-            warn!(path = %path.display(), err = %source, "sent mail stays in the backlog's file; a restart would repeat it");
+            warn!(path = %path.display(), err = %source, "the mail backlog is not saved; a restart may repeat mail or forget a refusal");
         }
     }
 }
@@ -216,6 +296,7 @@ impl Queues {
     }
 
     fn remove_empty(&mut self) {
+        self.rejections.retain(|_, addresses| !addresses.is_empty());
         self.receivers.retain(|_, addresses| {
             addresses.retain(|_, queue| !queue.mails.is_empty());
             !addresses.is_empty()
