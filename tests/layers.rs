@@ -50,7 +50,7 @@ const SHELL: Layers = &[
     &["text", "offload", "ports", "regions", "new_regions", "rekey", "version"],
     &["formats", "tls", "process"],
     &["api", "config", "fusion"],
-    &["connect", "intake", "spans"],
+    &["connect", "intake", "preflight", "spans"],
     &["alarms", "history"],
     &["status"],
     &["events", "manager", "outputs", "sensors"],

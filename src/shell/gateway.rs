@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,13 +33,14 @@ use crate::status::reasons;
 use crate::text::chain;
 use crate::{events, new_regions, ports, rekey};
 use sensorctl_core::effect::StopReason;
-use sensorctl_core::id::Voter;
+use sensorctl_core::hard_state::Record;
+use sensorctl_core::id::{PersistSeq, Voter};
 use sensorctl_core::params::Params;
 use sensorctl_runtime::access::{Identity, IdentityError, Keyring, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::history::History;
 use sensorctl_runtime::runner::{NodeHandle, Start, StopError};
-use sensorctl_runtime::storage::{Depth, OpenError, Storage};
+use sensorctl_runtime::storage::{Depth, OpenError, Opened, Storage};
 use sensorctl_runtime::transport::{ListenError, Listener, MemoryNet, listen};
 use sensorctl_runtime::{entropy, history, runner, task};
 
@@ -152,6 +153,9 @@ impl Gateway {
             Host::Shared(process) => Some(process),
             Host::OwnProcess | Host::Embedded => None,
         };
+        if matches!(host, Host::OwnProcess) {
+            ports::close_outdated(&config.listen, config.api_listen.as_deref());
+        }
         let tcp = listen("peer", &config.listen).await?;
         let api_listener = match &config.api_listen {
             Some(addr) => Some(api_port(addr).await?),
@@ -169,8 +173,7 @@ impl Gateway {
         };
         opened.storage.thin_after(config.params.consensus.documents_kept);
         if let Some(dir) = &config.data_dir {
-            let begun = seed::read(dir).map_err(|source| StartError::Seed { dir: dir.clone(), source })?;
-            opened.recovered.roster.merge(begun.into_lines());
+            merge_seed(dir, &mut opened)?;
         }
         let (identity, old_key) = match &config.data_dir {
             Some(dir) => rekey::identity(dir, &opened.recovered.roster)?,
@@ -356,6 +359,18 @@ impl Gateway {
         };
         let _ = tokio::time::timeout(CLOSES_WITHIN, closes).await;
     }
+}
+
+/// Adds the seed roster to the store, so that either of them is enough to keep the cluster closed.
+fn merge_seed(dir: &Path, opened: &mut Opened) -> Result<(), StartError> {
+    let seed = seed::read(dir).map_err(|source| StartError::Seed { dir: dir.to_owned(), source })?;
+    let changes = opened.recovered.roster.merge(seed.into_lines());
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let records = changes.into_iter().map(|(key, line)| Record::Roster(key, line)).collect();
+    let written = opened.storage.commit(vec![(PersistSeq(1), records)]);
+    written.map_err(|error| OpenError::Store { dir: dir.to_owned(), why: chain(&error) }.into())
 }
 
 /// The port of the API: the one that was handed over to this process, or a new one.

@@ -22,6 +22,9 @@ pub mod fusion;
 // Clients of external systems, and the intake of readings.
 pub mod connect;
 pub mod intake;
+// Checks before a restart.
+#[doc(hidden)]
+pub mod preflight;
 // What is reported to people.
 pub mod alarms;
 #[doc(hidden)]

@@ -31,6 +31,30 @@ pub fn take(addr: &str) -> Option<TcpListener> {
     Some(listener)
 }
 
+/// Closes the inherited listeners that are not at `api`. They date from earlier settings, and may block the new addresses.
+pub(crate) fn close_outdated(listen: &str, api: Option<&str>) {
+    let resolve = |addr: &str| addr.to_socket_addrs().into_iter().flatten();
+    let mut given = GIVEN.lock().expect("the lock is not poisoned");
+    given.get_or_insert_with(given_by_environment).retain(|listener| {
+        let Ok(own) = listener.local_addr() else { return true };
+        let api: Vec<SocketAddr> = api.into_iter().flat_map(resolve).collect();
+        if api.contains(&own) {
+            return true;
+        }
+        if resolve(listen).chain(api).any(|wanted| overlap(own, wanted)) {
+            // This frees the port even if the service manager holds a duplicate. If it fails, binding reports that.
+            let _ = rustix::net::shutdown(listener, rustix::net::Shutdown::Read);
+        }
+        false
+    });
+}
+
+/// Whether a listener at one address rules out a listener at the other.
+pub(crate) fn overlap(a: SocketAddr, b: SocketAddr) -> bool {
+    let covers = |a: SocketAddr, b: SocketAddr| a.ip().is_unspecified() && (a.is_ipv6() || b.is_ipv4());
+    a.port() != 0 && a.port() == b.port() && (a.ip() == b.ip() || covers(a, b) || covers(b, a))
+}
+
 fn given_by_environment() -> Vec<TcpListener> {
     let number = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     if number(PID) != Some(process::id()) {

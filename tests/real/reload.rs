@@ -1,9 +1,11 @@
 //! The file of a running gateway is edited.
 
 use std::fs;
+use std::net::TcpListener;
 use std::process::Command;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, free_row};
+use crate::single_gateway::ask;
 
 const SOURCE: &str =
     "\n[[sources]]\nkind = \"exec\"\nname = \"cellar\"\ncommand = [\"echo\", \"12.5\"]\nchannel = \"cellar\"\n";
@@ -20,6 +22,77 @@ fn a_mistake_in_the_file_stops_nothing() {
     hang_up(&c);
     c.until("the signal is handled", || c.log("gw-1").contains("nothing was reloaded").then_some(()));
     assert_eq!(pid(&c), before);
+}
+
+#[test]
+fn a_restart_is_refused_without_the_data_or_with_unusable_addresses() {
+    let (c, text) = start();
+    let other = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = other.local_addr().unwrap().to_string();
+    for (old, new, why) in [
+        ("data\"", "dta\"", "node.data_dir"),
+        (&c.peers[0], "203.0.113.9:7401", "cannot be listened on"),
+        (&c.peers[0], &taken, "is taken"),
+        (&c.apis[0], &c.peers[0].replace("127.0.0.1", "0.0.0.0"), "both use port"),
+    ] {
+        write(&c, &text.replace(old, new));
+        for command in ["restart", "cluster restart gw-1"] {
+            let output = c.fails(78, &command.split(' ').collect::<Vec<_>>());
+            assert!(output.contains(why), "{command}: {output}");
+        }
+    }
+    assert!(!c.log("gw-1").contains("leaving"));
+}
+
+#[test]
+fn the_api_moves_to_all_interfaces_and_back_on_the_same_port() {
+    let (c, text) = start();
+    for api in [&c.apis[0].replace("127.0.0.1", "0.0.0.0"), &c.apis[0]] {
+        write(&c, &text.replace(&c.apis[0], api));
+        c.ok(&["restart"]);
+        assert_eq!(c.json(&["config", "show", "--running"])["config"]["node"]["api"], **api);
+    }
+}
+
+#[test]
+fn a_founder_that_loses_files_does_not_open_up() {
+    let c = Cluster::of(0);
+    let port = free_row(101);
+    c.ok(&["init", "test", "--address", "127.0.0.1", "--port", &port.to_string()]);
+    let data = c.dir("gw-1").join("data");
+    fs::remove_file(data.join("roster.json")).unwrap();
+    c.ok(&["cluster", "restart", "gw-1"]);
+    let api = format!("127.0.0.1:{}", port + 100);
+    let (_, access) = ask(&api, "GET", "/v1/access", &[("Host", &api)], "").unwrap();
+    assert!(access.contains(r#""admin_closed":true"#), "{access}");
+
+    c.ok(&["cluster", "stop"]);
+    fs::remove_dir_all(&data).unwrap();
+    let file = c.dir("gw-1").join("node.toml");
+    assert!(c.fails(78, &["node", "--config", file.to_str().unwrap()]).contains("its cluster exists"));
+}
+
+#[test]
+fn a_stored_mail_refusal_stops_the_heartbeat_from_the_start() {
+    let (c, text) = start();
+    let watcher = TcpListener::bind("127.0.0.1:0").unwrap();
+    watcher.set_nonblocking(true).unwrap();
+    let addr = watcher.local_addr().unwrap();
+    let text = format!(
+        "{text}[[send]]\nname = 'watcher'\nwebhook = 'http://{addr}'\nheartbeat = '10s'\n[[send]]\nname = 'duty'\n\
+         kind = 'email'\nserver = 'smtp+plain://{addr}'\nfrom = 'a@example.org'\nto = ['closed@example.org']\n"
+    );
+    write(&c, &text);
+    let backlog = r#"{"receivers":{},"rejections":{"duty":{"closed@example.org":"550"}}}"#;
+    fs::write(c.dir("gw-1").join("data/mail-backlog.json"), backlog).unwrap();
+    c.ok(&["restart"]);
+    let first = c.index("gw-1");
+    c.until("checkpoints are committed", || (c.index("gw-1") > first + 10).then_some(()));
+    assert!(watcher.accept().is_err());
+
+    write(&c, &text.replace("closed@", "b@"));
+    c.ok(&["reload"]);
+    c.until("the heartbeat is sent", || watcher.accept().ok());
 }
 
 #[test]

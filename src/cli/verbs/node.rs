@@ -8,6 +8,7 @@ use tracing::{error, info, warn};
 
 use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
+use crate::local::member;
 use crate::signals::GatewaySignals;
 use crate::verbs::membership::first;
 use sensorctl_runtime::{task, telemetry};
@@ -78,6 +79,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
             joined = first::join(&config) => joined?,
             () = signals.terminated() => return Ok(End::Stopped),
         };
+        member::check(&args.config, &config)?;
         serve(if joined { load()? } else { config }, &manager, signals).await
     });
     // A sensor's command or a slow disk does not delay shutdown.

@@ -19,6 +19,7 @@ use crate::config::{ConfigError, NodeConfig, Origin, SourceConfig};
 use crate::fusion::Fuser;
 use crate::intake::Sensed;
 use crate::outputs::{self, OutputHandle, Outputs};
+use crate::preflight::{self, PreflightError};
 use crate::sensors::listener::PendingAdmission;
 use crate::sensors::{self, Positions, Sources};
 use crate::status::problems::Problems;
@@ -55,7 +56,7 @@ struct Running {
     receiver_tasks: Vec<JoinHandle<()>>,
 }
 
-/// Why nothing was reloaded.
+/// Why nothing was reloaded or restarted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReloadError {
     #[error("this gateway was not started from its own configuration file")]
@@ -64,6 +65,8 @@ pub(crate) enum ReloadError {
     Stopped,
     #[error(transparent)]
     Config(#[from] ConfigError),
+    #[error(transparent)]
+    Preflight(#[from] PreflightError),
 }
 
 impl Tasks {
@@ -133,6 +136,13 @@ impl Tasks {
             .then(|| format!("{node} needs a restart for {settings}: `sensorctl restart --node {node}`"))
     }
 
+    /// Checks that this gateway can restart with other settings.
+    pub(crate) async fn check_restart(&self, new: &NodeConfig) -> Result<(), ReloadError> {
+        let current = self.running().config.clone();
+        preflight::check_data_dir(current.data_dir.as_deref(), new.data_dir.as_deref())?;
+        Ok(preflight::check_addresses(&current.listen, current.api_listen.as_deref(), new).await?)
+    }
+
     /// Reads the file again, and applies what needs no restart. It must not be cancelled.
     pub(crate) async fn reload(self: Arc<Self>) -> Result<Reloaded, ReloadError> {
         let is_stopped = self.is_stopped.lock().await;
@@ -190,8 +200,9 @@ impl Tasks {
     async fn replace_receivers(&self, config: &NodeConfig) {
         let Wiring { node, receivers, problems, .. } = &self.wiring;
         self.running().receiver_tasks.drain(..).for_each(|task| task.abort());
-        problems.clear_ongoing(Notifier::reports);
-        receivers.replace(receivers.current().with_receivers(&config.sends));
+        let notifier = receivers.current().with_receivers(&config.sends);
+        problems.clear_ongoing(|name| Notifier::reports(name) && !notifier.inherits(name));
+        receivers.replace(notifier);
         // The task that follows the hours of receivers runs only if one has any. A node that has stopped needs no update.
         if config.sends.iter().all(|send| send.active_hours().is_none()) {
             let _ = node.order(Command::OffHours { receivers: BTreeSet::new() }).await;

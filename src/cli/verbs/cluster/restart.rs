@@ -18,10 +18,14 @@ use crate::verbs::cluster::ClusterName;
 use crate::verbs::node::overrides;
 use crate::verbs::status;
 use sensorctl_runtime::clock::Clock;
+use sensorctl_shell::api::fleet::RunningConfig;
 use sensorctl_shell::config::NodeConfig;
+use sensorctl_shell::preflight;
 
 /// Timeout for the cluster to become healthy after each restart.
 const HEALTHY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Short, since a gateway may be restarted because it hangs.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Poll interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -57,7 +61,7 @@ pub(super) async fn run(cx: &Context, args: RestartArgs) -> Result<(), CliError>
 }
 
 async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
-    check_file(node, set)?;
+    check_file(cluster, node, set).await?;
     process::stop(&[node]).await;
     let began = Clock::default().now().mono;
     keys::readmit(cluster, node).await?;
@@ -68,16 +72,39 @@ async fn restart(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Re
 }
 
 /// Fails if the gateway would not start with its file.
-fn check_file(node: &LocalNode, set: &[String]) -> Result<(), CliError> {
-    NodeConfig::load(&node.config_file(), &overrides(set)?).map(drop).map_err(|error| {
-        CliError::new(Kind::Config, error.to_string()).hint("nothing was stopped; correct the file, and run this again")
-    })
+async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) -> Result<(), CliError> {
+    let refused = |why: String| {
+        CliError::new(Kind::Config, why).hint("nothing was stopped; correct the file, and run this again")
+    };
+    let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(|error| refused(error.to_string()))?;
+    let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
+    let setting = |key: &str| current.get("node")?.get(key)?.as_str();
+    let dir = setting("data_dir").filter(|dir| *dir != ":memory:").map(|dir| node.dir.join(dir));
+    // An emptied directory is no mistake here: the gateway is readmitted.
+    if dir != new.data_dir {
+        preflight::check_data_dir(dir.as_deref(), new.data_dir.as_deref())
+            .map_err(|error| refused(error.to_string()))?;
+    }
+    if let (Some(listen), None) = (setting("listen"), &node.namespace) {
+        preflight::check_addresses(listen, setting("api"), &new).await.map_err(|error| refused(error.to_string()))?;
+    }
+    Ok(())
+}
+
+/// The settings in effect, if the gateway runs and answers.
+async fn running_settings(cluster: &LocalCluster, node: &LocalNode) -> Option<toml::Table> {
+    process::Processes::running(node)?;
+    let client = Client::new(Target { addrs: vec![node.api.clone()], cluster: Some(cluster.name.clone()) });
+    let running: RunningConfig = client.get("/v1/config", SETTINGS_TIMEOUT).await.ok()?;
+    running.toml.parse().ok()
 }
 
 /// Restarts stopped gateways first, since no other may stop while they are down. The leader comes last, so that it
 /// hands over once.
 async fn all(cluster: &LocalCluster, set: &[String]) -> Result<(), CliError> {
-    cluster.nodes.iter().try_for_each(|node| check_file(node, set))?;
+    for node in &cluster.nodes {
+        check_file(cluster, node, set).await?;
+    }
     let running: Vec<&str> = process::running(cluster).iter().map(|(node, _)| node.id.as_str()).collect();
     let (up, down): (Vec<&LocalNode>, Vec<&LocalNode>) =
         cluster.nodes.iter().partition(|node| running.contains(&node.id.as_str()));

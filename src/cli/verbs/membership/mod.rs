@@ -19,7 +19,7 @@ use toml::{Table, Value};
 use crate::client::home::{LocalCluster, LocalNode};
 use crate::context::Context;
 use crate::error::{CliError, Kind};
-use crate::local::{files, keys, process};
+use crate::local::{files, keys, member, process};
 use crate::print::output::print_note;
 use crate::values;
 use crate::verbs::membership::host::Host;
@@ -91,6 +91,7 @@ impl Gateway {
         let failed = |error: std::io::Error| CliError::because(format!("cannot write {}", node.dir.display()), &error);
         keys::write(&data, &roster)?;
         std::fs::rename(&data, node.dir.join("data")).map_err(failed)?;
+        member::mark(&node.config_file())?;
         let mut cluster = known.unwrap_or_else(|| LocalCluster {
             name: name.clone(),
             nodes: Vec::new(),

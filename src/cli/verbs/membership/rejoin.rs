@@ -24,6 +24,7 @@ use sensorctl_core::state::entry::{self, Entry, Key, KeyedEntry, Scope};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
 use sensorctl_runtime::file::replace;
+use sensorctl_runtime::history::lost;
 use sensorctl_runtime::storage::Storage;
 use sensorctl_runtime::transport::{self, JoinError};
 use sensorctl_shell::config::{NodeConfig, Overrides};
@@ -73,6 +74,9 @@ pub(super) async fn apply(cx: &Context, mut cluster: LocalCluster, gateway: &Gat
     process::stop(&[&node]).await;
     let data = node.dir.join("data");
     replace(&node.config_file(), settings.as_bytes())?;
+    if !Identity::exists(&data) {
+        lost::on_joined(&gateway.data, welcome)?;
+    }
     leave_former_cluster(&data, welcome)?;
     for entry in fs::read_dir(&gateway.data)? {
         let entry = entry?;

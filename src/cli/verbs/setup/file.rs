@@ -13,6 +13,7 @@ use toml::Table;
 
 use crate::error::{CliError, Kind};
 use crate::local::edit::with_setting;
+use crate::local::member;
 use crate::verbs::membership::free_ports;
 use crate::verbs::node;
 use crate::verbs::setup::account::Account;
@@ -73,8 +74,7 @@ impl ConfigFile {
     /// Records that this gateway must not found a cluster if it loses its data.
     pub(super) fn mark_as_member(&self) -> Result<(), CliError> {
         let path = self.member_file();
-        let text = "While this file exists, a gateway without data founds no new cluster.\n";
-        match fs::write(&path, text) {
+        match fs::write(&path, member::TEXT) {
             // The configuration of a container cannot be changed.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied) =>

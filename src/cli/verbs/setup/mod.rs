@@ -15,7 +15,8 @@ use clap::Args;
 
 use crate::client::DEFAULT_API;
 use crate::client::credentials::read_token;
-use crate::error::{CliError, Kind};
+use crate::error::CliError;
+use crate::local::member::refuse_second_cluster;
 use crate::values;
 use sensorctl_runtime::access;
 use sensorctl_runtime::access::Token;
@@ -115,19 +116,6 @@ pub async fn run(args: SetupArgs) -> Result<(), CliError> {
     }
     let runs = service.run(is_new, changed, config.api_listen.as_deref()).await?;
     Ok(print_next_steps(&config, runs)?)
-}
-
-/// Fails if the file `evidence` shows that the cluster exists already: this gateway has lost its data.
-fn refuse_second_cluster(evidence: &Path, use_token: &str) -> Result<(), CliError> {
-    let name = evidence.display();
-    if !evidence.try_exists().map_err(|error| CliError::because(format!("cannot read {name}"), &error))? {
-        return Ok(());
-    }
-    Err(CliError::new(Kind::Config, format!("this gateway has no data, but {name} shows that its cluster exists"))
-        .hint(format!(
-            "run `sensorctl token gateway --name NODE` on another gateway, and {use_token}; or delete that file to \
-             found a new cluster"
-        )))
 }
 
 /// Parses the token, alone or within the full line that was printed with it.

@@ -25,8 +25,12 @@ pub(super) async fn reload(State(api): State<Api>) -> Result<Json<Reloaded>, Fai
 
 /// Refuses if the gateway would not start again with its file.
 pub(super) async fn check_file(api: &Api) -> Result<(), Failure> {
-    let Some(origin) = api.tasks().and_then(|tasks| tasks.origin()) else { return Ok(()) };
-    let Err(error) = origin.load() else { return Ok(()) };
+    let Some(tasks) = api.tasks() else { return Ok(()) };
+    let Some(origin) = tasks.origin() else { return Ok(()) };
+    let error = match origin.load() {
+        Ok(new) => return Ok(tasks.check_restart(&new).await?),
+        Err(error) => error,
+    };
     // A newer program may know more settings.
     if let Some(program) = &api.door.program
         && program.is_replaced()
@@ -42,8 +46,10 @@ impl From<ReloadError> for Failure {
         match error {
             ReloadError::Stopped => AskError::Stopped.into(),
             ReloadError::NoFile => Self::new(StatusCode::CONFLICT, "refused", error.to_string()),
-            ReloadError::Config(_) => Self::new(StatusCode::CONFLICT, "config", error.to_string())
-                .hint("the gateway keeps running with its settings; correct the file, and run this again"),
+            ReloadError::Config(_) | ReloadError::Preflight(_) => {
+                Self::new(StatusCode::CONFLICT, "config", error.to_string())
+                    .hint("the gateway keeps running with its settings; correct the file, and run this again")
+            }
         }
     }
 }

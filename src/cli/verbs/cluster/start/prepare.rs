@@ -6,8 +6,9 @@ use crate::client::home::LocalCluster;
 use crate::context::Context;
 use crate::error::CliError;
 use crate::local::files::{local_node, write_node};
-use crate::local::{keys, process};
+use crate::local::{keys, member, process};
 use crate::verbs::cluster::start::StartArgs;
+use sensorctl_runtime::access::seed;
 use sensorctl_shell::config::{ClusterConfig, SourceConfig};
 
 /// Checks for conflicts, then writes the files of the cluster and its gateways.
@@ -38,6 +39,10 @@ pub fn prepare(cx: &Context, config: &ClusterConfig, args: &StartArgs) -> Result
         // The user may have added sensors to an existing file.
         if is_new || !node.config_file().exists() {
             write_node(config, i, node)?;
+        }
+        // Earlier versions of `init` and `join` left no marker.
+        if cluster.is_part_of_fleet() && seed::exists(&node.dir.join("data")) {
+            member::mark(&node.config_file())?;
         }
     }
     // Gateways in one process use in-memory links and need no keys. Those in other network namespaces are queried from

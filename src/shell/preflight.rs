@@ -1,0 +1,68 @@
+//! Checks, before a gateway is stopped, that it can start again with its new addresses and data directory.
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use tokio::net::{TcpListener, lookup_host};
+
+use crate::config::NodeConfig;
+use sensorctl_runtime::access::Identity;
+use sensorctl_runtime::transport::ListenError;
+
+/// Why a restart would end the gateway, or separate it from its data.
+#[derive(Debug, thiserror::Error)]
+pub enum PreflightError {
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error("node.listen and node.api both use port {0}")]
+    SamePort(u16),
+    #[error(
+        "node.data_dir does not hold the data that this gateway has been using in {0}; to move it, stop the gateway first"
+    )]
+    DataDir(PathBuf),
+}
+
+/// Checks that `new` is the directory in use, perhaps renamed. A copy would lack the latest writes.
+///
+/// # Errors
+/// If the gateway would start without its data.
+pub fn check_data_dir(current: Option<&Path>, new: Option<&Path>) -> Result<(), PreflightError> {
+    let Some(current) = current else { return Ok(()) };
+    let is_same = |new: &Path| !current.exists() || new.canonicalize().ok() == current.canonicalize().ok();
+    if new.is_some_and(|new| Identity::exists(new) && is_same(new)) {
+        return Ok(());
+    }
+    Err(PreflightError::DataDir(current.to_owned()))
+}
+
+/// Checks the addresses of `new`, while the gateway still listens on `listen` and `api`.
+///
+/// # Errors
+/// If one could not be bound after the gateway has stopped.
+pub async fn check_addresses(listen: &str, api: Option<&str>, new: &NodeConfig) -> Result<(), PreflightError> {
+    let own_ports: Vec<u16> =
+        api.into_iter().chain([listen]).filter_map(|addr| addr.rsplit_once(':')?.1.parse().ok()).collect();
+    let peer = probe("peer", &new.listen, &own_ports).await?;
+    let Some(api) = &new.api_listen else { return Ok(()) };
+    let api = probe("API", api, &own_ports).await?;
+    if crate::ports::overlap(peer, api) { Err(PreflightError::SamePort(api.port())) } else { Ok(()) }
+}
+
+/// The socket address that a listener on `addr` would get once `own_ports` are free.
+async fn probe(what: &'static str, addr: &str, own_ports: &[u16]) -> Result<SocketAddr, ListenError> {
+    let refused = |source| ListenError::Refused { what, addr: addr.to_owned(), source };
+    let mut failure = refused(ErrorKind::AddrNotAvailable.into());
+    for candidate in lookup_host(addr).await.map_err(refused)? {
+        let Err(error) = TcpListener::bind(candidate).await else { return Ok(candidate) };
+        failure = match error.kind() {
+            // A service manager may have bound a privileged port for the gateway.
+            ErrorKind::AddrInUse | ErrorKind::PermissionDenied if own_ports.contains(&candidate.port()) => {
+                return Ok(candidate);
+            }
+            ErrorKind::AddrInUse => ListenError::Taken { what, addr: addr.to_owned() },
+            _ => refused(error),
+        };
+    }
+    Err(failure)
+}
