@@ -2,6 +2,7 @@
 //!
 //! Invariant: its history, its sources, its latest readings and its alarms stay.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
@@ -126,8 +127,7 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
     let mut known = stored.roster.clone();
     known.merge(seed::read(data)?.into_lines());
-    // A key that was removed after the backup stays removed.
-    roster.merge(known.into_lines().filter(|(_, line)| !line.holds()));
+    merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
     if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
         && let Some(aside) = Storage::set_aside(data)?
@@ -140,6 +140,16 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
         written.map_err(|error| CliError::because("the latest readings and the alarms are not kept", &error))?;
     }
     Ok(())
+}
+
+/// Keeps keys removed that were removed after the backup. A member that loses its key by this gets the one that has
+/// replaced it, and so stays a member.
+fn merge_removals(roster: &mut Roster, known: Roster) {
+    let mut keyless: BTreeSet<NodeId> = roster.members().into_keys().cloned().collect();
+    let (valid, removed): (Vec<_>, Vec<_>) = known.into_lines().partition(|(_, line)| line.holds());
+    roster.merge(removed);
+    keyless.retain(|node| roster.keys_of(node).next().is_none());
+    roster.merge(valid.into_iter().filter(|(_, line)| line.place().is_some_and(|it| keyless.contains(&it.node))));
 }
 
 /// Entries copied to the new store: latest readings, missed excursions, the progress of outputs, the region's
@@ -164,4 +174,27 @@ fn carried_over(stored: Recovered, node: &NodeId) -> Vec<Record> {
         entries.push(KeyedEntry::new(&key, &Entry { value: entry::Value::of(&cluster), stamp, scope: Scope::Region }));
     }
     entries.into_iter().map(Record::Own).chain([Record::ClockMark(stamp)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::id::Hash;
+    use sensorctl_core::roster::{Assignment, Change, Grant, Line};
+    use sensorctl_core::time::Wall;
+
+    fn key(node: &str, number: u64, is_valid: bool) -> Change {
+        let node = NodeId::new(node).unwrap();
+        let at = Wall::from_millis(number);
+        let line = Line::new(Grant::Gateway(Assignment { node: node.clone(), region: None }), &node, at);
+        (Hash::of(format!("{node} {number}").as_bytes()), Line { removed: (!is_valid).then_some((at, node)), ..line })
+    }
+
+    #[test]
+    fn a_gateway_that_was_rekeyed_after_the_backup_stays_a_member_unless_it_was_removed() {
+        let mut roster = Roster::from_iter([key("a", 1, true), key("b", 1, true), key("c", 1, false)]);
+        let known = [key("a", 1, false), key("a", 2, true), key("b", 1, false), key("c", 1, false), key("c", 2, true)];
+        merge_removals(&mut roster, Roster::from_iter(known));
+        assert_eq!(roster.into_lines().filter(|(_, line)| line.holds()).collect::<Vec<_>>(), [key("a", 2, true)]);
+    }
 }
