@@ -106,6 +106,11 @@ fn a_replacement_announces_its_new_store() {
 }
 
 #[test]
+fn a_metered_site_gets_the_refutation_that_its_filter_hid() {
+    assert_seeds_pass("uplink-metered", &[120_285]);
+}
+
+#[test]
 fn every_death_is_noticed_in_time() {
     let expect = Expect { warm_up_s: 2.0, dead_within_ms: Some(2000.0), no_false_death: true, ..Expect::default() };
     let faults = BTreeMap::from([(Fault::Crash, 0.3)]);

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::alarm::post::Marks;
 use crate::cx::Cx;
+use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
 use crate::ledger::rules_report;
 use crate::message::gossip::{Rest, SensorUpdate};
@@ -86,6 +87,13 @@ fn may_wait(channel: &Channel) -> bool {
 /// The gateway that a channel of suspicions is about.
 fn suspect_in(channel: &Channel) -> Option<NodeId> {
     NodeId::new(channel.as_str().strip_prefix(system::SUSPECT)?).ok()
+}
+
+/// The key of the suspect's `@node`, if `key` is that of a suspicion which this entry already refutes.
+fn refutation_of(replica: &Replica, key: &Key) -> Option<Key> {
+    let node = Key::new(suspect_in(&key.channel)?, system::node_channel());
+    let suspicion: system::Suspicion = replica.get(key)?.value.read().ok()?;
+    (suspicion.of != Hlc::ZERO && suspicion.of < replica.get(&node)?.stamp).then_some(node)
 }
 
 fn count_stale(claim: &TopClaim) -> usize {
@@ -212,6 +220,11 @@ impl Uplinks {
         let home = suspect.as_ref().and_then(|suspect| region_of(replica, suspect));
         if let Some(source) = from.and_then(|link| self.0.get_mut(&link)).filter(|source| !source.is_own) {
             source.suspected.extend(suspect.clone());
+            // A false positive of the site's filter may have kept the refutation from it.
+            if let Some(refutation) = refutation_of(replica, key) {
+                source.keys.entry(refutation).or_default();
+                source.due = Mono::ZERO;
+            }
         }
         let claim = if name == system::TOP {
             replica.held(key).and_then(|top| top.value.read::<TopClaim>().ok())
