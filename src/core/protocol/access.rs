@@ -205,7 +205,9 @@ impl Access {
 
     /// Remembers the fingerprint of a message on a link that is not in use. A peer sends it only once.
     pub(crate) fn on_early_message(&mut self, link: LinkId, message: &RosterMessage) {
-        if let Some(fingerprint) = message.fingerprint.filter(|_| self.key_on(link).is_some()) {
+        if let Some(fingerprint) = message.fingerprint
+            && self.key_on(link).is_some()
+        {
             self.early_fingerprints.insert(link, fingerprint);
         }
     }

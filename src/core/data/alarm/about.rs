@@ -117,7 +117,7 @@ pub struct Sight {
 impl Sight {
     /// How many alarms this observation stands for: one, unless it is an overflow.
     pub(crate) fn alarm_count(&self) -> f64 {
-        self.value.filter(|_| self.cause == Some(Cause::Overflow)).unwrap_or(1.0)
+        if self.cause == Some(Cause::Overflow) { self.value.unwrap_or(1.0) } else { 1.0 }
     }
 
     /// Whether a measured value is beyond a limit.
