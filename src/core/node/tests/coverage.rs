@@ -28,10 +28,25 @@ fn measure(world: &mut World) {
     world.pass(SECONDS(5));
 }
 
+/// Starts gw-5 with a new key and an empty disk.
+fn replace_disk(world: &mut World) {
+    let [token, key] = ["token", "new key"].map(key_of);
+    let until = world.now.wall + SECONDS(60);
+    let issuer = key_of("gw-1");
+    let grant = Grant::Newcomers { issuer, uses: 1, until, node: Some(name("gw-5")), region: None, outpost: false };
+    world.ask("gw-1", Command::Grant { token, grant });
+    world.ask("gw-1", Command::Admit { newcomer: Newcomer { key, token, node: None, region: None }, me: issuer });
+    world.roster = world.nodes["gw-1"].roster().clone();
+    world.keys.insert("gw-5".into(), key);
+    world.pasts.entry("gw-5".into()).and_modify(|past| drop(std::mem::take(past)));
+    world.start("gw-5", &FIVE, 6);
+}
+
 /// Whether the answer of `asker` has the reading of gw-5, and whether it claims to be complete once gw-5 has stopped.
 fn answer(world: &World, asker: &str, unreachable: &[&str]) -> (bool, bool) {
     let history = |node: &NodeId| world.nodes[node.as_str()].history().unwrap();
-    let has_reading = |node| history(node).recent().0.iter().any(|segment| series::count(&segment.samples) > 0);
+    let of_source = |samples: &[u8]| series::unpack(samples, |origin, _| origin.as_str() == "gw-5").unwrap();
+    let has_reading = |node| history(node).recent().0.iter().any(|segment| !of_source(&segment.samples).is_empty());
     let sources = coverage::sources(&world.nodes[asker], &Pattern::parse("gw-5:**").unwrap());
     let asker = name(asker);
     let mut is_shown = has_reading(&asker);
@@ -62,16 +77,7 @@ fn a_new_disk_does_not_answer_for_the_lost_one() {
     let mut world = began();
     measure(&mut world);
     FIVE[2..].iter().for_each(|node| world.kill(node));
-    let [token, key] = ["token", "new key"].map(key_of);
-    let until = world.now.wall + SECONDS(60);
-    let issuer = key_of("gw-1");
-    let grant = Grant::Newcomers { issuer, uses: 1, until, node: Some(name("gw-5")), region: None, outpost: false };
-    world.ask("gw-1", Command::Grant { token, grant });
-    world.ask("gw-1", Command::Admit { newcomer: Newcomer { key, token, node: None, region: None }, me: issuer });
-    world.roster = world.nodes["gw-1"].roster().clone();
-    world.keys.insert("gw-5".into(), key);
-    world.pasts.entry("gw-5".into()).and_modify(|past| drop(std::mem::take(past)));
-    world.start("gw-5", &FIVE, 6);
+    replace_disk(&mut world);
     world.pass(SECONDS(30));
     for asker in ["gw-1", "gw-5"] {
         assert_eq!(answer(&world, asker, &[]), (false, false), "{asker}");
@@ -88,5 +94,25 @@ fn the_replicas_of_a_removed_gateway_are_asked_for_its_tail() {
     for _ in 0..20 {
         world.pass(SECONDS(1));
         assert_eq!(answer(&world, "gw-1", &[]), (true, true));
+    }
+}
+
+#[test]
+fn replicas_that_cannot_return_a_lost_tail_are_asked_for_it() {
+    let mut world = began();
+    measure(&mut world);
+    world.kill("gw-5");
+    for replica in ["gw-3", "gw-4"] {
+        world.undialable.extend([(replica.into(), "gw-5".into()), ("gw-5".into(), replica.into())]);
+    }
+    replace_disk(&mut world);
+    for seconds in (5..100).step_by(5) {
+        for replica in ["gw-3", "gw-4"] {
+            let readings = vec![(Channel::new("other").unwrap(), Reading::new(1.0, world.now.wall))];
+            world.queue.push_back((replica.into(), Event::Sensed { readings }));
+        }
+        world.pass(SECONDS(5));
+        assert_eq!(answer(&world, "gw-1", &[]), (true, true), "after {seconds} s");
+        assert_ne!(answer(&world, "gw-5", &["gw-3", "gw-4"]), (false, true), "after {seconds} s");
     }
 }

@@ -54,7 +54,8 @@ pub struct Source {
 /// The disk of a gateway that was replaced or removed.
 struct LostDisk {
     at: Wall,
-    /// The replicas that are not known to have run since. Each may have the only copy of a part of its tail.
+    /// The replicas that may have the only copy of a part of its tail: those that are not known to have run since, and
+    /// running ones, whose link to the replacement may be broken.
     replicas: Vec<NodeId>,
 }
 
@@ -132,8 +133,10 @@ pub fn sources(node: &Node, pattern: &Pattern) -> Vec<Source> {
         let is_kept = history.keepers_of(&origin).any(|keeper| keeper == me);
         let info = info_of(node, &origin);
         let lost_disk = disk_losses.get(&origin).map(|&at| {
-            let is_unseen = |it: &&NodeId| last_seen.get(*it).is_none_or(|seen| *seen < at + HANDED_OVER_WITHIN);
-            LostDisk { at, replicas: default_keepers.iter().filter(is_unseen).cloned().collect() }
+            let is_unseen = |it: &NodeId| last_seen.get(it).is_none_or(|seen| *seen < at + HANDED_OVER_WITHIN);
+            let is_running = |it: &NodeId| keepers.contains(it) && node.liveness_of(it) == Some(Liveness::Alive);
+            let replicas = default_keepers.iter().filter(|it| is_unseen(it) || is_running(it)).cloned().collect();
+            LostDisk { at, replicas }
         });
         Source {
             keepers,
