@@ -18,7 +18,7 @@ use crate::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSy
 use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
 use crate::replica::{Replica, Share};
 use crate::signature::SIGNED;
-use crate::state::entry::{Key, KeyRef, KeyedEntry};
+use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry};
 use crate::state::filter::Filter;
 use crate::system;
 use crate::system::{NodeInfo, TopClaim};
@@ -27,6 +27,8 @@ use crate::vec_map::VecMap;
 
 /// Interval between checksum comparisons.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
+/// Until this age, a suspicion is sent whatever the peer's filter says. By then a site has declared the suspect dead (M7).
+const SUSPICION_RESENT_FOR: Duration = Duration::from_secs(60);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
 /// Maximum number of queued messages.
@@ -176,10 +178,17 @@ impl Uplinks {
         let Some(uplink) = self.0.get_mut(&link) else { return };
         let filter = Filter::from_bytes(theirs.filter, theirs.salt);
         for (fingerprint, key) in shared(replica, &uplink.site) {
-            if !filter.holds(fingerprint) {
+            let suspect = suspect_in(key.channel);
+            // A false positive of the filter must not hide a suspicion, its withdrawal or its refutation.
+            let is_recent = |entry: &Entry| cx.now.wall < entry.stamp.wall() + SUSPICION_RESENT_FOR;
+            let is_resent = suspect.is_some() && replica.held(&key.to_key()).is_some_and(is_recent);
+            if is_resent || !filter.holds(fingerprint) {
                 uplink.keys.entry(key.to_key()).or_default();
+                if let Some(refutation) = refutation_of(replica, &key.to_key()) {
+                    uplink.keys.entry(refutation).or_default();
+                }
             } else if !uplink.is_own {
-                uplink.suspected.extend(suspect_in(key.channel));
+                uplink.suspected.extend(suspect);
             }
         }
         uplink.due = Mono::ZERO;
