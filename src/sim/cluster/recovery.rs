@@ -4,7 +4,7 @@ use crate::cluster::state::Cluster;
 use crate::oracles::is_quorum;
 use sensorctl_core::consensus::Group;
 use sensorctl_core::event::Command;
-use sensorctl_core::id::{GroupId, Index};
+use sensorctl_core::id::{GroupId, Index, NodeId};
 use sensorctl_core::rng::Rng;
 
 impl Cluster {
@@ -16,10 +16,18 @@ impl Cluster {
         let group = self.group_of(self.plan.scenario.nodes() - 1);
         let mut members: Vec<usize> = (0..self.members.len()).filter(|m| self.group_of(*m) == group).collect();
         rng.shuffle(&mut members);
-        members.truncate(members.len() - rng.below(2));
+        let origins: Vec<NodeId> = members.iter().map(|m| self.members[*m].id.clone()).collect();
+        let spared = members.split_off(members.len() - rng.below(2));
         for m in members {
             self.crash_for_a_while(m, true);
             self.lose_disk(m);
+        }
+        // The disk of a spared gateway that is down may have any entry.
+        if spared.iter().all(|m| self.members[*m].node.is_some()) {
+            self.oracles.acks.majority_wiped(|key, stamp| {
+                let mut copies = self.members.iter().filter_map(|member| member.node.as_ref()?.replica().get(key));
+                origins.contains(&key.origin) && copies.all(|copy| copy.stamp < stamp)
+            });
         }
         true
     }

@@ -122,6 +122,11 @@ impl Acks {
         self.open.retain(|_, write| write.node != *node);
     }
 
+    /// A majority has lost its disks, which no level covers. `is_destroyed` says of which entries no copy is left.
+    pub(crate) fn majority_wiped(&mut self, is_destroyed: impl Fn(&Key, Hlc) -> bool) {
+        self.agreed.retain(|key, stamp| !is_destroyed(key, *stamp));
+    }
+
     /// A gateway was forgotten, or has set its clock back. Its entries are dropped, or written again with lower stamps.
     pub fn excuse(&mut self, node: &NodeId) {
         self.wiped(node);
