@@ -49,9 +49,6 @@ pub enum Event {
     BlockDamaged { chain: Voter, number: u64, id: Hash },
     /// What a [`crate::effect::Effect::SumUp`] asked for; `None` if nothing is due.
     SummedUp { sums: Option<Sealed> },
-    /// The history is full, and its oldest data needs a rollup before it can be deleted.
-    #[doc(hidden)]
-    RollupNeeded,
     /// What a [`crate::effect::Effect::Compute`] asked for.
     Computed { done: Box<Done> },
     /// What a [`crate::effect::Effect::Tell`] asked for is done, or was given up, and why.

@@ -149,6 +149,15 @@ impl Node {
         self.sessions.link_of(node).is_some()
     }
 
+    /// The history is full, and its oldest data needs a rollup before it can be deleted. The rollup starts at the next
+    /// `Event::Kept`.
+    #[doc(hidden)]
+    pub fn request_rollup(&mut self) {
+        if let Some(history) = &mut self.history {
+            history.request_rollup();
+        }
+    }
+
     /// The node's history, if enabled.
     pub fn history(&self) -> Option<&History> {
         self.history.as_ref()

@@ -300,11 +300,6 @@ impl Node {
                     history.on_damaged(cx, chain, number, id);
                 }
             }
-            Event::RollupNeeded => {
-                if let Some(history) = &mut self.history {
-                    history.on_rollup_needed(cx);
-                }
-            }
             Event::SummedUp { sums } => {
                 if let Some(history) = &mut self.history {
                     history.on_summed_up(cx, sums);

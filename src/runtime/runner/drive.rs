@@ -186,6 +186,7 @@ impl Driver {
             Input::Ask { command, answer } => Event::Asked { request: executor.on_ask(answer), command },
             Input::Inspect(inspect) => return inspect(&self.node, self.node.believed(self.clock.now())),
             Input::Notice(notice) => return executor.log(&notice),
+            Input::RollupNeeded => return self.node.request_rollup(),
             Input::Stop => return self.end = Some(Ok(StopReason::Left)),
         };
         self.handle(event);

@@ -78,7 +78,7 @@ impl HistoryWorker {
                 };
                 for event in events {
                     // The node may have stopped.
-                    let _ = inputs.send(Input::Event(event)).await;
+                    let _ = inputs.send(event).await;
                 }
             }
         };
@@ -129,7 +129,7 @@ fn damaged(history: &History) -> impl Iterator<Item = Event> + use<> {
 }
 
 /// Runs the jobs and returns the resulting events for the node.
-fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
+fn work(history: &History, jobs: Vec<Job>) -> Vec<Input> {
     let mut stored = Vec::new();
     let mut all = Vec::new();
     let mut requests = Vec::new();
@@ -152,8 +152,8 @@ fn work(history: &History, jobs: Vec<Job>) -> Vec<Event> {
         Event::BlockRead { chain, number, block }
     });
     // This comes first, since the node starts its next seal as soon as a block is stored.
-    let needed = (!all.is_empty() && outcome.is_ok() && history.needs_rollup()).then_some(Event::RollupNeeded);
-    let mut events: Vec<Event> = needed.into_iter().chain(stored).chain(read).collect();
+    let needed = (!all.is_empty() && outcome.is_ok() && history.needs_rollup()).then_some(Input::RollupNeeded);
+    let mut events: Vec<Event> = stored.chain(read).collect();
     events.extend(damaged(history));
-    events
+    needed.into_iter().chain(events.into_iter().map(Input::Event)).collect()
 }

@@ -115,6 +115,7 @@ enum Input {
     Ask { command: Command, answer: oneshot::Sender<Reply> },
     Inspect(Inspector),
     Notice(Notice),
+    RollupNeeded,
     Stop,
 }
 

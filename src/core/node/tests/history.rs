@@ -260,7 +260,7 @@ fn a_needed_rollup_goes_before_the_next_seal() {
         sense_much(&mut world, "gw-1", START - days * 86_400_000);
         wait(&mut world, 2);
     }
-    world.queue.push_back(("gw-1".into(), Event::RollupNeeded));
+    world.nodes.get_mut("gw-1").unwrap().request_rollup();
     for (node, work) in world.waiting.take().unwrap() {
         world.queue.push_back((node, Event::Computed { done: Box::new(work.run()) }));
     }

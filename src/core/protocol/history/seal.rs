@@ -71,9 +71,7 @@ impl History {
     /// Our chain has grown. Sealing takes priority over rollups, which may have a backlog of years, unless a full
     /// history waits for one.
     pub(super) fn continue_chain(&mut self, cx: &mut Cx<'_>) {
-        if self.is_rollup_needed {
-            self.sum_up(cx);
-        }
+        self.start_requested_rollup(cx);
         if self.is_seal_waiting || self.is_tail_long() {
             self.seal(cx);
         }
@@ -81,9 +79,14 @@ impl History {
     }
 
     /// The driver cannot make room until a rollup is stored.
-    pub(crate) fn on_rollup_needed(&mut self, cx: &mut Cx<'_>) {
+    pub(crate) fn request_rollup(&mut self) {
         self.is_rollup_needed = true;
-        self.sum_up(cx);
+    }
+
+    pub(super) fn start_requested_rollup(&mut self, cx: &mut Cx<'_>) {
+        if self.is_rollup_needed {
+            self.sum_up(cx);
+        }
     }
 
     /// True if others hold more of our chain than we do: then our disk is an older copy, and what is missing is fetched
@@ -165,9 +168,7 @@ impl History {
             }
             None => {
                 self.is_rollup_running = false;
-                if self.is_rollup_needed {
-                    self.sum_up(cx);
-                }
+                self.start_requested_rollup(cx);
                 if self.is_seal_waiting {
                     self.seal(cx);
                 }

@@ -145,6 +145,7 @@ impl History {
 
     /// A write by the driver has succeeded or failed.
     pub fn on_kept(&mut self, cx: &mut Cx<'_>, seq: u64, outcome: Result<(), String>) {
+        self.start_requested_rollup(cx);
         let block = self.pending_blocks.remove(&seq);
         if let Some((_, request)) = self.correcting.take_if(|(write, _)| *write == seq) {
             self.facts.push(Fact::Secured { request, outcome: outcome.clone() });
