@@ -106,8 +106,18 @@ fn a_replacement_announces_its_new_store() {
 }
 
 #[test]
-fn a_metered_site_gets_the_refutation_that_its_filter_hid() {
-    assert_seeds_pass("uplink-metered", &[120_285]);
+fn the_filter_of_an_uplink_hides_no_suspicion_or_refutation() {
+    assert_seeds_pass("uplink-metered", &[120_285, 120_857]);
+}
+
+#[test]
+fn an_outpost_drops_an_entry_whose_signature_was_replaced() {
+    assert_seeds_pass("closed", &[130_402]);
+}
+
+#[test]
+fn a_region_that_loses_all_disks_while_cut_off_recovers_without_its_last_writes() {
+    assert_seeds_pass("recovery", &[130_040]);
 }
 
 #[test]

@@ -379,6 +379,7 @@ impl Node {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
         self.replication.on_deadline(cx, self.region.part());
+        self.replication.drop_orphans(cx, self.access.roster());
         self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
         probes::send_due_answers(cx, &self.sessions, &mut self.probes);
         if let Some(history) = self.history.as_mut().filter(|history| history.deadline() <= cx.now.mono) {

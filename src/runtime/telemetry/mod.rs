@@ -40,7 +40,7 @@ pub fn log_notice(notice: &Notice, metrics: &Metrics) {
         Notice::FutureDropped { entries } => {
             warn!(entries, "the wall clock had been ahead: entries from what is now the future were dropped")
         }
-        Notice::RevokedDropped { origin } => info!(peer = %origin, "dropped the entries of a removed key"),
+        Notice::RevokedDropped { origin } => info!(peer = %origin, "dropped entries without a valid signature"),
         Notice::Suspected { node, why } => info!(peer = %node, why = ?why, "suspected"),
         Notice::Died { node } => warn!(peer = %node, "dead"),
         Notice::Left { node } => info!(peer = %node, "left"),

@@ -5,6 +5,7 @@
 
 mod clock;
 mod hub_clock;
+mod orphans;
 mod own;
 mod fusing;
 mod health;
@@ -27,6 +28,7 @@ use crate::id::{Channel, LinkId, NodeId, Voter};
 use crate::ledger::body::Body;
 use crate::liveness::Liveness;
 use crate::message::GossipMessage;
+use crate::node::replication::orphans::Orphans;
 use crate::node::replication::signing::Signing;
 use crate::node::replication::verifying::Unverified;
 use crate::notice::{Notice, SuspicionCause};
@@ -67,6 +69,7 @@ pub(super) struct Replication {
     pub needs_top: bool,
     signing: Signing,
     unverified: Unverified,
+    orphans: Orphans,
     /// Number of refused entries for each reason, with the origin of the last one.
     refusals: VecMap<&'static str, (u64, NodeId)>,
     /// True once a repair has ended since the start: then the replica has what the others have.
@@ -105,6 +108,7 @@ impl Replication {
             needs_top: false,
             signing: Signing::default(),
             unverified: Unverified::default(),
+            orphans: Orphans::default(),
             refusals: VecMap::new(),
             filled: false,
             age_due: Mono::ZERO,

@@ -175,7 +175,7 @@ impl Replication {
     }
 
     /// The digests in the held batches of `origin` that can cover an entry with this stamp or a later one.
-    fn signed_after(&self, origin: &NodeId, stamp: Hlc) -> Vec<Digest> {
+    pub(super) fn signed_after(&self, origin: &NodeId, stamp: Hlc) -> Vec<Digest> {
         let later = self.replica.of_prefix(origin, SIGNED).filter(|entry| entry.stamp > stamp);
         later.filter_map(|entry| entry.value.read::<Batch>().ok()).flat_map(|batch| batch.digests().to_vec()).collect()
     }
