@@ -42,12 +42,14 @@ struct Coverage {
 impl Coverage {
     fn extend(&mut self, until: Wall) {
         if until > self.until
-            && let Some(regained) = self.interrupted_until.take()
+            && let Some(regained) = self.interrupted_until
             && self.until + 2 * LEADERLESS_MARGIN < regained.min(until)
         {
             self.earlier.push((self.since, self.until + LEADERLESS_MARGIN));
             self.since = regained.min(until) - LEADERLESS_MARGIN;
         }
+        // A new leader's first documents may still have readings from before the interruption.
+        self.interrupted_until.take_if(|regained| *regained <= until);
         self.until = until;
     }
 
@@ -132,5 +134,24 @@ impl FiredAlarms {
         let alarms = alarms.filter(|(id, _)| Some(id.number) != episode.follows);
         let mut intervals = alarms.map(|(_, alarm)| alarm).filter(fired_in_time).flat_map(Coverage::intervals);
         intervals.any(|(since, until)| since <= episode.until + margin && episode.since <= until + margin)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_old_reading_in_a_new_leaders_document_does_not_close_the_leaderless_gap() {
+        let minute = |minutes: u64| Wall::from_millis(minutes * 60_000);
+        let episode = |since, until| Episode { since: minute(since), until: minute(until), ..Episode::default() };
+        let mut fired = FiredAlarms::default();
+        fired.note_episode(1, &episode(10, 20));
+        fired.on_leader_regained(minute(200));
+        fired.note_episode(1, &episode(10, 21));
+        fired.note_episode(1, &episode(10, 201));
+        assert!(!fired.covers(&episode(100, 120)));
+        assert!(fired.covers(&episode(15, 21)));
+        assert!(fired.covers(&episode(200, 201)));
     }
 }
