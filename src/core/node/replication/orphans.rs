@@ -1,4 +1,4 @@
-//! Drops entries whose signature no longer exists, at an outpost (G6).
+//! An outpost drops orphans: entries that no signed batch covers (G6).
 //!
 //! A gateway that restarts replaces its batches, also those of entries that it has lost. If only outposts still have such an
 //! entry, other gateways refuse it in every repair.
@@ -17,8 +17,8 @@ use crate::system::NodeInfo;
 use crate::time::Mono;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
-/// At the first check, the batch may still be in transit. After the second, the entry has come back from a gateway that can
-/// pass it on without a signature.
+/// The first check drops nothing, since the batch may be in transit. An entry that a third check finds was restored by a
+/// repair, so other gateways have it and it stays.
 const DROP_AT_CHECK: u8 = 2;
 
 /// Entries that no batch covers.

@@ -35,7 +35,7 @@ struct Coverage {
     until: Wall,
     /// When the alarm fired, or the time of its reading if that is earlier.
     fired: Wall,
-    /// When the region last regained a leader, if the alarm has not been seen since.
+    /// When the region last regained a leader, if the alarm has no evidence from after that time.
     interrupted_until: Option<Wall>,
 }
 

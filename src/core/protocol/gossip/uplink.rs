@@ -27,7 +27,7 @@ use crate::vec_map::VecMap;
 
 /// Interval between checksum comparisons.
 const DIGEST_INTERVAL: Duration = Duration::from_secs(600);
-/// Until this age, a suspicion is sent whatever the peer's filter says. By then a site has declared the suspect dead (M7).
+/// Until this age, a suspicion is sent whatever the peer's filter says. It exceeds the default wait of a site (M7).
 const SUSPICION_RESENT_FOR: Duration = Duration::from_secs(60);
 /// Bytes of entries in a batch before it is deflated, roughly, and of the messages that wait.
 const BATCH_BYTES: usize = 256 << 10;
