@@ -76,6 +76,8 @@ pub(super) struct Overlay {
     far_retry: Retry,
     /// When nodes that must be reached are dialed again.
     retries: BTreeMap<NodeId, Retry>,
+    /// When a link to each peer last broke within [`SETTLE`] of its start. Only recent breaks are kept.
+    early_breaks: BTreeMap<NodeId, Mono>,
     /// Deaths in our region since the last check for members that nobody watches (O12).
     deaths: usize,
     /// When that check is due, if there were any.
@@ -135,6 +137,7 @@ impl Overlay {
             hubs: None,
             far_retry: Retry::default(),
             retries: BTreeMap::new(),
+            early_breaks: BTreeMap::new(),
             deaths: 0,
             poll_due: Mono::NEVER,
             made_permanent: Vec::new(),
@@ -230,20 +233,32 @@ impl Overlay {
         } else if gone.foreign && gone.ours && now.since(gone.up) < SETTLE {
             // The peer declined the link because it is metered or becoming metered. It would decline an immediate
             // redial too.
-            let retry = Retry::at(now + SETTLE);
-            self.retries.extend(self.is_kept(&gone.node).then(|| (gone.node.clone(), retry)));
-            self.bootstrap
-                .values_mut()
-                .filter(|it| it.node.as_ref() == Some(&gone.node))
-                .for_each(|it| it.retry = retry);
+            self.postpone_dials(&gone, now + SETTLE);
         }
         if !parted {
             // Avoid a tight redial loop if the link breaks immediately.
-            let wait = if now.since(gone.up) < SETTLE { self.params.gossip.redial_min * 2 } else { Duration::ZERO };
+            let is_early = now.since(gone.up) < SETTLE;
+            let wait = if is_early { self.params.gossip.redial_min * 2 } else { Duration::ZERO };
+            self.early_breaks.retain(|_, at| now.since(*at) < SETTLE);
+            if is_early && self.early_breaks.insert(gone.node.clone(), now).is_some() {
+                self.lost.retain(|lost| lost.node != gone.node);
+                self.postpone_dials(&gone, now + wait);
+            }
             self.lost.push(Lost { node: gone.node, due: now + wait, tries: 0 });
         }
         self.due = Mono::ZERO;
         parted
+    }
+
+    /// Delays the dials to a former neighbour that is a bootstrap peer, or to which a link is required.
+    fn postpone_dials(&mut self, gone: &Neighbour, until: Mono) {
+        let retry = Retry::at(until);
+        if self.is_kept(&gone.node) || (self.is_small() && !gone.foreign) {
+            self.retries.insert(gone.node.clone(), retry);
+        }
+        for contact in self.bootstrap.values_mut().filter(|it| it.node.as_ref() == Some(&gone.node)) {
+            contact.retry = retry;
+        }
     }
 
     /// A dial succeeded. The address is not redialed while that link is open, in use or not.

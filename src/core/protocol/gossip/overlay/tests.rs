@@ -422,6 +422,27 @@ fn the_pinned_are_reached_under_whatever_address_they_come_back() {
 }
 
 #[test]
+fn a_peer_that_closes_each_new_link_is_redialed_with_pauses() {
+    let mut world = World::new(0);
+    let mut params = Params::new("lab", name("me"), main(), "me".into());
+    params.bootstrap = vec!["n0".into()];
+    world.overlay = Overlay::new(&params, BTreeMap::new());
+    world.overlay.on_member(&name("n0"), &"n0".into(), &main(), Some(Life::Alive));
+    let mut dialed_at_ms = Vec::new();
+    for ms in 0..500 {
+        for addr in world.dials() {
+            dialed_at_ms.push(ms);
+            let link = world.up(&addr, true);
+            // In this order the node reports a link that the peer has closed.
+            world.overlay.on_disconnected(world.now, link);
+            world.with(|overlay, cx| overlay.on_link_down(cx, link));
+        }
+        world.now = world.now + Duration::from_millis(1);
+    }
+    assert_eq!(dialed_at_ms, [0, 1, 201, 401]);
+}
+
+#[test]
 fn bootstrap_addresses_are_all_dialed_until_their_owners_are_known_to_be_there() {
     let mut params = Params::new("lab", name("me"), main(), "me".into());
     params.bootstrap = vec!["n1".into(), "n2".into(), "me".into()];
