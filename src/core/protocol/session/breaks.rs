@@ -10,6 +10,9 @@ use crate::time::Mono;
 const WINDOW: Duration = Duration::from_secs(60);
 /// A restart or short outage breaks a link once or twice. This many breaks within [`WINDOW`] indicate a network fault.
 const FLAPPING_MIN: usize = 5;
+/// Breaks within this time count as one. If both ends dial at once, one closes every redial until the other has read the
+/// HELLO on the preferred link.
+const BURST: Duration = Duration::from_secs(2);
 
 /// When the links to each peer broke lately.
 #[derive(Debug, Default)]
@@ -20,6 +23,9 @@ impl Breaks {
     pub(super) fn note(&mut self, now: Mono, peer: &NodeId) {
         self.0.retain(|_, breaks| breaks.back().is_some_and(|last| now.since(*last) < WINDOW));
         let breaks = self.0.entry(peer.clone()).or_default();
+        if breaks.back().is_some_and(|last| now.since(*last) < BURST) {
+            return;
+        }
         breaks.push_back(now);
         if breaks.len() > FLAPPING_MIN {
             breaks.pop_front();
@@ -48,5 +54,15 @@ mod tests {
         assert_eq!(breaks.many(at(161)), [], "the first is a minute old");
         breaks.note(at(152), &peer);
         assert_eq!(breaks.many(at(161)), [peer]);
+    }
+
+    #[test]
+    fn a_burst_of_breaks_is_reported_only_if_it_continues() {
+        let (mut breaks, peer) = (Breaks::default(), NodeId::new("gw-2").unwrap());
+        let at = |tenths: u64| Mono::from_micros(tenths * 100_000);
+        (0..30).for_each(|tenths| breaks.note(at(tenths), &peer));
+        assert_eq!(breaks.many(at(30)), []);
+        (30..90).for_each(|tenths| breaks.note(at(tenths), &peer));
+        assert_eq!(breaks.many(at(90)), [peer]);
     }
 }
