@@ -115,8 +115,8 @@ fn a_machine_joins_with_the_printed_command_and_is_refused_after_removal() {
 #[test]
 fn an_open_cluster_is_closed_without_one_failed_write() {
     let machine = Machine::new();
-    // The cluster takes the ports above this one.
-    let port = free_row(5).to_string();
+    // The cluster takes the ports above this one, and those a hundred further on.
+    let port = free_row(105).to_string();
     machine.ok(&["cluster", "start", "--detach", "--open", "--name", "greenhouse", "--base-port", &port]);
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {

@@ -1,7 +1,5 @@
 //! What a user does with a healthy cluster.
 
-use std::process::Stdio;
-
 use sha2::{Digest, Sha256};
 
 use crate::harness::{Cluster, extends};
@@ -166,7 +164,7 @@ fn nodes_of_one_process_are_a_cluster_and_end_with_it() {
     let c = Cluster::prepare();
     let mut command = c.command(&["cluster", "start", "--in-process", "--config", &c.file()]);
     let output = c.file() + ".said";
-    let mut process = command.stdout(std::fs::File::create(&output).unwrap()).stderr(Stdio::null()).spawn().unwrap();
+    let mut process = command.stdout(std::fs::File::create(&output).unwrap()).spawn().unwrap();
     // Wait for the welcome message: an earlier Ctrl-C would interrupt the start.
     c.until("it greets", || std::fs::read_to_string(&output).unwrap().contains("is healthy").then_some(()));
     let committed = || (c.status_of("gw-2")?["checkpoint"]["index"].as_u64() >= Some(2)).then_some(());
