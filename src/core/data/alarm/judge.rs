@@ -247,7 +247,7 @@ impl Alarm {
         !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
     }
 
-    pub(super) fn notify(&mut self, now: Wall) {
+    pub(crate) fn notify(&mut self, now: Wall) {
         self.news += 1;
         self.news_at = Some(now);
     }

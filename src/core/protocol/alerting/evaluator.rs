@@ -13,6 +13,7 @@ use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
 use crate::alerting::backfill::Backfill;
 use crate::alerting::presence::Presence;
+use crate::alerting::shared_backlog::SharedBacklog;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::cx::Cx;
 use crate::effect::Effect;
@@ -71,6 +72,7 @@ pub(super) struct Unconfirmed {
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
     sent: Vec<Mark>,
+    shared_backlog: SharedBacklog,
     /// The receivers that its alarms cannot reach, if there are any.
     flaws: Option<RuleWarnings>,
 }
@@ -253,6 +255,7 @@ impl Evaluator {
                 shown: visible,
                 requests_remote,
                 sent: Vec::new(),
+                shared_backlog: SharedBacklog::new(inputs.committed),
                 flaws: None,
             });
             self.is_outdated = true;
@@ -309,6 +312,7 @@ impl Evaluator {
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(inputs, &evaluation.rules, &mut evaluation.found);
         if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.shared_backlog.repeat_newer_alarms(&mut unconfirmed.alarms, now);
             step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, evaluation.clone());
         }
         let Some(alarms) = &mut self.leading else { return };

@@ -7,6 +7,7 @@
 //! - [`backfill`], [`skipped`], [`conditions`], [`episodes`] and [`fired`]: excursions that no leader has seen.
 //! - [`dispatcher`] and [`receivers`]: send notifications, and try again.
 //! - [`incidents`]: what receivers know, in case a region loses it.
+//! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
@@ -20,6 +21,7 @@ mod incidents;
 mod inputs;
 mod presence;
 mod receivers;
+mod shared_backlog;
 mod skipped;
 
 use std::collections::BTreeSet;

@@ -304,3 +304,23 @@ fn hundreds_of_unsent_excursions_outlast_restarts_without_a_majority() {
     let starts = fleet.world.told.iter().map(|(_, it)| &it.alarm.sight).filter(|sight| sight.value != Some(1.0));
     assert_eq!(starts.map(|sight| sight.alarm_count()).sum::<f64>(), 400.0);
 }
+
+#[test]
+fn an_unconfirmed_alarm_is_repeated_once_after_a_resolution_that_another_gateway_may_send_too() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| {
+        params.retain = SECONDS(3600);
+        params.alarms.sends.extend((params.node.as_str() == "gw-2").then(|| "duty".to_owned()));
+    });
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(5), [State::Ringing]);
+    fleet.world.failing.insert("duty".to_owned());
+    fleet.put("gw-1", 1.0);
+    fleet.world.pass(SECONDS(5));
+    fleet.lose_majority();
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(600));
+    fleet.world.failing.clear();
+    assert_eq!(fleet.states(840), [State::Over, State::Ringing]);
+    assert_eq!(fleet.states(300), [State::Ringing]);
+    assert_eq!(fleet.states(1000), []);
+}
