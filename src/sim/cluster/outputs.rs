@@ -20,6 +20,9 @@ use sensorctl_core::time::Wall;
 const REQUEST_SIZE: usize = 4;
 const WEEK_REQUEST_SIZE: usize = 400;
 const REQUESTS: usize = 5;
+/// A week has a plan every ten minutes, and a request takes one block. After its faults, a backlog of seven days must fit
+/// into the remaining plans.
+const WEEK_FINAL_REQUESTS: usize = 50;
 /// Readings up to this age overtake a backlog, in milliseconds.
 const LIVE_AGE_MS: u64 = 2_000;
 /// Retry interval while the database is down.
@@ -86,13 +89,14 @@ impl Cluster {
         let group = self.group_of(m);
         let is_down = self.target.is_down(m, at);
         let request_size = if self.plan.scenario.week { WEEK_REQUEST_SIZE } else { REQUEST_SIZE };
+        let requests = if self.is_after_week_faults() { WEEK_FINAL_REQUESTS } else { REQUESTS };
         let Target { has, arrivals, estimates, deliveries, .. } = &mut self.target;
         let (Some(node), Some(delivery)) = (member.node.as_ref(), deliveries.get_mut(&m)) else { return };
         let now = node.believed(member.clock.now(at));
         let plan = delivery.plan(node, now);
         let mut repeated = None;
         for mut task in plan.chains {
-            let sent = send(&mut task, &member.disk.past, now.wall, request_size);
+            let sent = send(&mut task, &member.disk.past, now.wall, request_size, requests);
             if is_down && !sent.is_empty() {
                 delivery.on_down(now.mono + RETRY);
                 break;
@@ -148,7 +152,7 @@ impl Dated for Row {
 }
 
 /// The readings of the next requests of a task.
-fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall, request_size: usize) -> Times {
+fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall, request_size: usize, requests: usize) -> Times {
     let selection = Selection { sensors: &|_, _| true, times: ChainProgress::ALL_TIMES };
     let live_from = Wall::from_millis(now.as_millis().saturating_sub(LIVE_AGE_MS));
     let rows = |series: Series| {
@@ -156,7 +160,7 @@ fn send(task: &mut ChainTask, past: &MemoryHistory, now: Wall, request_size: usi
     };
     let mut queue = ChainQueue::default();
     let mut sent = Times::new();
-    for _ in 0..REQUESTS {
+    for _ in 0..requests {
         queue.fill(task, past, &selection, (live_from, request_size), rows);
         for lane in [Lane::Live, Lane::Backlog] {
             let waiting = queue.waiting(lane);

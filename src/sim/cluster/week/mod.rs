@@ -138,6 +138,11 @@ impl Cluster {
         }
     }
 
+    /// Whether this is the fault-free period at the end of a week.
+    pub(super) fn is_after_week_faults(&self) -> bool {
+        self.plan.scenario.week && self.queue.now() + CALM_MARGIN >= self.week_end()
+    }
+
     /// A fault begins or ends.
     pub(super) fn note_change(&mut self) {
         if self.plan.scenario.week {
