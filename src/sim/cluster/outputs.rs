@@ -20,8 +20,8 @@ use sensorctl_core::time::Wall;
 const REQUEST_SIZE: usize = 4;
 const WEEK_REQUEST_SIZE: usize = 400;
 const REQUESTS: usize = 5;
-/// A week has a plan every ten minutes, and a request takes one block. After its faults, a backlog of seven days must fit
-/// into the remaining plans.
+/// Replaces `REQUESTS` in the last, fault-free hours of `week`. That scenario sends only every ten minutes, one block per
+/// request, and must drain a backlog of up to seven days before it ends.
 const WEEK_FINAL_REQUESTS: usize = 50;
 /// Readings up to this age overtake a backlog, in milliseconds.
 const LIVE_AGE_MS: u64 = 2_000;

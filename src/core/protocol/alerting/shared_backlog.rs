@@ -16,9 +16,9 @@ const REPEAT_AFTER: Duration = Duration::from_secs(15 * 60);
 /// The resolutions that were unsent when the leader was lost, and that several gateways can send.
 #[derive(Debug)]
 pub(super) struct SharedBacklog {
-    /// By rule, subject and receiver: since when this side has none left to send.
+    /// By rule, subject and receiver: when this side finished sending the resolutions; `None` until then.
     sent_since: BTreeMap<(String, About, String), Option<Mono>>,
-    /// The last alarm number in that document.
+    /// The highest committed alarm number. Alarms with higher numbers are unconfirmed.
     last_agreed: u64,
 }
 
