@@ -156,3 +156,12 @@ proptest! {
         prop_assert_eq!(joined.fingerprint(), whole.fingerprint());
     }
 }
+
+#[test]
+fn only_members_of_a_reopened_cluster_dial_with_their_keys() {
+    let mut roster: Roster = [gateway("gw-1")].into_iter().collect();
+    roster.merge([roster.closing(Closed { links: false, api: false }, &node("gw-1"), NOW)]);
+    assert!(!roster.is_closed());
+    assert!(roster.dials_with_key(&key("gw-1")));
+    assert!(!roster.dials_with_key(&key("gw-2")));
+}

@@ -216,3 +216,20 @@ fn an_outpost_never_votes_and_nobody_listens_to_it_about_the_roster() {
     let asked = world.ask(leader, Command::AllowVoter { node: name("gw-4") });
     assert_eq!(world.reply(asked), Some(&Reply::Refused { why: RefusedCommand::IsOutpost(name("gw-4")) }));
 }
+
+#[test]
+fn a_fingerprint_that_arrives_before_its_link_is_in_use_is_answered_once() {
+    use crate::message::AccessMessage;
+    use crate::message::access::Roster as RosterMessage;
+
+    let roster = World::closed(&THREE).roster;
+    let mut access = crate::access::Access::new(roster.clone(), Some(key_of("gw-1")));
+    let link = LinkId(1);
+    assert!(access.on_link_up(link, Some(key_of("gw-2"))));
+    let outdated = RosterMessage { hub_time: None, fingerprint: Some(Hash::of(b"outdated")), lines: Vec::new() };
+    access.on_early_message(link, &outdated);
+
+    let full = RosterMessage { hub_time: None, fingerprint: None, lines: roster.into_lines().collect() };
+    assert_eq!(access.answer_early_message(link), [AccessMessage::Roster(full)]);
+    assert_eq!(access.answer_early_message(link), []);
+}

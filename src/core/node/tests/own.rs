@@ -201,3 +201,34 @@ fn a_start_republishes_only_entries_of_another_scope() {
     assert_eq!(said(&mut world), [(Scope::Global, None), (Scope::Region, Some(21.5))]);
     assert_eq!(said(&mut world), []);
 }
+
+#[test]
+fn a_replacement_announces_its_store_again_if_the_lost_one_has_a_later_stamp() {
+    use crate::message::GossipMessage;
+    use crate::system::NodeInfo;
+
+    let mut world = World::new(&THREE);
+    world.pass(SECONDS(20));
+    let announced = |world: &World, at: &str| world.nodes[at].replica().system::<NodeInfo>(&name("gw-1")).unwrap();
+    let current = announced(&world, "gw-1");
+    // A reading's stamp is later than that of `@node`, but not ahead of the gateway's clock.
+    let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];
+    world.said.clear();
+    world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
+    world.pass(SECONDS(1));
+    let pushed = world.said.iter().find_map(|(_, message)| match message {
+        Message::Gossip(GossipMessage::SensorUpdate(update)) if !update.entries[0].channel.is_system() => Some(update),
+        _ => None,
+    });
+    let mut update = pushed.unwrap().clone();
+    update.entries[0].channel = crate::system::channel(crate::system::NODE);
+    update.entries[0].value = crate::state::entry::Value::of(&NodeInfo { store: StoreId(99), ..current.clone() });
+
+    let link = world.nodes["gw-1"].sessions.link_of(&name("gw-2")).unwrap();
+    let message = Box::new(Message::Gossip(GossipMessage::SensorUpdate(update)));
+    world.queue.push_back(("gw-1".to_owned(), Event::Received { link, message }));
+    world.drain();
+    for node in THREE {
+        assert_eq!(announced(&world, node).store, current.store, "at {node}");
+    }
+}
