@@ -91,8 +91,8 @@ fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() 
 }
 
 #[test]
-fn a_gateway_that_restarts_quickly_gets_the_roster_changes_that_it_missed() {
-    assert_seeds_pass("closed", &[120_202]);
+fn a_cluster_converges_although_only_an_outpost_has_the_changes_of_a_lost_gateway() {
+    assert_seeds_pass("closed", &[150_107, 150_601]);
 }
 
 #[test]
@@ -101,8 +101,8 @@ fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
 }
 
 #[test]
-fn a_replacement_announces_its_new_store() {
-    assert_seeds_pass("recovery", &[120_170]);
+fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_committed() {
+    assert_seeds_pass("alarms", &[150_550]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use crate::cluster::members::key_of;
 use crate::cluster::state::{Cluster, Entry, Phase};
 use crate::queue::SimEvent;
 use sensorctl_core::event::{Command, Event, RefusedCommand, Reply};
-use sensorctl_core::id::{Hash, LinkId, RequestId};
+use sensorctl_core::id::{Hash, LinkId, NodeId, RequestId};
 use sensorctl_core::message::access::Roster as RosterMessage;
 use sensorctl_core::message::session::Hello;
 use sensorctl_core::message::{AccessMessage, SessionMessage};
@@ -186,11 +186,14 @@ impl Cluster {
             let committed = self.members[*m].disk.store().hard(&self.group_of(*m)).and_then(|hard| hard.committed);
             committed.map(|at| at.index)
         };
-        let Some(first) = inside.iter().copied().max_by_key(newest) else { return };
+        // Gateways accept no roster lines from an outpost, so a chain cannot lead through one.
+        let relays_keys = |m: &usize| !roster(*m).is_outpost(&self.members[*m].key);
+        let Some(first) = inside.iter().copied().filter(relays_keys).max_by_key(newest) else { return };
         let mut met = BTreeSet::from([first]);
         let mut next = vec![first];
         while let Some(a) = next.pop() {
-            next.extend(inside.iter().filter(|b| knows(a, **b) && knows(**b, a) && met.insert(**b)));
+            let reached = inside.iter().copied().filter(|b| knows(a, *b) && knows(*b, a) && met.insert(*b));
+            next.extend(reached.filter(relays_keys));
         }
         for m in inside.into_iter().filter(|m| !met.contains(m)) {
             self.crash(m, true);
@@ -277,14 +280,27 @@ impl Cluster {
 
     /// Why the gateways do not agree yet about who belongs to the cluster.
     pub(super) fn unlike_rosters(&self) -> Option<String> {
-        let running = self.members.iter().filter_map(|member| Some((&member.id, member.node.as_ref()?.roster())));
+        let mut running = self.members.iter().filter_map(|member| Some((member, member.node.as_ref()?.roster())));
         // The keys that an open cluster remembers are irrelevant.
         let fingerprint = |roster: &Roster| roster.is_closed().then(|| roster.fingerprint());
-        let mut running = running.map(|(id, roster)| (id, fingerprint(roster)));
-        let (first, fingerprint) = running.next()?;
+        let (first, expected) = running.next()?;
         running
-            .find(|(_, other)| *other != fingerprint)
-            .map(|(id, _)| format!("the rosters of {first} and {id} differ"))
+            .filter(|(_, roster)| fingerprint(roster) != fingerprint(expected))
+            .find(|(member, roster)| !(roster.is_outpost(&member.key) && self.adds_only_lost_changes(roster, expected)))
+            .map(|(member, _)| format!("the rosters of {} and {} differ", first.id, member.id))
+    }
+
+    /// Whether an outpost's roster contains all of `expected`, and otherwise only changes by gateways whose keys have
+    /// been replaced. The outpost may hold the last copy of such a change, and gateways accept no lines from it.
+    fn adds_only_lost_changes(&self, outpost: &Roster, expected: &Roster) -> bool {
+        let was_replaced = |node: &NodeId| {
+            let mut keys = outpost.lines().filter(|(_, line)| line.place().is_some_and(|place| place.node == *node));
+            keys.any(|(key, _)| self.members.iter().all(|member| member.key != *key))
+        };
+        let mut merged = expected.clone();
+        let additions = merged.merge(outpost.clone().into_lines());
+        let is_lost = |line: &Line| was_replaced(&line.by) || line.removed.iter().any(|(_, by)| was_replaced(by));
+        merged == *outpost && additions.iter().all(|(_, line)| is_lost(line))
     }
 }
 
