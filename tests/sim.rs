@@ -92,7 +92,7 @@ fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() 
 
 #[test]
 fn a_cluster_converges_although_only_an_outpost_has_the_changes_of_a_lost_gateway() {
-    assert_seeds_pass("closed", &[150_107, 150_601]);
+    assert_seeds_pass("closed", &[150_107, 150_601, 160_449]);
 }
 
 #[test]

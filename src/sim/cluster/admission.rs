@@ -188,13 +188,18 @@ impl Cluster {
         };
         // Gateways accept no roster lines from an outpost, so a chain cannot lead through one.
         let relays_keys = |m: &usize| !roster(*m).is_outpost(&self.members[*m].key);
-        let Some(first) = inside.iter().copied().filter(relays_keys).max_by_key(newest) else { return };
-        let mut met = BTreeSet::from([first]);
-        let mut next = vec![first];
-        while let Some(a) = next.pop() {
-            let reached = inside.iter().copied().filter(|b| knows(a, *b) && knows(*b, a) && met.insert(*b));
-            next.extend(reached.filter(relays_keys));
-        }
+        let connected_to = |first: usize| {
+            let mut met = BTreeSet::from([first]);
+            let mut next = vec![first];
+            while let Some(a) = next.pop() {
+                let reached = inside.iter().copied().filter(|b| knows(a, *b) && knows(*b, a) && met.insert(*b));
+                next.extend(reached.filter(relays_keys));
+            }
+            met
+        };
+        // A stranded gateway may have the newest checkpoint too. The operator keeps the larger part.
+        let parts = inside.iter().copied().filter(relays_keys).map(|m| (newest(&m), connected_to(m)));
+        let Some((_, met)) = parts.max_by_key(|(index, met)| (*index, met.len())) else { return };
         for m in inside.into_iter().filter(|m| !met.contains(m)) {
             self.crash(m, true);
             self.members[m].key = key_of(self.new_store());
