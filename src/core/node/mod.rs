@@ -379,6 +379,7 @@ impl Node {
             self.archive.on_deadline(cx, &self.sessions.peers());
         }
         self.replication.on_deadline(cx, self.region.part());
+        self.replication.supersede_retracted(cx);
         self.replication.drop_orphans(cx, self.access.roster());
         self.clients.retry_confirmation(cx, &self.sessions, &mut self.replication);
         probes::send_due_answers(cx, &self.sessions, &mut self.probes);

@@ -40,6 +40,8 @@ pub(super) struct Own {
     unstamped: BTreeMap<Channel, (Value, Scope)>,
     /// Readings of the local sensors that wait for a stamp, the newest of each channel.
     unstamped_readings: BTreeMap<Channel, Reading>,
+    /// Stamps of retracted entries that an outpost may have accepted, with their channels (G7).
+    retracted: BTreeMap<Hlc, Channel>,
 }
 
 impl Default for Own {
@@ -52,6 +54,7 @@ impl Default for Own {
             flush_due: Mono::NEVER,
             unstamped: BTreeMap::new(),
             unstamped_readings: BTreeMap::new(),
+            retracted: BTreeMap::new(),
         }
     }
 }
@@ -151,9 +154,32 @@ impl Replication {
 
     /// Republishes retracted entries, with stamps that peers accept.
     pub(crate) fn republish_retracted(&mut self, cx: &mut Cx<'_>, taken: Retracted, part: Part) {
+        if self.is_signing() {
+            // The outpost's clock may be ahead too.
+            let accepted_until = taken.bound.wall() + self.params.clock_skew_max;
+            for (key, entry) in &taken.entries {
+                if entry.stamp.wall() <= accepted_until && !is_batch(&key.channel) {
+                    self.own.retracted.insert(entry.stamp, key.channel.clone());
+                }
+            }
+        }
         self.republish(cx, taken.entries);
         self.publish_self(cx, part, false);
         self.clock.want_mark(cx);
+    }
+
+    /// Publishes a channel once more when the clock has passed its retracted stamp. An outpost may hold that entry
+    /// without a signature, so that it can neither pass the entry on nor accept one with a lower stamp (G7).
+    pub(crate) fn supersede_retracted(&mut self, cx: &mut Cx<'_>) {
+        while let Some(due) = self.own.retracted.first_entry().filter(|first| first.key().wall() < cx.now.wall) {
+            let (retracted, channel) = due.remove_entry();
+            let current = self.replica.get(&Key::new(self.me.node.clone(), channel.clone()));
+            if let Some(entry) = current.filter(|entry| entry.stamp <= retracted).cloned()
+                && !self.own.unstamped.contains_key(&channel)
+            {
+                self.publish_scoped(cx, channel, entry.value, entry.scope);
+            }
+        }
     }
 
     fn republish(&mut self, cx: &mut Cx<'_>, dropped: Vec<(Key, Entry)>) {

@@ -127,3 +127,24 @@ fn an_outpost_keeps_nothing_of_a_removed_key_that_the_others_refuse() {
     world.run_until(SECONDS(30), |w| w.nodes["hub"].replica().summary() == w.nodes["post"].replica().summary());
     assert_eq!(held(&world, "post", "far", "temp"), Some(4.0));
 }
+
+#[test]
+fn an_entry_that_was_retracted_unsigned_is_replaced_at_an_outpost() {
+    let mut world = through_an_outpost(&[]);
+    world.pass(SECONDS(5));
+    let skew = world.nodes["far"].params().clock_skew_max;
+    let set_clocks = |world: &mut World, post: Duration, far: Duration| {
+        world.ahead = [("post".to_owned(), post), ("far".to_owned(), far)].into();
+    };
+    set_clocks(&mut world, skew * 3 / 4, skew * 3 / 2);
+    world.pass(SECONDS(5));
+    world.tamper = super::world::losing_entries(|entry| is_batch(&entry.channel));
+    put(&mut world, "far", "temp", 4.0);
+    world.run_until(SECONDS(1), |w| held(w, "post", "far", "temp") == Some(4.0));
+
+    set_clocks(&mut world, skew * 3 / 4, Duration::ZERO);
+    world.run_until(SECONDS(3), |w| w.notices.iter().any(|(_, notice)| matches!(notice, Notice::ClockReset)));
+    world.tamper = Box::new(|_, _, message| Some(message));
+    put(&mut world, "far", "temp", 5.0);
+    world.run_until(SECONDS(60), |w| held(w, "hub", "far", "temp") == Some(5.0));
+}
