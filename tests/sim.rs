@@ -101,12 +101,6 @@ fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
 }
 
 #[test]
-fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_committed() {
-    assert_seeds_pass("alarms", &[150_550]);
-    assert_seeds_pass("alarms-regions", &[160_681]);
-}
-
-#[test]
 fn the_filter_of_an_uplink_hides_no_suspicion_or_refutation() {
     assert_seeds_pass("uplink-metered", &[120_285, 120_857]);
 }

@@ -664,23 +664,3 @@ fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
     crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }
-
-#[test]
-fn an_excursion_is_notified_although_its_rule_is_committed_only_afterwards() {
-    let mut fleet = Fleet::with(FLAT, warm(), |params| params.alarms.rules.clear());
-    fleet.world.tamper = Box::new(|_, _, message| (!matches!(message, Message::Agreement(_))).then_some(message));
-    fleet.world.configure =
-        Box::new(|params| params.alarms = AlarmParams { rules: vec![warm()], sends: ["duty".to_owned()].into() });
-    fleet.restart("gw-1");
-    fleet.world.pass(SECONDS(3));
-    // Only the sensor's gateway, which has no rule in its file, sees the excursion.
-    fleet.world.kill("gw-1");
-    fleet.world.kill("gw-3");
-    for value in [9.0, 1.0] {
-        fleet.put("gw-2", value);
-        fleet.world.pass(SECONDS(2));
-    }
-    fleet.world.tamper = Box::new(|_, _, message| Some(message));
-    fleet.restart("gw-1");
-    assert_eq!(fleet.states(60), [State::Ringing, State::Over]);
-}

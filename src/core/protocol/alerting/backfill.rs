@@ -71,8 +71,6 @@ pub(super) struct Backfill {
     /// The rules with limits, as of this document.
     rules: Vec<Checked>,
     index: Option<Option<Index>>,
-    /// Whether a gateway may have published rules that this document lacks. The leader applies those at once.
-    has_uncommitted_config: bool,
     /// The readings of the last seconds, with their times of arrival.
     recent: VecDeque<(Mono, Key, Entry)>,
     /// The leader, and since when its leadership has been certain.
@@ -161,10 +159,6 @@ impl Backfill {
         self.leader = None;
     }
 
-    pub(super) fn on_config_published(&mut self) {
-        self.has_uncommitted_config = true;
-    }
-
     /// Restores the episodes listed before this start.
     pub(crate) fn recall(&mut self, earlier: Missed) {
         self.listed.episodes.extend(earlier.episodes);
@@ -207,8 +201,6 @@ impl Backfill {
         self.had_leader = has_leader;
         if self.index.replace(inputs.index) != Some(inputs.index) {
             self.on_committed(now.wall, inputs);
-        } else if self.has_uncommitted_config {
-            self.update_rules(now.wall, inputs);
         }
         let stable_for = self.follow_leader(now.mono, inputs);
         if self.rules.is_empty() {
@@ -245,13 +237,6 @@ impl Backfill {
     }
 
     fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
-        self.update_rules(now, inputs);
-        self.fired.prune(inputs.committed.last);
-        self.continued.prune(inputs.committed.last);
-        self.fired.note(inputs.committed.alarms.iter(), None);
-    }
-
-    fn update_rules(&mut self, now: Wall, inputs: &Inputs<'_>) {
         let Alarms { said, units, .. } = inputs.committed;
         let mut known = Alarms {
             said: said.clone(),
@@ -259,10 +244,6 @@ impl Backfill {
             agreed: inputs.agreed_rules.to_vec(),
             ..Alarms::default()
         };
-        if self.has_uncommitted_config {
-            inputs.update_configs(&mut known);
-            self.has_uncommitted_config = known.said != *said;
-        }
         known.said.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
         let rules: Vec<Checked> = known.rules().into_iter().filter(Checked::has_limit).collect();
         if !rules.iter().map(Checked::rule).eq(self.rules.iter().map(Checked::rule)) {
@@ -276,6 +257,9 @@ impl Backfill {
             self.skipped.set_rules(now, &rules, is_changed);
         }
         self.rules = rules;
+        self.fired.prune(inputs.committed.last);
+        self.continued.prune(inputs.committed.last);
+        self.fired.note(inputs.committed.alarms.iter(), None);
     }
 
     /// For how long the region has had the same leader, without doubt.
