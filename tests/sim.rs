@@ -91,13 +91,23 @@ fn an_excursion_is_notified_although_its_leader_dies_before_a_slow_checkpoint() 
 }
 
 #[test]
-fn a_cluster_converges_although_only_an_outpost_has_the_changes_of_a_lost_gateway() {
+fn a_gateway_that_restarts_quickly_gets_the_roster_changes_that_it_missed() {
+    assert_seeds_pass("closed", &[120_202]);
+}
+
+#[test]
+fn a_cluster_converges_although_a_lost_gateway_did_not_spread_its_roster_changes() {
     assert_seeds_pass("closed", &[150_107, 150_601, 160_449]);
 }
 
 #[test]
 fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
     assert_seeds_pass("queries", &[120_072, 120_926]);
+}
+
+#[test]
+fn a_replacement_announces_its_new_store() {
+    assert_seeds_pass("recovery", &[120_170]);
 }
 
 #[test]
