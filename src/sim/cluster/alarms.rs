@@ -64,12 +64,14 @@ impl Cluster {
         let is_warm = (now + m as u64 * HALF_PERIOD_US / 3) / HALF_PERIOD_US % 2 == 1;
         let value = if is_warm { 30.0 } else { 20.0 } + now as f64 / 1e12;
         let member = &self.members[m];
-        // The rule applies from when the gateway's region has agreed on it.
-        let is_watched = member.node.as_ref().is_some_and(|node| !node.alarm_rules().is_empty());
+        let sensor = format!("{}:{WATCHED}", member.id);
+        // The rule applies from when this process first lists it. A leader that steps down may not list it for a while.
+        let is_watched = self.oracles.alarms.truth.last_process(&sensor) == Some(member.life)
+            || member.node.as_ref().is_some_and(|node| !node.alarm_rules().is_empty());
         let time = member.clock.now(now).wall;
         let measurement =
             Measurement { time, value, is_beyond_limit: is_warm, process: is_watched.then_some(member.life) };
-        self.oracles.alarms.truth.on_measured(format!("{}:{WATCHED}", member.id), measurement);
+        self.oracles.alarms.truth.on_measured(sensor, measurement);
         Some(value)
     }
 

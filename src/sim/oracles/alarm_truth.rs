@@ -46,6 +46,11 @@ impl AlarmTruth {
         self.measured.entry(sensor).or_default().push(measurement);
     }
 
+    /// The process that took a sensor's newest measurement, if a rule watched it.
+    pub(crate) fn last_process(&self, sensor: &str) -> Option<u32> {
+        self.measured.get(sensor)?.last()?.process
+    }
+
     /// The newest measurement of a sensor that was beyond the limit.
     pub(crate) fn last_beyond_limit(&self, sensor: &str) -> Option<Wall> {
         self.measured.get(sensor)?.iter().rfind(|it| it.is_beyond_limit).map(|it| it.time)
