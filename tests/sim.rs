@@ -106,6 +106,12 @@ fn a_replacement_is_not_refused_for_late_frames_of_its_predecessor() {
 }
 
 #[test]
+fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_committed() {
+    assert_seeds_pass("alarms", &[150_550]);
+    assert_seeds_pass("alarms-regions", &[160_681]);
+}
+
+#[test]
 fn a_replacement_announces_its_new_store() {
     assert_seeds_pass("recovery", &[120_170]);
 }

@@ -664,3 +664,60 @@ fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
 fn has_undelivered_alarm(node: &Node, now: Wall) -> bool {
     crate::node::alarms::has_undelivered(node.topology(), &node.alerting, now)
 }
+
+#[test]
+fn an_excursion_is_notified_although_its_rule_is_committed_only_afterwards() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.alarms.rules.clear());
+    fleet.world.tamper = Box::new(|_, _, message| (!matches!(message, Message::Agreement(_))).then_some(message));
+    fleet.world.configure =
+        Box::new(|params| params.alarms = AlarmParams { rules: vec![warm()], sends: ["duty".to_owned()].into() });
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(3));
+    // Only the sensor's gateway, which has no rule in its file, sees the excursion.
+    fleet.world.kill("gw-1");
+    fleet.world.kill("gw-3");
+    for value in [9.0, 1.0] {
+        fleet.put("gw-2", value);
+        fleet.world.pass(SECONDS(2));
+    }
+    fleet.world.tamper = Box::new(|_, _, message| Some(message));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(60), [State::Ringing, State::Over]);
+}
+
+#[test]
+fn an_excursion_that_outlasts_the_handover_is_kept_until_its_alarm_is_committed() {
+    let mut fleet = Fleet::new(&[("main", &["gw-2"])], warm_anywhere());
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(30));
+    fleet.world.tamper = losing_entries(|entry| !entry.channel.is_system());
+    fleet.restart("gw-2");
+    // The first excursion prolongs the handover. The second one begins during the first, and ends after it.
+    for (channel, value, seconds) in [("temp1", 9.0, 15), ("temp2", 8.0, 2), ("temp1", 1.0, 2), ("temp2", 1.0, 20)] {
+        fleet.put_reading("gw-1", channel, Reading::new(value, fleet.world.now.wall));
+        fleet.world.pass(SECONDS(seconds));
+    }
+    let firing = fleet.world.told.iter().filter(|(_, it)| it.alarm.state == State::Ringing);
+    assert_eq!(firing.map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>(), [Some(9.0), Some(8.0)]);
+}
+
+#[test]
+fn a_restarted_sender_gives_a_site_time_to_reassign_its_request() {
+    let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], warm(), |params| {
+        params.consensus.checkpoint_interval = Duration::from_millis(500);
+    });
+    // Another gateway leads the hub, so that no election delays the sender.
+    fleet.world.kill("gw-1");
+    fleet.world.pass(SECONDS(10));
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(30));
+    fleet.world.hanging = Some(("gw-1".to_owned(), Vec::new()));
+    fleet.put("shop-1", 9.0);
+    assert_eq!(fleet.states(5), []);
+    fleet.world.hanging = None;
+    fleet.restart("gw-1");
+    fleet.put("gw-2", 1.0);
+    fleet.world.pass(Duration::from_millis(2900));
+    assert_eq!(fleet.states(0), []);
+    assert_eq!(fleet.states(3), [State::Ringing]);
+}

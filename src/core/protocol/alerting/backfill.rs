@@ -71,6 +71,8 @@ pub(super) struct Backfill {
     /// The rules with limits, as of this document.
     rules: Vec<Checked>,
     index: Option<Option<Index>>,
+    /// Whether a gateway may have published rules that this document lacks. The leader applies those at once.
+    has_uncommitted_config: bool,
     /// The readings of the last seconds, with their times of arrival.
     recent: VecDeque<(Mono, Key, Entry)>,
     /// The leader, and since when its leadership has been certain.
@@ -159,6 +161,10 @@ impl Backfill {
         self.leader = None;
     }
 
+    pub(super) fn on_config_published(&mut self) {
+        self.has_uncommitted_config = true;
+    }
+
     /// Restores the episodes listed before this start.
     pub(crate) fn recall(&mut self, earlier: Missed) {
         self.listed.episodes.extend(earlier.episodes);
@@ -201,6 +207,8 @@ impl Backfill {
         self.had_leader = has_leader;
         if self.index.replace(inputs.index) != Some(inputs.index) {
             self.on_committed(now.wall, inputs);
+        } else if self.has_uncommitted_config {
+            self.update_rules(now.wall, inputs);
         }
         let stable_for = self.follow_leader(now.mono, inputs);
         if self.rules.is_empty() {
@@ -237,6 +245,13 @@ impl Backfill {
     }
 
     fn on_committed(&mut self, now: Wall, inputs: &Inputs<'_>) {
+        self.update_rules(now, inputs);
+        self.fired.prune(inputs.committed.last);
+        self.continued.prune(inputs.committed.last);
+        self.fired.note(inputs.committed.alarms.iter(), None);
+    }
+
+    fn update_rules(&mut self, now: Wall, inputs: &Inputs<'_>) {
         let Alarms { said, units, .. } = inputs.committed;
         let mut known = Alarms {
             said: said.clone(),
@@ -244,6 +259,10 @@ impl Backfill {
             agreed: inputs.agreed_rules.to_vec(),
             ..Alarms::default()
         };
+        if self.has_uncommitted_config {
+            inputs.update_configs(&mut known);
+            self.has_uncommitted_config = known.said != *said;
+        }
         known.said.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
         let rules: Vec<Checked> = known.rules().into_iter().filter(Checked::has_limit).collect();
         if !rules.iter().map(Checked::rule).eq(self.rules.iter().map(Checked::rule)) {
@@ -257,9 +276,6 @@ impl Backfill {
             self.skipped.set_rules(now, &rules, is_changed);
         }
         self.rules = rules;
-        self.fired.prune(inputs.committed.last);
-        self.continued.prune(inputs.committed.last);
-        self.fired.note(inputs.committed.alarms.iter(), None);
     }
 
     /// For how long the region has had the same leader, without doubt.
@@ -290,8 +306,9 @@ impl Backfill {
         // Readings may have waited for this tick for longer than they are kept.
         let waited = self.recent.front().map_or(Duration::ZERO, |(arrived, ..)| now.mono.since(*arrived));
         tracker.begins_from = now.wall - waited.max(LOOKBACK) - LOOKBACK;
-        let watched =
-            std::iter::from_fn(|| self.recent.pop_front()).filter(|(_, key, _)| is_watched(inputs, &self.rules, key));
+        let watched = std::iter::from_fn(|| self.recent.pop_front()).filter(|(_, key, entry)| {
+            is_watched(inputs, &self.rules, key) && !is_from_lost_store(now.wall, inputs, key, entry)
+        });
         let readings: Vec<_> =
             watched.filter_map(|(_, key, entry)| Some((key, on_time(&entry)?))).take(READINGS_PER_TICK).collect();
         tracker.feed(inputs, &self.rules, &readings);
@@ -466,6 +483,13 @@ fn is_watched(inputs: &Inputs<'_>, rules: &[Checked], key: &Key) -> bool {
     !key.channel.is_system()
         && !inputs.cluster.is_remote(&key.origin)
         && rules.iter().any(|rule| rule.watches_sensor(&inputs.params.region, key, inputs.fusion))
+}
+
+/// Whether a peer has returned a reading to a gateway that has lost the record of its alarms. The senders of those
+/// alarms have them resumed (W13), so an episode would repeat them.
+fn is_from_lost_store(now: Wall, inputs: &Inputs<'_>, key: &Key, entry: &Entry) -> bool {
+    let is_clock_set_back = now < inputs.started;
+    inputs.index.is_none() && key.origin == *inputs.me() && entry.stamp.wall() < inputs.started && !is_clock_set_back
 }
 
 /// The reading of an entry, unless it was late or is only published again.

@@ -145,6 +145,8 @@ impl Alerting {
         if !key.channel.is_system() {
             self.evaluator.on_reading(key, entry);
             self.backfill.on_reading(now, key, entry);
+        } else if key.channel.as_str() == system::ALARMS {
+            self.backfill.on_config_published();
         }
     }
 
