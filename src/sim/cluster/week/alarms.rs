@@ -8,7 +8,7 @@ use super::{CHECK_INTERVAL, CLOCK_ERROR_MAX, MINUTE, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
-use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::about::{About, Cause};
 
 /// An excursion of this length must be notified: twice the rule's delay, and an election.
 const EXCURSION_MIN: u64 = 60 * MINUTE;
@@ -52,14 +52,17 @@ impl Cluster {
     }
 
     fn check_uploads(&self, m: usize) -> OracleResult {
+        let subject = self.sensor_subject(m);
+        // An open alarm about the limit covers the time since its start, as it does once it has ended (W12).
+        let is_covered = |from: u64| {
+            let mut open = self.inbox(DUTY).open(&subject);
+            open.any(|(_, alarm, _)| alarm.sight.cause == Some(Cause::Above) && alarm.since <= truth(from))
+        };
         match self.week.measured.missed_upload(m, self.queue.now() - SETTLED_AFTER) {
-            Some(from) if self.can_notify(m, DUTY) && self.has_majority(m) => {
-                let subject = self.sensor_subject(m);
-                Err(format!(
-                    "late readings of {subject} are too warm from {} s on, and nobody is notified",
-                    from / SECOND
-                ))
-            }
+            Some(from) if self.can_notify(m, DUTY) && self.has_majority(m) && !is_covered(from) => Err(format!(
+                "late readings of {subject} are too warm from {} s on, and nobody is notified",
+                from / SECOND
+            )),
             _ => Ok(()),
         }
     }
@@ -135,7 +138,9 @@ impl Cluster {
         let has_joined = self.members[m].disk.store().cluster.is_some();
         // When a site is lost, the hub reports only its voters. A replacement gateway may have no vote yet.
         let is_founder = self.lost.iter().all(|voter| voter.node != self.members[m].id);
-        let is_lost = (is_site_lost && is_founder)
+        // The hub cannot know that a stopped gateway has started again behind a broken link.
+        let is_expected = !self.week.unheard_since_stop.contains(&m);
+        let is_lost = (is_site_lost && is_founder && is_expected)
             || (self.is_dead(m) && region.iter().any(|other| self.can_notify(*other, DUTY)));
         for (subject, is_lost) in
             [(self.gateway_subject(m), is_lost && has_joined), (self.region_subject(m), is_site_lost)]
