@@ -112,6 +112,11 @@ fn an_excursion_is_notified_although_its_leader_steps_down_before_the_rule_is_co
 }
 
 #[test]
+fn the_top_elects_a_leader_although_a_candidates_fetch_has_failed() {
+    assert_seeds_pass("metered", &[180_611]);
+}
+
+#[test]
 fn a_replacement_announces_its_new_store() {
     assert_seeds_pass("recovery", &[120_170]);
 }

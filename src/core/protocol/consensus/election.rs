@@ -31,6 +31,8 @@ impl Group {
             self.part = Part::Follower;
             return;
         }
+        // The last campaign's fetch may have failed. The refusals of this one start it again (C3).
+        self.catch_up_to = None;
         let term = self.hard.term.next();
         self.note_campaign(cx, term, true);
         self.campaign(cx, Campaign { term, pre: true, granted: BTreeSet::from([self.me.clone()]) });

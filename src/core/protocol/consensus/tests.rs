@@ -247,6 +247,18 @@ fn a_refused_candidate_asks_for_what_is_newer_than_its_own_and_once() {
 }
 
 #[test]
+fn a_refused_candidate_fetches_again_in_each_campaign() {
+    let mut fixture = Fixture::new('a', "abcde");
+    // In the last campaign, the only voter with the newest document is down.
+    for index in [5, 5, 4] {
+        let accepted = Accepted { ballot: Term(2), index: Index(index), hash: Hash::of(&index.to_be_bytes()) };
+        fixture.time_out();
+        fixture.vote('b', true, false, Some(Refusal::Behind), accepted);
+        assert_eq!(fixture.fetches(), [accepted.hash]);
+    }
+}
+
+#[test]
 fn a_refused_candidate_takes_what_it_fetched_and_acknowledges_nothing() {
     let (mut fixture, mut leader) = (Fixture::new('a', "abc"), Fixture::new('b', "abc"));
     leader.lead('c');
