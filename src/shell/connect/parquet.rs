@@ -42,8 +42,8 @@ const ESTIMATE_SCHEMA: &str = "message estimate {
 /// Rows that are read at once, and whose columns are in memory while they are written.
 const ROWS: usize = 1 << 17;
 
-/// A reading with its gateway and its channel.
-type Row<'a> = (&'a [ByteArray; 2], &'a Sample, Extras);
+/// A reading with its gateway, channel and region.
+type Row<'a> = (&'a [ByteArray; 3], &'a Sample, Extras);
 
 /// The columns of a reading that its sample does not have.
 #[derive(Default)]
@@ -66,11 +66,15 @@ pub(crate) struct EstimateRow<'a> {
 /// Writes the readings of a region as a file, ordered by gateway, channel and time. With one version of this program, the
 /// same readings make the same bytes.
 pub fn write(region: &str, samples: &Series) -> Vec<u8> {
-    write_readings(region, samples, &|_, _| Extras::default())
+    write_readings(&|_| region, samples, &|_, _| Extras::default())
 }
 
-/// Like `write`, with all columns.
-pub(crate) fn write_readings(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Vec<u8> {
+/// Like `write`, with all columns and a region for each sensor.
+pub(crate) fn write_readings<'a>(
+    region: &dyn Fn(&Source) -> &'a str,
+    samples: &Series,
+    extras: &dyn Fn(&Source, &Sample) -> Extras,
+) -> Vec<u8> {
     readings_file(region, samples, extras).expect("the columns match the schema, and the writer is in memory")
 }
 
@@ -99,10 +103,14 @@ fn estimates_file(rows: &[EstimateRow<'_>]) -> Result<Vec<u8>> {
     file.into_inner()
 }
 
-fn readings_file(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sample) -> Extras) -> Result<Vec<u8>> {
+fn readings_file<'a>(
+    region: &dyn Fn(&Source) -> &'a str,
+    samples: &Series,
+    extras: &dyn Fn(&Source, &Sample) -> Extras,
+) -> Result<Vec<u8>> {
     let mut file = writer(SCHEMA)?;
-    let names = samples.keys().map(|(node, channel)| [node.as_str().into(), channel.to_string().as_str().into()]);
-    let (names, region): (Vec<[ByteArray; 2]>, _) = (names.collect(), ByteArray::from(region));
+    let names_of = |source: &Source| [source.0.as_str(), &source.1.to_string(), region(source)].map(ByteArray::from);
+    let names: Vec<[ByteArray; 3]> = samples.keys().map(names_of).collect();
     let mut all = names
         .iter()
         .zip(samples)
@@ -112,9 +120,9 @@ fn readings_file(region: &str, samples: &Series, extras: &dyn Fn(&Source, &Sampl
         let rows: Vec<Row> = all.by_ref().take(ROWS).collect();
         let mut group = file.next_row_group()?;
         column::<Int64Type, _>(&mut group, &rows, |(_, sample, _)| Some(sample.time.as_millis() as i64))?;
-        column::<ByteArrayType, _>(&mut group, &rows, |_| Some(region.clone()))?;
-        column::<ByteArrayType, _>(&mut group, &rows, |([gateway, _], ..)| Some(gateway.clone()))?;
-        column::<ByteArrayType, _>(&mut group, &rows, |([_, channel], ..)| Some(channel.clone()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |([_, _, region], ..)| Some(region.clone()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |([gateway, ..], ..)| Some(gateway.clone()))?;
+        column::<ByteArrayType, _>(&mut group, &rows, |([_, channel, _], ..)| Some(channel.clone()))?;
         column::<DoubleType, _>(&mut group, &rows, |(_, sample, _)| sample.value)?;
         column::<DoubleType, _>(&mut group, &rows, |(_, sample, _)| sample.sigma)?;
         column::<ByteArrayType, _>(&mut group, &rows, |(_, sample, _)| sample.unit.as_deref().map(Into::into))?;

@@ -69,7 +69,7 @@ impl Parquet {
                 revision: Some(revision(&block, source)),
                 calibrated: origin.calibrated(source, sample),
             };
-            write_readings(origin.region.as_str(), &samples, &extras)
+            write_readings(&|(node, _)| origin.region_of(node).as_str(), &samples, &extras)
         };
         self.put(&folder, &name, offload(write).await).await
     }
@@ -158,7 +158,12 @@ mod tests {
     }
 
     fn origin() -> Origin {
-        Origin { cluster: "lab".into(), region: "main".parse().unwrap(), rules: Default::default() }
+        Origin {
+            cluster: "lab".into(),
+            region: "main".parse().unwrap(),
+            sites: Default::default(),
+            rules: Default::default(),
+        }
     }
 
     #[test]

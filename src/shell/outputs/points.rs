@@ -12,6 +12,7 @@ use sensorctl_core::fusion::estimate::{Estimate, Status, Subject};
 use sensorctl_core::fusion::kind::Kind;
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::id::{NodeId, RegionId};
+use sensorctl_core::node::Node;
 use sensorctl_core::reading::{Quality, Reading};
 use sensorctl_core::series::{Dated, Sample, Source};
 use sensorctl_core::spelling::written;
@@ -80,24 +81,22 @@ impl Dated for Point {
 pub(super) struct Origin {
     pub cluster: String,
     pub region: RegionId,
+    /// The regions of metered sites' gateways. A hub holds their readings too, and adopts some into its own chain.
+    pub sites: BTreeMap<NodeId, RegionId>,
     pub rules: Arc<Rules>,
 }
 
 impl Origin {
-    /// The origin of a gateway's readings. A hub also holds those of metered sites, which keep their own region.
+    /// The origin of the readings in a gateway's chain.
     pub(super) async fn of(node: &NodeHandle, gateway: NodeId) -> Result<Self, AskError> {
         let params = node.params();
-        let mut region = params.region.clone();
-        if gateway != params.node {
-            let key = Key::new(gateway, node_channel());
-            let info = node.inspect(move |node, _| node.replica().get(&key)?.value.read::<NodeInfo>().ok()).await?;
-            if let Some(info) = info
-                && info.metered.is_some()
-            {
-                region = info.region;
-            }
-        }
-        Ok(Self { cluster: params.cluster.clone(), region, rules: node.rules().get() })
+        let sites = node.inspect(move |node, _| metered_sites(node, gateway)).await?;
+        Ok(Self { cluster: params.cluster.clone(), region: params.region.clone(), sites, rules: node.rules().get() })
+    }
+
+    /// The region of a gateway's readings.
+    pub(super) fn region_of(&self, gateway: &NodeId) -> &RegionId {
+        self.sites.get(gateway).unwrap_or(&self.region)
     }
 
     /// The calibrated value of a valid sample, if a record holds for its sensor at its time.
@@ -107,12 +106,32 @@ impl Origin {
         }
         let unit = sample.unit.as_ref().map(ToString::to_string);
         self.rules.calibrated(
-            &self.region,
+            self.region_of(node),
             node,
             channel,
             &Reading { unit, ..Reading::new(sample.value?, sample.time) },
         )
     }
+}
+
+/// The other metered gateways whose readings may be in the chain of `owner`, each with its region.
+fn metered_sites(node: &Node, owner: NodeId) -> BTreeMap<NodeId, RegionId> {
+    let mut sites = BTreeMap::new();
+    for (region, voters) in node.top().into_iter().flat_map(|top| &top.newest().header().metered) {
+        sites.extend(voters.iter().map(|voter| (voter.node.clone(), region.clone())));
+    }
+    // A new site may not be in a global document yet.
+    if let Some(entry) = node.replica().get(&Key::new(owner.clone(), node_channel()))
+        && let Ok(info) = entry.value.read::<NodeInfo>()
+    {
+        if info.metered.is_some() {
+            sites.insert(owner, info.region);
+        } else if info.region == node.params().region {
+            sites.remove(&owner);
+        }
+    }
+    sites.remove(&node.params().node);
+    sites
 }
 
 /// What a point is.
@@ -196,7 +215,7 @@ pub(super) fn of_samples(origin: &Origin, source: &Source, samples: Vec<Sample>)
             ("channel", &*channel),
             ("cluster", &*origin.cluster),
             ("node", &*node),
-            ("region", origin.region.as_str()),
+            ("region", origin.region_of(&source.0).as_str()),
             ("unit", unit),
         ];
         Labels::from_iter(
@@ -238,6 +257,25 @@ mod tests {
     use super::*;
     use sensorctl_core::id::Channel;
 
+    fn origin() -> Origin {
+        let sites = BTreeMap::from([(NodeId::new("kiosk-1").unwrap(), "kiosk".parse().unwrap())]);
+        Origin { cluster: "lab".into(), region: "main".parse().unwrap(), sites, rules: Arc::default() }
+    }
+
+    #[test]
+    fn an_adopted_reading_keeps_the_region_of_its_site() {
+        let source = (NodeId::new("kiosk-1").unwrap(), Channel::new("temp").unwrap());
+        let sample = Sample {
+            time: Wall::default(),
+            value: Some(1.0),
+            sigma: None,
+            unit: None,
+            quality: Quality::Good,
+            note: None,
+        };
+        assert_eq!(of_samples(&origin(), &source, vec![sample])[0].label("region"), "kiosk");
+    }
+
     #[test]
     fn a_unit_that_changes_makes_another_series_and_no_value_ends_one() {
         let source = (NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
@@ -250,8 +288,7 @@ mod tests {
             note: None,
         };
         let silent = Sample { value: None, quality: Quality::Bad, ..sample(3, "K") };
-        let origin = Origin { cluster: "lab".into(), region: "main".parse().unwrap(), rules: Arc::default() };
-        let points = of_samples(&origin, &source, vec![sample(1, "°C"), sample(2, "K"), silent]);
+        let points = of_samples(&origin(), &source, vec![sample(1, "°C"), sample(2, "K"), silent]);
         let text = |text: &str| text.to_owned();
         let labels = [
             ("channel", text("temp")),

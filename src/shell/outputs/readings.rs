@@ -62,7 +62,8 @@ impl Reader {
     }
 
     fn is_wanted(&self, node: &NodeId, channel: &Channel) -> bool {
-        let matches = |wanted: &Pattern| wanted.matches(self.origin.region.as_str(), node.as_str(), &channel.written());
+        let region = self.origin.region_of(node);
+        let matches = |wanted: &Pattern| wanted.matches(region.as_str(), node.as_str(), &channel.written());
         !channel.is_system() && self.wanted.as_ref().is_some_and(matches)
     }
 
