@@ -116,3 +116,19 @@ fn replicas_that_cannot_return_a_lost_tail_are_asked_for_it() {
         assert_ne!(answer(&world, "gw-5", &["gw-3", "gw-4"]), (false, true), "after {seconds} s");
     }
 }
+
+#[test]
+fn replicas_that_were_down_do_not_answer_for_a_reading_that_others_know() {
+    let mut world = began();
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
+    // Gossip brings the reading to gw-1, as it does to another region, but no history is copied there.
+    world.tamper = Box::new(|_, _, message| (!matches!(message, Message::History(_))).then_some(message));
+    FIVE[2..4].iter().for_each(|node| world.kill(node));
+    measure(&mut world);
+    world.kill("gw-5");
+    FIVE[2..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
+    world.pass(SECONDS(30));
+    for asker in ["gw-1", "gw-3"] {
+        assert_eq!(answer(&world, asker, &[]), (false, false), "{asker}");
+    }
+}

@@ -273,7 +273,8 @@ impl<'a> Inquiry<'a> {
             return Coverage::MissingSince(times.start);
         }
         let synced = answered.values().flatten().max().copied();
-        if source.is_known_indirectly && synced.is_none() && !self.has_tail {
+        // Replicas that have all started since the source last ran may have been down while it took readings.
+        if (source.is_known_indirectly || source.last_reading.is_some()) && synced.is_none() && !self.has_tail {
             return Coverage::MissingSince(times.start);
         }
         let since = synced.or(source.last_seen).unwrap_or_default();
