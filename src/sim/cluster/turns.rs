@@ -33,6 +33,7 @@ impl Cluster {
     /// The gateway leaves, and returns soon.
     pub(super) fn on_leave(&mut self, m: usize, incarnation: u32) {
         if self.members[m].life == incarnation {
+            self.week.leaving.insert(m);
             self.stop_delivery(m);
             self.step(m, Event::Leave);
         }

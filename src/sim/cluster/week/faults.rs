@@ -105,6 +105,10 @@ impl Cluster {
         if self.members[m].node.is_some() {
             // Late readings are evaluated in the next round.
             self.week.measured.excuse_uploads(m, self.queue.now() - 2 * ROUND);
+            // A gateway that is killed after it has announced its shutdown counts as stopped.
+            if self.week.leaving.contains(&m) {
+                self.time_away(m);
+            }
             self.crash(m, closes_links);
             self.queue.after(span, SimEvent::Start { member: m });
         }
@@ -130,6 +134,7 @@ impl Cluster {
     /// A process has started.
     pub(in crate::cluster) fn note_start(&mut self, m: usize) {
         self.week.stopped.remove(&m);
+        self.week.leaving.remove(&m);
         if !self.expelled.contains(&m) && self.week.removed.remove(&m).is_some() {
             self.week.on_disk_lost(m);
         }

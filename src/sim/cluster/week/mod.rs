@@ -59,6 +59,8 @@ pub(super) struct Week {
     duty_down_until: u64,
     /// The downtime of each gracefully stopped gateway, until it restarts.
     stopped: BTreeMap<usize, u64>,
+    /// The gateways whose scheduled shutdown has begun, until they restart.
+    pub leaving: BTreeSet<usize>,
     /// The gateways that have announced their stop, and have not reached their whole region since.
     announced: BTreeSet<usize>,
     /// The gateways that have stopped gracefully, and have had no route to the hub since.
