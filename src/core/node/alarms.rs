@@ -75,7 +75,10 @@ impl Node {
     /// Checks own readings against the rules' limits.
     pub(super) fn check_limits(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
         self.alerting.on_own_readings(cx.now, readings);
-        if self.alerting.has_excess() {
+        if self.replication.is_leaving() {
+            // The process may end before the next tick.
+            self.flush_alarms(cx);
+        } else if self.alerting.has_excess() {
             self.with_alerting(cx, |alerting, cx, inputs| alerting.evaluate_excess(cx.now, inputs));
         }
     }
@@ -293,10 +296,10 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
     topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
 }
 
-/// Whether this gateway is not a voter, and at least half of the voters are gone. Such a gateway knows its leader only
-/// from a published claim, which persists after the leader has lost its majority.
+/// Whether no heartbeats arrive, and at least half of the voters are gone. The last leader may still run, and stays
+/// known: voters remember it until the next term, and other gateways from its published claim.
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
-    let Some(voters) = topology.group().filter(|group| !group.is_voter()).map(Group::voters) else { return false };
+    let Some(voters) = topology.group().filter(|group| !group.hears_leader()).map(Group::voters) else { return false };
     let has_same_store =
         |voter: &Voter| topology.replica().system(&voter.node).is_some_and(|info: NodeInfo| info.store == voter.store);
     let running = voters.iter().filter(|voter| topology.is_running(&voter.node) && has_same_store(voter));

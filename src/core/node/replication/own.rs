@@ -543,7 +543,7 @@ impl Replication {
         }
     }
 
-    pub(super) fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.own.leaving
     }
 

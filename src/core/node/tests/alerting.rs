@@ -405,6 +405,17 @@ fn an_orderly_restart_loses_no_excursion_and_repeats_none() {
 }
 
 #[test]
+fn an_excursion_uploaded_during_a_shutdown_is_sent_after_the_restart() {
+    let mut fleet = Fleet::new(SINGLE, warm());
+    fleet.put("gw-1", 1.0);
+    fleet.world.queue.push_back(("gw-1".into(), Event::Leave));
+    fleet.put_batch("gw-1", &[(9.0, 900), (1.0, 800)]);
+    fleet.world.pass(SECONDS(2));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(20), [State::Over]);
+}
+
+#[test]
 fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
     let of = |group: &str| Rule { sensor: None, group: Some(group.into()), quantity: Some("temp".into()), ..warm() };
     let disagree = Rule { above: None, when: Some(When::Disagree), ..of("main") };
@@ -720,4 +731,15 @@ fn a_restarted_sender_gives_a_site_time_to_reassign_its_request() {
     fleet.world.pass(Duration::from_millis(2900));
     assert_eq!(fleet.states(0), []);
     assert_eq!(fleet.states(3), [State::Ringing]);
+}
+
+#[test]
+fn a_region_is_not_back_when_its_gateway_runs_in_another() {
+    let [_, lost_region] = lost_rules();
+    let mut fleet = Fleet::new(SITES, lost_region);
+    fleet.world.kill("shop-1");
+    fleet.world.run_until(SECONDS(60), |w| !w.told.is_empty());
+    assert_eq!(fleet.states(0), [State::Ringing]);
+    fleet.world.start_in("shop-1", "yard", &fleet.voters, 9);
+    assert_eq!(fleet.states(200), []);
 }

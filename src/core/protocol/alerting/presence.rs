@@ -364,6 +364,8 @@ impl Survey<'_> {
         let voters: Vec<(NodeId, Status)> =
             nodes().map(|node| (node.clone(), self.gateway(node, needed, lost_since))).collect();
         let count = |wanted: Status| voters.iter().filter(|(_, status)| *status == wanted).count();
+        let has_moved = |node| inputs.info(node).is_some_and(|info| info.region != *region);
+        let present = voters.iter().filter(|(node, status)| *status == Status::Present && !has_moved(node)).count();
         let has_no_majority = 2 * (count(Status::Lost) + count(Status::Stopped)) >= voters.len();
         let status = if has_no_majority && count(Status::Lost) == 0 {
             if count(Status::Unknown) == 0 { Status::Stopped } else { Status::Unknown }
@@ -373,7 +375,7 @@ impl Survey<'_> {
             if is_redialing { Status::Unknown } else { Status::Lost }
         } else if state.is_overdue == Some(true) {
             if self.has_lasted(Timer::Overdue(region.clone()), OVERDUE_MAX) { Status::Lost } else { Status::Unknown }
-        } else if 2 * count(Status::Present) > voters.len() {
+        } else if 2 * present > voters.len() {
             Status::Present
         } else {
             Status::Unknown

@@ -24,6 +24,7 @@ impl Group {
     /// The leader is silent: asks for pre-votes, to learn whether a campaign would succeed (C8).
     pub(super) fn on_election_timeout(&mut self, cx: &mut Cx<'_>) {
         self.rearm_election(cx);
+        self.is_leader_silent = true;
         // An observer does not campaign, nor a node whose disk hangs, which could not even vote for itself. At the top
         // the leader of a region may not be a voter yet, and campaigns all the same (H9): its peers may be as new.
         let may = self.hard.fork.is_none() && self.eligible && (self.is_voter() || self.id == GroupId::Top);
@@ -316,6 +317,7 @@ impl Group {
             cx.notice(Notice::BecameFollower { group, term, leader });
         }
         self.leader_seen_at = cx.now.mono;
+        self.is_leader_silent = false;
         self.rearm_election(cx);
         true
     }

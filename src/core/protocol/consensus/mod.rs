@@ -88,6 +88,8 @@ pub struct Group {
     durable_commit: Option<Position>,
     part: Part,
     leader: Option<NodeId>,
+    /// True from an election timeout until a leader is heard again.
+    is_leader_silent: bool,
     leader_seen_at: Mono,
     election_due: Mono,
     /// The write that made the present term and vote durable.
@@ -234,6 +236,7 @@ impl Group {
             committed,
             part: Part::Follower,
             leader: None,
+            is_leader_silent: false,
             leader_seen_at: cx.now.mono,
             election_due: Mono::ZERO,
             term_write: PersistSeq(0),
@@ -307,6 +310,11 @@ impl Group {
     /// The leader of the present term, as far as this node knows.
     pub fn leader(&self) -> Option<&NodeId> {
         self.leader.as_ref()
+    }
+
+    /// Whether this node votes, and has heard from a leader since its last election timeout.
+    pub(crate) fn hears_leader(&self) -> bool {
+        self.is_voter() && self.leader.is_some() && !self.is_leader_silent
     }
 
     /// Number of things that wait for a write.

@@ -65,8 +65,8 @@ pub(super) async fn list(
         silences,
     };
     if !here {
-        // Only the leader has a region's current values. Without it, the last agreed state is shown.
-        let leader = leader_of(&view, &region).filter(|leader| *leader != api.node.params().node);
+        // Only the leader has a region's current values. Without one, this gateway's own state is shown.
+        let leader = leader_of(&view, &region).filter(|leader| !unconfirmed && *leader != api.node.params().node);
         let own = async { remote::json::<AlarmList>(&api, leader.as_ref()?, HERE, TIMEOUT).await.ok() };
         let others = regions::ask::<AlarmList>(&api, regions::others(&api).await?, TIMEOUT, |_| HERE.to_owned());
         let (own, others) = tokio::join!(own, others);

@@ -324,3 +324,35 @@ fn an_unconfirmed_alarm_is_repeated_once_after_a_resolution_that_another_gateway
     assert_eq!(fleet.states(300), [State::Ringing]);
     assert_eq!(fleet.states(1000), []);
 }
+
+/// Five gateways, of which `gw-1` follows. Returns the leader too.
+fn five_with_another_leader() -> (Fleet, String) {
+    let mut fleet = Fleet::new(&[("main", &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"])], warm());
+    fleet.world.kill("gw-1");
+    fleet.world.pass(SECONDS(10));
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(10));
+    let leader = fleet.world.leader().unwrap();
+    assert_ne!(leader, "gw-1");
+    (fleet, leader)
+}
+
+#[test]
+fn a_voter_does_not_rely_on_a_former_leader_that_still_runs() {
+    for loses_disk in [true, false] {
+        let (mut fleet, leader) = five_with_another_leader();
+        for node in ["gw-2", "gw-3", "gw-4", "gw-5"].into_iter().filter(|node| *node != leader) {
+            fleet.world.kill(node);
+        }
+        if loses_disk {
+            fleet.world.kill(&leader);
+            fleet.world.start_in(&leader, "main", &fleet.voters, 9);
+        }
+        fleet.world.pass(SECONDS(20));
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(30), [State::Ringing], "loses disk: {loses_disk}");
+        assert!(fleet.world.nodes["gw-1"].are_alarms_unconfirmed());
+        fleet.put("gw-1", 1.0);
+        assert_eq!(fleet.states(10), [State::Over], "loses disk: {loses_disk}");
+    }
+}
