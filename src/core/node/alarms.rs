@@ -296,7 +296,7 @@ fn reports_of_live_members(topology: Topology<'_>) -> impl Iterator<Item = Rules
     topology.replica().system_values().filter(move |(node, _)| topology.is_running(node)).map(|(_, report)| report)
 }
 
-/// Whether no heartbeats arrive, and at least half of the voters are gone. The last leader may still run, and stays
+/// Whether no leader is heard, and at least half of the voters are gone. The last leader may still run, and stays
 /// known: voters remember it until the next term, and other gateways from its published claim.
 fn observes_lost_majority(topology: Topology<'_>) -> bool {
     let Some(voters) = topology.group().filter(|group| !group.hears_leader()).map(Group::voters) else { return false };
