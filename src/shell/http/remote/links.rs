@@ -4,6 +4,7 @@ use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use axum::http::Method;
 use axum::response::Response;
 use flate2::Compression;
 use flate2::read::DeflateDecoder;
@@ -20,13 +21,19 @@ use sensorctl_runtime::runner::QueryError;
 
 /// How long a later part may take. A gateway that has nothing to send yet sends an empty part before that.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
+/// When an unanswered `GET` is sent a second time. A link that closes drops its queries, and nobody reports that.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
 
 pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Duration) -> Result<Response, QueryError> {
-    let id = entropy::seed();
     let role = request.role;
-    let ask =
-        Ask::Start { method: request.method.to_string(), path: request.path.clone(), body: request.body.to_vec() };
-    let first = api.node.query(id, to, role, ask, timeout).await?;
+    let attempt = || async move {
+        let id = entropy::seed();
+        let ask =
+            Ask::Start { method: request.method.to_string(), path: request.path.clone(), body: request.body.to_vec() };
+        api.node.query(id, to, role, ask, timeout).await.map(|part| (id, part))
+    };
+    let (id, first) =
+        if request.method == Method::GET { hedge(attempt(), RETRY_DELAY, attempt()).await? } else { attempt().await? };
     let head = first
         .headers
         .iter()
@@ -42,6 +49,22 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
     });
     let body = Body::from_stream(stream::iter([decompress(&first.data)]).chain(rest));
     head.body(body).map_err(|error| QueryError::Failed(error.to_string()))
+}
+
+/// The result of `first`, unless `second`, which starts after `delay`, succeeds earlier.
+async fn hedge<T, E>(
+    first: impl Future<Output = Result<T, E>>,
+    delay: Duration,
+    second: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
+    let delayed = async {
+        tokio::time::sleep(delay).await;
+        second.await
+    };
+    tokio::select! {
+        result = first => result,
+        Ok(answer) = delayed => Ok(answer),
+    }
 }
 
 /// The data of a part, from at most [`PART_BYTES_MAX`] bytes of a body.
@@ -62,7 +85,28 @@ fn decompress(data: &[u8]) -> io::Result<Bytes> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_retry_replaces_a_lost_request() {
+        assert_eq!(hedge(pending(), Duration::ZERO, ready(Ok::<_, u8>(2))).await, Ok(2));
+    }
+
+    #[tokio::test]
+    async fn a_failed_retry_does_not_end_a_slow_request() {
+        let retried = tokio::sync::Notify::new();
+        let slow = async {
+            retried.notified().await;
+            Ok(1)
+        };
+        let retry = async {
+            retried.notify_one();
+            Err("no link")
+        };
+        assert_eq!(hedge(slow, Duration::ZERO, retry).await, Ok(1));
+    }
 
     #[test]
     fn a_part_that_expands_beyond_the_limit_is_refused() {
