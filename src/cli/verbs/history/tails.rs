@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::error::CliError;
+use crate::error::{CliError, Kind};
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::spelling::encode;
@@ -31,7 +31,8 @@ pub(crate) async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<St
     }
     // Each gateway's readings have two replicas, as far as it could send them.
     if silent.len() <= 2 && !silent.contains(&status.answered_by) {
-        silent = incomplete(client, home.map_or("*", String::as_str)).await;
+        let region = home.map_or("*", String::as_str);
+        silent = incomplete(client, region).await.unwrap_or_else(|_| vec![format!("gateways of {region}")]);
     }
     Ok((
         all.into_iter()
@@ -41,8 +42,13 @@ pub(crate) async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<St
     ))
 }
 
-/// The region's gateways whose newest readings may be on no reachable replica. Empty if no history can be queried.
-pub(crate) async fn incomplete(client: &Client, region: &str) -> Vec<String> {
+/// The region's gateways whose newest readings may be on no reachable replica. Empty if the gateway refuses the query,
+/// as one without a history does. Fails if there is no answer.
+pub(crate) async fn incomplete(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
-    client.get::<HistoryPage>(&path, TIMEOUT).await.map(|page| page.silent).unwrap_or_default()
+    match client.get::<HistoryPage>(&path, TIMEOUT).await {
+        Ok(page) => Ok(page.silent),
+        Err(error) if error.kind == Kind::Unreachable => Err(error),
+        Err(_) => Ok(Vec::new()),
+    }
 }

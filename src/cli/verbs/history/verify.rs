@@ -205,7 +205,7 @@ async fn verify_region(
         .corrections
         .extend(tails.iter().flat_map(|tail| &tail.pieces).flat_map(|segment| corrections(&segment.samples)));
     // The newest corrections of unresponsive gateways may be missing.
-    let silent = incomplete(client, &wanted.home).await;
+    let silent = incomplete(client, &wanted.home).await?;
     verified.silent.extend(silent.into_iter().filter(|node| wanted.pattern.matches_node(&wanted.home, node)));
     let found: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
     let Ledger { newest, named: references } = ledger(cx, region).await?.map_err(|why| {
