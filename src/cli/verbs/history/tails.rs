@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::error::{CliError, Kind};
+use crate::error::CliError;
 use sensorctl_core::id::Voter;
 use sensorctl_core::message::history::HistoryReturn;
 use sensorctl_core::spelling::encode;
@@ -42,13 +42,8 @@ pub(crate) async fn tails(client: &Client) -> Result<(Vec<HistoryReturn>, Vec<St
     ))
 }
 
-/// The region's gateways whose newest readings may be on no reachable replica. Empty if the gateway refuses the query,
-/// as one without a history does. Fails if there is no answer.
+/// The region's gateways whose newest readings may be on no reachable replica. Empty if the gateway keeps no history.
 pub(crate) async fn incomplete(client: &Client, region: &str) -> Result<Vec<String>, CliError> {
     let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
-    match client.get::<HistoryPage>(&path, TIMEOUT).await {
-        Ok(page) => Ok(page.silent),
-        Err(error) if error.kind == Kind::Unreachable => Err(error),
-        Err(_) => Ok(Vec::new()),
-    }
+    Ok(client.get_if_known::<HistoryPage>(&path, TIMEOUT).await?.map(|page| page.silent).unwrap_or_default())
 }
