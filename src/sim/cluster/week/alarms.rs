@@ -190,12 +190,15 @@ impl Cluster {
             return Ok(());
         }
         let is_unheard = |other| self.must_fire_for(other, 0) && !self.is_open(DUTY, &self.sensor_subject(other));
-        let mut reached = (0..self.members.len()).filter(|other| self.reaches(m, *other));
-        let failing = reached.find(|other| is_unheard(*other) || self.target.is_down(*other, now));
+        let reached = (0..self.members.len()).filter(|other| self.reaches(m, *other));
+        let failing: Vec<usize> =
+            reached.filter(|other| is_unheard(*other) || self.target.is_down(*other, now)).collect();
         // A checkpoint at the start of a round has the stamp of an earlier one, since the clock's watermark is not on
         // disk yet.
         let beats = node.keeps_guarantees(truth(now - 2 * CHECK_INTERVAL));
-        if beats && let Some(other) = failing {
+        // A gateway that has announced its shutdown has stopped its outputs, although it runs until the next round.
+        let is_stopping = |other: &usize| self.week.leaving.contains(other) && !is_unheard(*other);
+        if beats && let Some(&other) = failing.iter().find(|other| !is_stopping(other)) {
             return Err(format!(
                 "the heartbeat of {} goes on while {} cannot deliver",
                 member.id, self.members[other].id
@@ -203,7 +206,7 @@ impl Cluster {
         }
         // This scenario lengthens the timers, so a notification in flight may take longer than the heartbeat allows.
         if beats
-            || failing.is_some()
+            || !failing.is_empty()
             || !self.is_connected()
             || !self.can_notify(m, DUTY)
             || self.is_office_catching_up()
