@@ -1,6 +1,6 @@
 //! An answer has an acknowledged reading, or says that readings are missing.
 
-use super::world::key_of;
+use super::world::{key_of, losing_entries};
 use super::*;
 use crate::coverage::{self, Coverage, Inquiry};
 use crate::pattern::Pattern;
@@ -131,4 +131,18 @@ fn replicas_that_were_down_do_not_answer_for_a_reading_that_others_know() {
     for asker in ["gw-1", "gw-3"] {
         assert_eq!(answer(&world, asker, &[]), (false, false), "{asker}");
     }
+}
+
+#[test]
+fn a_gateway_of_which_only_its_description_is_left_does_not_count_as_stopped() {
+    let mut world = began();
+    let voters = BTreeMap::from([(RegionId::new("main").unwrap(), FIVE.map(name).to_vec())]);
+    FIVE[2..4].iter().for_each(|node| world.kill(node));
+    measure(&mut world);
+    world.kill("gw-5");
+    // Like another region, the others give back the `@node` of gw-5, but neither its `@history` nor its readings.
+    world.tamper = losing_entries(|entry| entry.origin.as_str() == "gw-5" && entry.channel.as_str() != system::NODE);
+    FIVE[2..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
+    world.pass(SECONDS(30));
+    assert_eq!(answer(&world, "gw-3", &[]), (false, false));
 }
