@@ -47,3 +47,35 @@ pub(crate) async fn incomplete(client: &Client, region: &str) -> Result<Vec<Stri
     let path = format!("/v1/history?pattern={}&since=1s&limit=1", encode(&format!("{region}/*:**")));
     Ok(client.get_if_known::<HistoryPage>(&path, TIMEOUT).await?.map(|page| page.silent).unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use axum::{Json, Router};
+    use serde_json::json;
+
+    use super::*;
+    use crate::client::Target;
+
+    /// What `incomplete` makes of a gateway that answers with this status.
+    async fn incomplete_at(status: StatusCode) -> Result<Vec<String>, CliError> {
+        let page =
+            json!({"schema": "", "answered_by": "gw-1", "since": "", "until": "", "rows": [], "silent": ["gw-2"]});
+        let router = Router::new().route("/v1/history", get(async move || (status, Json(page))));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(Target { addrs: vec![listener.local_addr().unwrap().to_string()], cluster: None });
+        tokio::spawn(axum::serve(listener, router).into_future());
+        incomplete(&client, "main").await
+    }
+
+    #[tokio::test]
+    async fn a_failed_query_does_not_count_as_a_complete_history() {
+        assert_eq!(incomplete_at(StatusCode::OK).await.unwrap(), ["gw-2"]);
+        assert!(incomplete_at(StatusCode::NOT_FOUND).await.unwrap().is_empty());
+        for status in [StatusCode::INTERNAL_SERVER_ERROR, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT]
+        {
+            assert!(incomplete_at(status).await.is_err(), "{status}");
+        }
+    }
+}
