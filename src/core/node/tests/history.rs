@@ -107,6 +107,27 @@ fn restart(world: &mut World, node: &str) {
 }
 
 #[test]
+fn the_tail_of_a_removed_gateway_survives_a_crash_of_its_replicas_before_they_adopt_it() {
+    for seconds in 0..12 {
+        let mut world = began();
+        sense(&mut world, "gw-3", "temp", START + 10, None);
+        world.run_until(SECONDS(3), |w| THREE.iter().all(|node| times(w, node, "gw-3", "temp").len() == 1));
+        world.kill("gw-3");
+        world.pass(SECONDS(5));
+        let request = world.ask(&world.leader().unwrap(), Command::RemoveVoter { node: name("gw-3") });
+        world.run_until(SECONDS(10), |w| w.reply(request).is_some());
+        world.pass(SECONDS(1));
+        world.ask("gw-1", Command::Forget { node: name("gw-3") });
+        let has_copy = |w: &World| w.nodes["gw-1"].history().unwrap().held().iter().any(|it| it.node == name("gw-3"));
+        world.run_until(SECONDS(10), |w| !has_copy(w));
+        world.pass(SECONDS(seconds));
+        world.kill("gw-2");
+        restart(&mut world, "gw-1");
+        assert_eq!(times(&world, "gw-1", "gw-3", "temp"), [START + 10], "{seconds} s after the removal");
+    }
+}
+
+#[test]
 fn lost_readings_are_taken_over_even_without_new_ones() {
     let mut world = began();
     sense(&mut world, "gw-1", "temp", START + 10, None);

@@ -254,6 +254,8 @@ impl History {
     pub(super) fn on_covered(&mut self, cx: &mut Cx<'_>, chain: &Voter, covers: TailPosition) {
         let Some(copy) = self.copies.get_mut(chain) else { return };
         let (positions, doubtful) = copy.drop_covered(covers);
+        let unwritten = doubtful.iter().filter(|segment| copy.unwritten.remove(&segment.place)).cloned().collect();
+        self.store_returning(cx, chain, unwritten);
         self.returns.add(cx.now.mono, chain, &doubtful);
         self.release(cx, chain, positions);
     }
@@ -310,8 +312,9 @@ impl History {
         let lost = self.copies.iter().filter(|(chain, copy)| self.has_begun && is_lost(chain) && is_sure(chain, copy));
         for chain in lost.map(|(chain, _)| chain.clone()).collect::<Vec<_>>() {
             self.on_covered(cx, &chain, self.heads.get(&chain).map(|head| head.covers).unwrap_or_default());
-            let segments: Vec<_> =
-                self.copies.remove(&chain).into_iter().flat_map(|it| it.pieces.into_values()).collect();
+            let Some(mut copy) = self.copies.remove(&chain) else { continue };
+            self.store_returning(cx, &chain, copy.take_unwritten());
+            let segments: Vec<_> = copy.pieces.into_values().collect();
             self.returns.add(cx.now.mono, &chain, &segments);
             self.release(cx, &chain, segments.iter().map(|segment| segment.place).collect());
         }

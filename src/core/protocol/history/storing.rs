@@ -10,7 +10,7 @@ use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::history::{Fact, History};
 use crate::id::{NodeId, Voter};
-use crate::keeping::{Block, Inventory, Keep, TailPosition};
+use crate::keeping::{Block, Inventory, Keep, Segment, TailPosition};
 use crate::message::HistoryMessage;
 use crate::message::history::HistoryConfirm;
 use crate::series::Kind;
@@ -86,6 +86,13 @@ impl History {
     pub(super) fn store_copies(&mut self, cx: &mut Cx<'_>, confirm: (NodeId, HistoryConfirm)) {
         let items = self.unwritten_copies();
         self.write(cx, items, Some(confirm));
+    }
+
+    /// Writes segments that leave a copy in order to be returned or adopted. No later write of the copies has them.
+    pub(super) fn store_returning(&mut self, cx: &mut Cx<'_>, chain: &Voter, segments: Vec<Arc<Segment>>) {
+        if !segments.is_empty() {
+            self.write(cx, vec![Keep::Copy { chain: chain.clone(), pieces: segments }], None);
+        }
     }
 
     /// Something is not on disk yet, and is written within the interval.
