@@ -5,6 +5,7 @@ mod background;
 mod clock;
 mod closed;
 mod coverage;
+mod delivery;
 mod fleet;
 mod foreign;
 mod forgetting;

@@ -36,7 +36,7 @@ use crate::params::Params;
 use crate::replica::Replica;
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
-use crate::system::{Addr, NodeInfo, Suspicion, SystemValue};
+use crate::system::{Addr, NodeInfo, SenderState, Suspicion, SystemValue};
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
@@ -83,6 +83,8 @@ pub(super) struct Replication {
     awake_since: Wall,
     /// Readings of our region that have expired, until alerting takes them.
     expired: Vec<(Key, Entry)>,
+    /// Own `@output` entries that have expired, and stay on disk until the gateway has run for `retain`.
+    expired_outputs: BTreeSet<Channel>,
 }
 
 /// The role of this node in its region, as far as it matters for its entries.
@@ -116,6 +118,7 @@ impl Replication {
             aged: Wall::from_millis(0),
             awake_since: Wall::from_millis(0),
             expired: Vec::new(),
+            expired_outputs: BTreeSet::new(),
             params: Arc::clone(params),
             me: me.clone(),
         }
@@ -366,8 +369,19 @@ impl Replication {
                 self.liveness.on_forgotten(&key.origin);
                 self.gossip.on_forgotten(&key.origin);
             }
-            if key.origin == self.me.node {
+            if key.origin != self.me.node {
+                continue;
+            }
+            if key.channel.as_str().starts_with(system::OUTPUT) {
+                self.expired_outputs.insert(key.channel);
+            } else {
                 self.note_own_dropped(cx, key.channel);
+            }
+        }
+        // After a long downtime, an output may not have started yet. Without its position it would skip its backlog.
+        if self.awake_since + self.params.retain <= cx.now.wall {
+            for channel in std::mem::take(&mut self.expired_outputs) {
+                self.note_own_dropped(cx, channel);
             }
         }
     }
@@ -396,6 +410,13 @@ impl Replication {
                 // Without this entry a gateway is not chosen as a history replica, so renew it even if nothing was
                 // sealed.
                 Ok(SystemValue::History(_)) => self.publish_scoped(cx, channel, entry.value, entry.scope),
+                // An output whose target is down has no progress to publish.
+                Ok(SystemValue::Serving(progress))
+                    if progress.start == self.start()
+                        && matches!(progress.state, SenderState::Starting | SenderState::Running) =>
+                {
+                    self.publish_scoped(cx, channel, entry.value, entry.scope);
+                }
                 // Older versions may republish the hidden entry.
                 Ok(SystemValue::ForgetChannel(forget)) if self.replica.is_hiding(&forget) => {
                     self.publish_scoped(cx, channel, entry.value, entry.scope);
