@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::delivery::{Delivery, channel};
+use crate::history::REPLACED_AFTER;
 use crate::system::OutputSettings;
 
 const RETAIN: Duration = Duration::from_secs(20);
@@ -70,4 +71,27 @@ fn a_position_expires_only_while_its_gateway_runs_without_the_output() {
     }
     world.pass(RETAIN);
     assert!(!has_position_after_a_crash(&mut world));
+}
+
+#[test]
+fn a_replica_that_starts_first_waits_for_the_progress_of_the_others() {
+    let mut world = World::empty();
+    // Each segment is sealed at once, so no tail is left to be adopted.
+    world.configure = Box::new(|params| params.history.tail_bytes_max = 1);
+    for (node, store) in THREE.into_iter().zip(1..) {
+        world.pasts.entry(node.into()).or_default();
+        world.start(node, &THREE, store);
+    }
+    world.pass(SECONDS(10));
+    for node in THREE {
+        let readings = vec![(Channel::new("temp").unwrap(), Reading::new(1.0, world.now.wall))];
+        world.queue.push_back((node.into(), Event::Sensed { readings }));
+    }
+    let mut delivery = output(&world);
+    plan_for(&mut world, "gw-3", &mut delivery, SECONDS(30));
+    ["gw-1", "gw-2"].into_iter().for_each(|node| world.kill(node));
+    restart(&mut world, "gw-3", &THREE);
+    let mut delivery = output(&world);
+    assert_eq!(plan_for(&mut world, "gw-3", &mut delivery, REPLACED_AFTER - SECONDS(1)), [name("gw-3")].into());
+    assert_eq!(plan_for(&mut world, "gw-3", &mut delivery, SECONDS(5)), THREE.map(name).into());
 }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::delivery::table::node_info;
 use crate::delivery::{CLAIM_TIMEOUT, HANDOVER_DELAY, Table};
-use crate::history::History;
+use crate::history::{History, REPLACED_AFTER};
 use crate::hlc::Hlc;
 use crate::id::{NodeId, Voter};
 use crate::keeping::{Segment, TailPosition};
@@ -119,7 +120,10 @@ impl Chains {
             let progress = table.readings.get(chain).cloned().unwrap_or_else(|| begin(history, table, chain));
             state.remember_pieces(history, &progress);
             state.restarting = may_be_restarting(node, table, owner).then(|| state.restarting.unwrap_or(now));
-            let is_reserved = state.restarting.is_some_and(|since| now.since(since) < RESTART_GRACE);
+            // If all gateways were down, only the owner may know what it has sent last.
+            let is_unknown = !table.entries.contains_key(owner) && node_info(node, owner).is_none();
+            let grace = if is_unknown { REPLACED_AFTER } else { RESTART_GRACE };
+            let is_reserved = state.restarting.is_some_and(|since| now.since(since) < grace);
             let mut candidates = [owner].into_iter().chain(history.keepers_of(owner));
             let is_first = owner == me || candidates.find(|it| table.reaching.contains(*it)) == Some(me);
             state.claimed = (reaches && is_first && !is_reserved).then(|| state.claimed.unwrap_or(now));

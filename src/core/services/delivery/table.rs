@@ -90,7 +90,7 @@ pub fn differing_settings(node: &Node, channel: &Channel, ours: &OutputSettings)
     differing.collect()
 }
 
-fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
+pub(super) fn node_info(node: &Node, of: &NodeId) -> Option<NodeInfo> {
     node.replica().system(of)
 }
 
