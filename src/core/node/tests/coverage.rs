@@ -3,9 +3,10 @@
 use super::world::{key_of, losing_entries};
 use super::*;
 use crate::coverage::{self, Coverage, Inquiry};
+use crate::message::HistoryMessage;
 use crate::pattern::Pattern;
 use crate::roster::{Grant, Newcomer};
-use crate::series;
+use crate::series::{self, Sample};
 
 /// The replicas of gw-5 are gw-3 and gw-4.
 const FIVE: [&str; 5] = ["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"];
@@ -145,4 +146,25 @@ fn a_gateway_of_which_only_its_description_is_left_does_not_count_as_stopped() {
     FIVE[2..4].iter().for_each(|node| world.restart_in(node, "main", &voters));
     world.pass(SECONDS(30));
     assert_eq!(answer(&world, "gw-3", &[]), (false, false));
+}
+
+#[test]
+fn a_replica_with_a_new_disk_does_not_answer_from_blocks_alone() {
+    let mut world = began();
+    world.pass(SECONDS(5));
+    let correction =
+        vec![(Channel::new("other").unwrap(), vec![Sample::of_writer(&Reading::new(1.0, world.now.wall))])];
+    // A correction is sealed at once.
+    world.ask("gw-1", Command::Correct { samples: correction });
+    world.pass(SECONDS(5));
+    world.kill("gw-5");
+    world.tamper = Box::new(|_, _, message| {
+        (!matches!(message, Message::History(HistoryMessage::HistoryTail(_)))).then_some(message)
+    });
+    replace_disk(&mut world);
+    world.run_until(SECONDS(30), |w| w.nodes["gw-5"].history().unwrap().holds(&name("gw-1")));
+    let sources = coverage::sources(&world.nodes["gw-5"], &Pattern::parse("gw-1:**").unwrap());
+    let asker = name("gw-5");
+    let mut inquiry = Inquiry::new(&sources[0], &asker, Wall::default()..world.now.wall, false);
+    assert_eq!(inquiry.next_request().map(|(node, _)| node.as_str()), Some("gw-1"));
 }

@@ -217,7 +217,8 @@ impl<'a> Inquiry<'a> {
         }
         let answered = Answered::from_iter(is_usable.then(|| (me.clone(), source.synced)));
         let mut inquiry = Self { source, me, times, is_local: false, unasked, answered, has_tail: origin == me };
-        let is_current = source.is_alive && source.is_linked && !source.synced.is_some_and(|at| source.is_stale(at));
+        // A new disk gets the blocks before the tail.
+        let is_current = source.is_alive && source.is_linked && source.synced.is_some_and(|at| !source.is_stale(at));
         let has_copy = is_usable && source.is_held && is_current && !inquiry.lacks_lost_tail();
         inquiry.is_local = has_copy || source.is_forgotten && inquiry.lost_disk().is_none();
         inquiry
