@@ -1,4 +1,4 @@
-//! Checks, before a gateway is stopped, that it can start again with its new addresses and data directory.
+//! Checks, before a gateway is stopped, that it can start again with its new settings.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -21,6 +21,19 @@ pub enum PreflightError {
         "node.data_dir does not hold the data that this gateway has been using in {0}; to move it, stop the gateway first"
     )]
     DataDir(PathBuf),
+    #[error(
+        "node.id is {new}, but the cluster knows this gateway as {current}; to rename it, remove it and let it join again"
+    )]
+    Renamed { current: String, new: String },
+}
+
+/// Checks that a gateway keeps its name, to which its key and its vote belong.
+///
+/// # Errors
+/// If `new` has another name.
+pub fn check_name(current: &str, new: &NodeConfig) -> Result<(), PreflightError> {
+    let new = new.params.node.as_str();
+    if new == current { Ok(()) } else { Err(PreflightError::Renamed { current: current.into(), new: new.into() }) }
 }
 
 /// Checks that `new` is the directory in use, perhaps renamed. A copy would lack the latest writes.

@@ -139,6 +139,7 @@ impl Tasks {
     /// Checks that this gateway can restart with other settings.
     pub(crate) async fn check_restart(&self, new: &NodeConfig) -> Result<(), ReloadError> {
         let current = self.running().config.clone();
+        preflight::check_name(current.params.node.as_str(), new)?;
         preflight::check_data_dir(current.data_dir.as_deref(), new.data_dir.as_deref())?;
         Ok(preflight::check_addresses(&current.listen, current.api_listen.as_deref(), new).await?)
     }

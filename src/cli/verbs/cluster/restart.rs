@@ -79,6 +79,9 @@ async fn check_file(cluster: &LocalCluster, node: &LocalNode, set: &[String]) ->
     let new = NodeConfig::load(&node.config_file(), &overrides(set)?).map_err(|error| refused(error.to_string()))?;
     let Some(current) = running_settings(cluster, node).await else { return Ok(()) };
     let setting = |key: &str| current.get("node")?.get(key)?.as_str();
+    if let Some(name) = setting("id") {
+        preflight::check_name(name, &new).map_err(|error| refused(error.to_string()))?;
+    }
     let dir = setting("data_dir").filter(|dir| *dir != ":memory:").map(|dir| node.dir.join(dir));
     // An emptied directory is no mistake here: the gateway is readmitted.
     if dir != new.data_dir {
