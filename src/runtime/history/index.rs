@@ -185,23 +185,42 @@ impl Index {
         counting.map(|(_, entry)| entry.mark()).collect()
     }
 
-    /// The first rollup that the blocks of a chain in this file lack, even if its day or month is not over.
+    /// The other chains in a gateway's name: those of its former stores, and corrections that others have made.
+    pub(super) fn former_chains(&self, owner: &Voter) -> Vec<Voter> {
+        self.chains.iter().filter(|chain| chain.node == owner.node && *chain != owner).cloned().collect()
+    }
+
+    /// The first rollup that a gateway's blocks in this file lack, even if its day or month is not over.
     pub(super) fn missing_rollup(&self, owner: &Voter, file: u32) -> Option<Due> {
-        let (kind, rollup) = match self.segments.get(&file)?.class? {
-            Class::Retained | Class::Of(Kind::Raw) => (Kind::Raw, Kind::Minute),
-            Class::Of(Kind::Minute) => (Kind::Minute, Kind::Hour),
-            Class::Of(Kind::Hour) => return None,
+        let is_made = |due: &Due| {
+            let covers = |it: &Entry| it.from <= due.from && due.to.as_millis() - 1 <= it.to.as_millis();
+            self.overlapping(due.from, due.to, Some(owner)).any(|(_, it)| it.kind == due.kind && covers(&it))
+        };
+        let of_former = |chain: &Voter| self.missing_rollups(chain, file).into_iter().find(|due| !is_made(due));
+        let own = self.missing_rollups(owner, file).first().copied();
+        own.or_else(|| self.former_chains(owner).iter().find_map(of_former))
+    }
+
+    /// The rollups that a chain lacks for its blocks in this file.
+    fn missing_rollups(&self, chain: &Voter, file: u32) -> Vec<Due> {
+        let (kind, rollup) = match self.segments.get(&file).and_then(|segment| segment.class) {
+            Some(Class::Retained | Class::Of(Kind::Raw)) => (Kind::Raw, Kind::Minute),
+            Some(Class::Of(Kind::Minute)) => (Kind::Minute, Kind::Hour),
+            Some(Class::Of(Kind::Hour)) | None => return Vec::new(),
         };
         let end = Wall::from_millis(u64::MAX);
         let due = |in_file: &dyn Fn(u32) -> bool| {
             let is_input = |it: &Entry| it.kind == kind && it.payload.is_some_and(|(file, _)| in_file(file));
-            let all = self.overlapping(Wall::default(), end, Some(owner)).map(|(_, entry)| entry);
+            let all = self.overlapping(Wall::default(), end, Some(chain)).map(|(_, entry)| entry);
             let marks: Vec<_> = all.filter(|it| it.kind == rollup || is_input(it)).map(|it| it.mark()).collect();
             series::all_due(&marks, end).into_iter().filter(|due| due.kind == rollup)
         };
-        let first = due(&|it| it == file).next()?;
+        let needed: Vec<Due> = due(&|it| it == file).collect();
+        if needed.is_empty() {
+            return needed;
+        }
         // The blocks of all files determine how much fits into one rollup.
-        due(&|_| true).find(|due| due.to > first.from)
+        due(&|_| true).filter(|due| needed.iter().any(|it| it.from < due.to && due.from < it.to)).collect()
     }
 
     /// The earliest block of a kind within this time whose payload is gone.

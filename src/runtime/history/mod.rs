@@ -24,6 +24,7 @@ mod index;
 #[doc(hidden)]
 pub mod lost;
 mod open;
+mod overlap;
 mod read;
 mod retention;
 mod sealed;

@@ -6,6 +6,7 @@ use tracing::warn;
 
 use crate::history::History;
 use crate::history::index::{Entry, Index};
+use crate::history::overlap::{are_equal, supersede, without_repeats};
 use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
 use crate::live_rules::LiveRules;
@@ -13,7 +14,7 @@ use sensorctl_core::fusion::kind::Kind as Quantity;
 use sensorctl_core::id::{RegionId, Voter};
 use sensorctl_core::keeping::Block;
 use sensorctl_core::series;
-use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sealed, Series, Source, Span, Table};
+use sensorctl_core::series::{Detail, Due, Kind, Profile, Row, Sample, Sealed, Series, Source, Span, Table};
 use sensorctl_core::time::Wall;
 
 const HOUR: u64 = 3_600_000;
@@ -93,11 +94,39 @@ impl History {
         let due = pending.pop()?;
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         let mut rows = self.rows_of(due, due.kind, Some(me), &all);
+        self.include_former_stores(&mut rows, due);
         // Rollups written by a released version cannot be recomputed once their samples are gone.
         for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
             detail.tally.get_or_insert_default();
         }
         Some(due.seal(&rows))
+    }
+
+    /// Makes own rollups cover the other chains of this gateway too. Those get no more rollups, and later corrections
+    /// of their samples are in the own chain.
+    fn include_former_stores(&self, rows: &mut Table, due: Due) {
+        let me = &self.0.me;
+        let mut former = self.index().former_chains(me);
+        former.retain(|chain| self.index().overlapping(due.from, due.to, Some(chain)).next().is_some());
+        if former.is_empty() {
+            return;
+        }
+        let own = SummaryQuery { wanted: &|node, _| *node == me.node, recent: &Series::new() };
+        rows.retain(|(node, _), _| *node != me.node);
+        rows.extend(self.rows_of(due, due.kind, None, &own));
+        for chain in &former {
+            let mut outdated = self.rows_of(due, due.kind, Some(chain), &own);
+            // Its stored rollups may predate its own last corrections.
+            for kind in [Kind::Minute, Kind::Hour].into_iter().filter(|kind| *kind <= due.kind) {
+                let stretches = stretches(&self.index(), Due { kind, ..due }, Some(chain), &own);
+                for stretch in stretches {
+                    series::fuller(&mut outdated, self.stored_rows(&stretch, due.kind, own.wanted));
+                }
+            }
+            for (source, outdated) in outdated {
+                supersede(rows.entry(source).or_default(), &outdated);
+            }
+        }
     }
 
     /// The minute or hour rollups that `time` specifies.
@@ -118,22 +147,24 @@ impl History {
         let mut all = Table::new();
         let stretches = stretches(&self.index(), time, chain, question);
         for stretch in stretches {
-            let mut rows = Table::new();
-            if stretch.is_summed_up || stretch.is_pruned {
-                for entry in &stretch.sums {
-                    series::fuller(&mut rows, self.rows_in(*entry, stretch.time, length, question.wanted));
+            let stored = |length| self.stored_rows(&stretch, length, question.wanted);
+            let rows = if stretch.is_summed_up {
+                stored(length)
+            } else if time.kind == Kind::Hour {
+                let mut rows = if stretch.is_pruned { stored(length) } else { Table::new() };
+                let minutes = Due { kind: Kind::Minute, ..stretch.time };
+                series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
+                rows
+            } else if stretch.is_pruned {
+                let mut rows = stored(Kind::Minute);
+                self.add_late(&mut rows, &stretch, chain, question);
+                for (source, rows) in &mut rows {
+                    *rows = self.lengthened(source, std::mem::take(rows), Kind::Minute, length);
                 }
-            }
-            if !stretch.is_summed_up {
-                match time.kind {
-                    Kind::Hour => {
-                        let minutes = Due { kind: Kind::Minute, ..stretch.time };
-                        series::fuller(&mut rows, self.rows_of(minutes, length, chain, question));
-                    }
-                    _ if stretch.is_pruned => self.add_late(&mut rows, &stretch, length, chain, question),
-                    _ => rows = self.of_samples(stretch.time, length, chain, question, &|_| true),
-                }
-            }
+                rows
+            } else {
+                self.of_samples(stretch.time, length, chain, question, &|_| true)
+            };
             for (source, rows) in rows {
                 append(&mut all, source, rows);
             }
@@ -141,27 +172,42 @@ impl History {
         all
     }
 
-    /// Updates the stored rollups of a partly pruned time range. A channel that still has all its samples is
-    /// recomputed; for the others, the newer samples are added.
-    fn add_late(
-        &self,
-        rows: &mut Table,
-        stretch: &Stretch,
-        length: Kind,
-        chain: Option<&Voter>,
-        question: &SummaryQuery<'_>,
-    ) {
+    /// Updates the stored minute rollups of a partly pruned time range. A channel that still has all its samples and
+    /// corrections is recomputed; for the others, the newer samples are added.
+    fn add_late(&self, rows: &mut Table, stretch: &Stretch, chain: Option<&Voter>, question: &SummaryQuery<'_>) {
         let is_newer = |entry: &Entry| stretch.newer.iter().any(|newer| newer.key == entry.key);
+        let minutes = |question, counts| self.of_samples(stretch.time, Kind::Minute, chain, question, counts);
         let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
-        let older = self.of_samples(stretch.time, length, chain, &sealed, &|entry| !is_newer(entry));
-        let count = |rows: &Vec<Row>| rows.iter().map(Row::samples).fold(0, u64::saturating_add);
-        rows.retain(|source, stored| count(stored) > older.get(source).map_or(0, count));
-        let mut late = self.of_samples(stretch.time, length, chain, question, &is_newer);
-        late.retain(|source, _| rows.contains_key(source));
-        self.add(rows, late, length);
-        for (source, complete) in self.of_samples(stretch.time, length, chain, question, &|_| true) {
+        let is_older = |entry: &Entry| !is_newer(entry);
+        let older = minutes(&sealed, &is_older);
+        // A channel whose samples were all struck out has no rows, but may still have those samples.
+        for source in older.keys() {
+            rows.entry(source.clone()).or_default();
+        }
+        rows.retain(|source, stored| !are_equal(stored, older.get(source).map_or(&[], Vec::as_slice)));
+        for (source, late) in minutes(question, &is_newer) {
+            if let Some(stored) = rows.get_mut(&source) {
+                *stored = self.joined(&source, &without_repeats(std::mem::take(stored), late), Kind::Minute);
+            }
+        }
+        for (source, complete) in minutes(question, &|_| true) {
             rows.entry(source).or_insert(complete);
         }
+        rows.retain(|_, rows| !rows.is_empty());
+    }
+
+    /// Whether stored minute rollups are those of these samples. If not, samples or their corrections were pruned.
+    #[doc(hidden)]
+    pub fn summarizes(&self, source: &Source, rows: &[Row], samples: &[Sample]) -> bool {
+        let mut computed = self.minutes_of(source, samples);
+        // Struck samples may count as excluded.
+        supersede(&mut computed, rows);
+        are_equal(rows, &computed) && rows.iter().map(Row::samples).fold(0, u64::saturating_add) <= samples.len() as u64
+    }
+
+    fn minutes_of(&self, source: &Source, samples: &[Sample]) -> Vec<Row> {
+        let profile = self.profile(source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
+        series::rows_by(samples, Span::Minute, profile)
     }
 
     /// Computes rollups from the unsealed samples and from the samples of the blocks that `counts` accepts.
@@ -197,8 +243,8 @@ impl History {
                 series::resolve(all);
             }
             for (source, samples) in samples {
-                let profile = self.profile(&source, samples.iter().rev().find_map(|sample| sample.unit.as_deref()));
-                append(&mut minutes, source, series::rows_by(part.part(&samples), Span::Minute, profile));
+                let rows = self.minutes_of(&source, part.part(&samples));
+                append(&mut minutes, source, rows);
             }
             let whole = if to < end && length == Kind::Hour { Span::Hour.start(to) } else { to };
             for (source, rows) in &mut minutes {
@@ -211,6 +257,14 @@ impl History {
             from = to;
         }
         table
+    }
+
+    fn stored_rows(&self, stretch: &Stretch, length: Kind, wanted: SeriesFilter<'_>) -> Table {
+        let mut rows = Table::new();
+        for entry in &stretch.sums {
+            series::fuller(&mut rows, self.rows_in(*entry, stretch.time, length, wanted));
+        }
+        rows
     }
 
     fn rows_in(&self, entry: Entry, time: Due, length: Kind, wanted: SeriesFilter<'_>) -> Table {
@@ -239,18 +293,6 @@ impl History {
             if length == Kind::Hour { Span::Hour } else { Span::Minute },
             self.profile(source, unit),
         )
-    }
-
-    /// Adds rollups of samples that the existing ones do not cover.
-    fn add(&self, into: &mut Table, other: Table, length: Kind) {
-        for (source, mut rows) in other {
-            if let Some(existing) = into.remove(&source) {
-                rows.splice(..0, existing);
-                rows.sort_by_key(|row| row.from);
-                rows = self.joined(&source, &rows, length);
-            }
-            into.insert(source, rows);
-        }
     }
 }
 
@@ -306,7 +348,9 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
         let from = Wall::from_millis(slot * length).max(time.from);
         let to = Wall::from_millis((slot + 1) * length).min(time.to);
         let time = Due { from, to, ..time };
-        let sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
+        let mut sums: Vec<Entry> = known.values().filter_map(|known| known.sums).collect();
+        // Of equally full rows the last counts, which must be that of a gateway's newest store.
+        sums.sort_by_key(|entry| index.incarnation_of(entry));
         let newer: Vec<Entry> = known.values().flat_map(|known| known.newer.iter().copied()).collect();
         let is_pruned = known.values().any(|known| known.is_pruned);
         // Two stores of one gateway may each hold part of a channel, or one may hold corrections to the other.

@@ -1,5 +1,7 @@
 //! The history on disk survives restarts and damage to its files.
 
+mod pruning;
+
 use std::fs;
 use std::path::PathBuf;
 
@@ -286,13 +288,17 @@ fn rollups_outlast_their_samples() {
         let Usage { bytes, earliest, summed_up, .. } = history.usage();
         let first = earliest.unwrap().as_millis() / HOUR;
         assert!(bytes <= size_max && first > 48 && summed_up[0].unwrap().as_millis() < first * HOUR);
-        // Late readings are added to what is left.
         let from = summed_up[0].unwrap().as_millis() / HOUR;
         let rows = history.rows(hours(Kind::Minute, from, days * 24), &question(&none));
         assert_eq!(samples_in(&rows), (days * 24 - from) * 720);
-        let late = hour("gw-1", from, 1, |_| 7.0);
-        let rows = history.rows(hours(Kind::Hour, from, from + 1), &question(&late));
-        assert_eq!(samples_in(&rows), 720 + 360);
+        // Late readings are added to what is left, unless their times are summarized already.
+        let mut late = hour("gw-1", from, 1, |_| 7.0);
+        assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720);
+        for samples in late.values_mut() {
+            samples.retain(|sample| sample.time.as_millis() % 60_000 == 50_000);
+            samples.iter_mut().for_each(|sample| sample.time = Wall::from_millis(sample.time.as_millis() + 5_000));
+        }
+        assert_eq!(samples_in(&history.rows(hours(Kind::Hour, from, from + 1), &question(&late))), 720 + 60);
         let thinned = history.thinned(hours(Kind::Raw, from, first)).into_iter();
         assert_eq!(thinned.map(|time| time.to.millis_after(time.from)).sum::<i64>() as u64, (first - from) * HOUR);
     }

@@ -102,10 +102,12 @@ impl Reader<'_> {
         } else {
             to
         };
+        let first = Span::Minute.start(later(from, MINUTE - 1));
+        let whole = Due { kind: Kind::Minute, from: first, to: Span::Minute.start(to).max(first) };
         samples.retain(|source, of_source| {
             of_source.retain(|sample| sample.time < to);
-            let whole = minutes.get(source).into_iter().flatten().filter(|row| later(row.from, MINUTE) <= to);
-            whole.map(Row::samples).fold(0, u64::saturating_add) <= of_source.len() as u64
+            let rows = minutes.get(source).map_or(&[][..], Vec::as_slice);
+            self.store.summarizes(source, whole.part(rows), whole.part(of_source))
         });
         hours.retain(|source, _| !minutes.contains_key(source) && !samples.contains_key(source));
         minutes.retain(|source, rows| {

@@ -1,0 +1,53 @@
+//! Reconciles rollups of one channel and time, whose samples may be gone.
+
+use sensorctl_core::series::{Detail, Row, Tally};
+
+/// Whether stored rows have the same samples as computed ones. Rules may have changed their means.
+pub(super) fn are_equal(stored: &[Row], computed: &[Row]) -> bool {
+    let values = |row: &Row| row.values.as_ref().map(|it| (it.count, it.min, it.max, it.last));
+    let is_equal = |(stored, computed): (&Row, &Row)| {
+        // A released version excluded other samples.
+        let is_released = stored.detail.is_none_or(|detail| detail.tally.is_none());
+        (stored.from, stored.samples()) == (computed.from, computed.samples())
+            && (is_released || values(stored) == values(computed))
+    };
+    stored.len() == computed.len() && stored.iter().zip(computed).all(is_equal)
+}
+
+/// The stored and the late rows, in order of time. Samples within the time of a stored row are taken for copies, as
+/// adopted tails and repeated imports bring them, so only the row with more samples counts.
+pub(super) fn without_repeats(mut rows: Vec<Row>, late: Vec<Row>) -> Vec<Row> {
+    let mut added = Vec::new();
+    for row in late {
+        let overlaps = |stored: &Row| {
+            let details = stored.detail.zip(row.detail);
+            stored.from == row.from && details.is_none_or(|(a, b)| a.first_ms <= b.last_ms && b.first_ms <= a.last_ms)
+        };
+        match rows.iter_mut().find(|stored| overlaps(stored)) {
+            Some(stored) if stored.samples() < row.samples() => *stored = row,
+            Some(_) => {}
+            None => added.push(row),
+        }
+    }
+    rows.append(&mut added);
+    rows.sort_by_key(|row| row.from);
+    rows
+}
+
+/// Counts the samples that were struck out since `outdated` was made as excluded. Of two chains' rows the fuller one
+/// counts, which would otherwise bring those samples back.
+pub(super) fn supersede(rows: &mut Vec<Row>, outdated: &[Row]) {
+    let mut added = Vec::new();
+    for old in outdated {
+        match rows.binary_search_by_key(&old.from, |row| row.from) {
+            Ok(at) => rows[at].missing += old.samples().saturating_sub(rows[at].samples()),
+            Err(_) => {
+                let Detail { first_ms, last_ms, .. } = old.detail.unwrap_or_default();
+                let detail = Detail { first_ms, last_ms, tally: Some(Tally::default()), ..Detail::default() };
+                added.push(Row { from: old.from, missing: old.samples(), values: None, detail: Some(detail) });
+            }
+        }
+    }
+    rows.append(&mut added);
+    rows.sort_by_key(|row| row.from);
+}

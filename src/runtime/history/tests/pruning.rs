@@ -1,0 +1,134 @@
+//! Rollups count each reading once after pruning, and none that was struck out.
+
+use super::*;
+
+/// The hour of the readings under test.
+const AT: u64 = 30;
+
+/// A small history that stores its rollups as a gateway does.
+struct Gateway {
+    history: History,
+    own: Voter,
+    number: u64,
+    /// The next hour to fill.
+    hour: u64,
+    _dir: TempDir,
+}
+
+impl Gateway {
+    fn new(store: u128) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let own = Voter { store: StoreId(store), ..super::store("gw-1") };
+        let (history, _) = History::open(Some(dir.path()), &own, 400_000, Depth::System);
+        history.await_rollups();
+        Self { history, own, number: 0, hour: 2 * AT, _dir: dir }
+    }
+
+    fn append(&mut self, mut block: Block) -> Block {
+        self.number += 1;
+        block.header.number = self.number;
+        block.covers.life = Hlc::from_bits(self.own.store.0 as u64);
+        keep_block(&self.history, &block);
+        block
+    }
+
+    fn seal(&mut self, hour: u64, samples: &Series) -> Block {
+        let sealed = self.append(block(&self.own, 0, hour, samples));
+        while self.history.needs_rollup() {
+            self.append(next(&self.own, 0, self.history.sum_up(Wall::default()).unwrap()));
+        }
+        sealed
+    }
+
+    /// Stores the minute rollup of the first two days.
+    fn sum_up(&mut self) -> Block {
+        self.append(next(&self.own, 0, self.history.sum_up(Wall::from_millis(48 * HOUR)).unwrap()))
+    }
+
+    /// Seals an hour that closes the current file.
+    fn fill(&mut self) {
+        self.hour += 1;
+        let noise = |n: u64| ((n * n + self.hour) * 7919 % 1009) as f64 / 8.0;
+        self.seal(self.hour, &hour("gw-1", self.hour, 50, noise));
+    }
+
+    fn fill_until_pruned(&mut self, block: &Block) {
+        while self.history.payload(&block.chain(), block.header.number).is_some() {
+            self.fill();
+        }
+    }
+
+    /// The values that the minute and the hour rollups count, with these unsealed samples.
+    fn counts(&self, recent: &Series) -> [u64; 2] {
+        [Kind::Minute, Kind::Hour]
+            .map(|kind| samples_in(&self.history.rows(hours(kind, AT, AT + 1), &question(recent))))
+    }
+}
+
+fn readings() -> Series {
+    hour("gw-1", AT, 1, |n| n as f64)
+}
+
+/// Strikes out the first `count` readings.
+fn strikes(count: usize) -> Series {
+    let strike = |samples: Vec<Sample>| samples[..count].iter().map(|sample| Sample::struck(sample.time)).collect();
+    readings().into_iter().map(|(source, samples)| (source, strike(samples))).collect()
+}
+
+#[test]
+fn readings_that_come_again_after_pruning_count_once() {
+    let mut gateway = Gateway::new(1);
+    let first = gateway.seal(AT, &readings());
+    gateway.fill_until_pruned(&first);
+    assert_eq!(gateway.counts(&readings()), [360; 2]);
+    keep_block(&gateway.history, &block(&store("gw-2"), 1, AT, &readings()));
+    assert_eq!(gateway.counts(&Series::new()), [360; 2], "another gateway has adopted them");
+    gateway.seal(AT, &readings());
+    gateway.sum_up();
+    assert_eq!(gateway.counts(&Series::new()), [360; 2]);
+}
+
+#[test]
+fn a_strike_outlasts_the_rollups_of_a_former_store() {
+    for struck in [100, 360] {
+        let mut former = Gateway::new(1);
+        let blocks = [former.seal(AT, &readings()), former.sum_up()];
+        let mut gateway = Gateway::new(2);
+        blocks.iter().for_each(|block| keep_block(&gateway.history, block));
+        let strike = gateway.seal(AT, &strikes(struck));
+        gateway.fill_until_pruned(&strike);
+        assert_eq!(gateway.counts(&Series::new()), [360 - struck as u64; 2]);
+    }
+}
+
+#[test]
+fn the_last_blocks_of_a_former_store_get_rollups_before_they_are_pruned() {
+    let mut former = Gateway::new(1);
+    let blocks = [former.seal(AT, &readings()), former.sum_up(), former.seal(AT, &strikes(100))];
+    for (held, count) in [(&blocks[..1], 360), (&blocks[..], 260)] {
+        let mut gateway = Gateway::new(2);
+        held.iter().for_each(|block| keep_block(&gateway.history, block));
+        gateway.fill_until_pruned(held.last().unwrap());
+        assert_eq!(gateway.counts(&Series::new()), [count; 2]);
+    }
+}
+
+#[test]
+fn a_strike_that_is_pruned_before_its_readings_still_counts() {
+    let mut gateway = Gateway::new(1);
+    let original = gateway.seal(AT, &readings());
+    // Files are pruned in the order of their newest time, so the first one goes last.
+    gateway.hour += 1000;
+    gateway.fill();
+    gateway.hour -= 1000;
+    let strike = gateway.seal(AT, &strikes(100));
+    gateway.fill_until_pruned(&strike);
+    assert!(gateway.history.payload(&gateway.own, original.header.number).is_some());
+    let mut late = hour("gw-1", AT, 2, |_| 1.0);
+    let (source, samples) = readings().pop_first().unwrap();
+    late.remove(&source);
+    assert_eq!(gateway.counts(&late), [260 + 360; 2]);
+    let rows = gateway.history.rows(hours(Kind::Minute, AT, AT + 1), &question(&Series::new()));
+    assert!(!gateway.history.summarizes(&source, &rows[&source], &samples));
+    assert!(gateway.history.summarizes(&source, &rows[&source], &samples[100..]));
+}
