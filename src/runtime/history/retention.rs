@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::history::index::{Class, Entry};
 use crate::history::{History, damage, payloads};
 use sensorctl_core::keeping::Block;
-use sensorctl_core::series::{self, Kind};
+use sensorctl_core::series::{self, Kind, Source};
 
 /// The newest retained blocks, from which their growth is estimated.
 const SAMPLED_BLOCKS: usize = 200;
@@ -102,6 +102,12 @@ impl History {
     fn has_retention(&self) -> bool {
         let profiles = self.0.profiles.read().expect("the lock is not poisoned");
         profiles.as_ref().is_some_and(|(rules, _)| rules.get().longest_keep_ms().is_some())
+    }
+
+    /// True if a rule has a retention period for this channel.
+    pub(super) fn retains(&self, (node, channel): &Source) -> bool {
+        let profiles = self.0.profiles.read().expect("the lock is not poisoned");
+        profiles.as_ref().is_some_and(|(rules, region)| rules.get().keep_ms(region, node, channel).is_some())
     }
 
     /// True if a rule still retains readings of this block.

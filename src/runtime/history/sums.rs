@@ -184,7 +184,10 @@ impl History {
         for source in older.keys() {
             rows.entry(source.clone()).or_default();
         }
-        rows.retain(|source, stored| !are_equal(stored, older.get(source).map_or(&[], Vec::as_slice)));
+        rows.retain(|source, stored| {
+            let computed = older.get(source).map_or(&[][..], Vec::as_slice);
+            !self.is_intact(source, stored, computed, samples_in(computed))
+        });
         for (source, late) in minutes(question, &is_newer) {
             if let Some(stored) = rows.get_mut(&source) {
                 *stored = self.joined(&source, &without_repeats(std::mem::take(stored), late), Kind::Minute);
@@ -196,13 +199,16 @@ impl History {
         rows.retain(|_, rows| !rows.is_empty());
     }
 
-    /// Whether stored minute rollups are those of these samples. If not, samples or their corrections were pruned.
+    /// Whether these samples are all that stored minute rollups cover. If not, samples or their corrections were pruned.
     #[doc(hidden)]
     pub fn summarizes(&self, source: &Source, rows: &[Row], samples: &[Sample]) -> bool {
-        let mut computed = self.minutes_of(source, samples);
-        // Struck samples may count as excluded.
-        supersede(&mut computed, rows);
-        are_equal(rows, &computed) && rows.iter().map(Row::samples).fold(0, u64::saturating_add) <= samples.len() as u64
+        self.is_intact(source, rows, &self.minutes_of(source, samples), samples.len() as u64)
+    }
+
+    /// Whether the `count` samples from which rows were computed are all that the stored rows cover.
+    fn is_intact(&self, source: &Source, stored: &[Row], computed: &[Row], count: u64) -> bool {
+        // Corrections are retained with their channel. Its stored rows may be too small, if two chains share a minute.
+        samples_in(stored) <= count && (self.retains(source) || are_equal(stored, computed))
     }
 
     fn minutes_of(&self, source: &Source, samples: &[Sample]) -> Vec<Row> {
@@ -294,6 +300,10 @@ impl History {
             self.profile(source, unit),
         )
     }
+}
+
+fn samples_in(rows: &[Row]) -> u64 {
+    rows.iter().map(Row::samples).fold(0, u64::saturating_add)
 }
 
 /// Rows are large, so a channel's first rows are moved instead of copied.
