@@ -31,7 +31,7 @@ fn a_restart_is_refused_without_the_data_or_name_or_with_unusable_addresses() {
     let taken = other.local_addr().unwrap().to_string();
     for (old, new, why) in [
         ("data\"", "dta\"", "node.data_dir"),
-        ("id = \"gw-1\"", "id = \"gw-11\"", "knows this gateway as gw-1"),
+        ("\"gw-1\"", "\"gw-11\"", "knows this gateway as gw-1"),
         (&c.peers[0], "203.0.113.9:7401", "cannot be listened on"),
         (&c.peers[0], &taken, "is taken"),
         (&c.apis[0], &c.peers[0].replace("127.0.0.1", "0.0.0.0"), "both use port"),
