@@ -2,11 +2,11 @@
 
 use sensorctl_core::series::{Detail, Row, Tally};
 
-/// Whether stored rows have the same samples as computed ones. Rules may have changed their means.
-pub(super) fn are_equal(stored: &[Row], computed: &[Row]) -> bool {
+/// Whether stored rows have the same samples as computed ones. Means are ignored, since they depend on the rules.
+pub(super) fn have_same_samples(stored: &[Row], computed: &[Row]) -> bool {
     let values = |row: &Row| row.values.as_ref().map(|it| (it.count, it.min, it.max, it.last));
     let is_equal = |(stored, computed): (&Row, &Row)| {
-        // A released version excluded other samples.
+        // Rows of released versions exclude samples by other criteria, so only their totals can be compared.
         let is_released = stored.detail.is_none_or(|detail| detail.tally.is_none());
         (stored.from, stored.samples()) == (computed.from, computed.samples())
             && (is_released || values(stored) == values(computed))

@@ -6,7 +6,7 @@ use tracing::warn;
 
 use crate::history::History;
 use crate::history::index::{Entry, Index};
-use crate::history::overlap::{are_equal, supersede, without_repeats};
+use crate::history::overlap::{have_same_samples, supersede, without_repeats};
 use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
 use crate::live_rules::LiveRules;
@@ -180,9 +180,11 @@ impl History {
         let sealed = SummaryQuery { wanted: question.wanted, recent: &Series::new() };
         let is_older = |entry: &Entry| !is_newer(entry);
         let older = minutes(&sealed, &is_older);
-        // A channel whose samples were all struck out has no rows, but may still have those samples.
-        for source in older.keys() {
-            rows.entry(source.clone()).or_default();
+        // Samples for which readable rollups have no row were struck out, by a block that is pruned.
+        let struck: Vec<Source> = older.keys().filter(|source| !rows.contains_key(*source)).cloned().collect();
+        let is_readable = |entry: &Entry| self.load(*entry).is_some_and(|block| block.payload.is_some());
+        if !struck.is_empty() && stretch.sums.iter().all(is_readable) {
+            rows.extend(struck.into_iter().map(|source| (source, Vec::new())));
         }
         rows.retain(|source, stored| {
             let computed = older.get(source).map_or(&[][..], Vec::as_slice);
@@ -205,10 +207,11 @@ impl History {
         self.is_intact(source, rows, &self.minutes_of(source, samples), samples.len() as u64)
     }
 
-    /// Whether the `count` samples from which rows were computed are all that the stored rows cover.
+    /// Whether a channel still has all the samples and corrections of its stored rows. `computed` are the rows of the
+    /// `count` samples that it has.
     fn is_intact(&self, source: &Source, stored: &[Row], computed: &[Row], count: u64) -> bool {
         // Corrections are retained with their channel. Its stored rows may be too small, if two chains share a minute.
-        samples_in(stored) <= count && (self.retains(source) || are_equal(stored, computed))
+        samples_in(stored) <= count && (self.retains(source) || have_same_samples(stored, computed))
     }
 
     fn minutes_of(&self, source: &Source, samples: &[Sample]) -> Vec<Row> {

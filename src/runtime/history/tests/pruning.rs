@@ -13,7 +13,7 @@ struct Gateway {
     number: u64,
     /// The next hour to fill.
     hour: u64,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Gateway {
@@ -22,7 +22,7 @@ impl Gateway {
         let own = Voter { store: StoreId(store), ..super::store("gw-1") };
         let (history, _) = History::open(Some(dir.path()), &own, 400_000, Depth::System);
         history.await_rollups();
-        Self { history, own, number: 0, hour: 2 * AT, _dir: dir }
+        Self { history, own, number: 0, hour: 2 * AT, dir }
     }
 
     fn append(&mut self, mut block: Block) -> Block {
@@ -146,4 +146,26 @@ fn retained_readings_count_although_a_stored_row_has_only_part_of_their_minute()
     history.follow(LiveRules::new(rules.into()), RegionId::new("main").unwrap());
     assert!(history.summarizes(&source, &rows, &samples[..6]));
     assert!(!history.summarizes(&source, &rows, &samples[..2]));
+}
+
+#[test]
+fn readings_of_a_damaged_rollup_do_not_count_as_struck_out() {
+    let mut gateway = Gateway::new(1);
+    gateway.seal(AT, &readings());
+    // Files are pruned in the order of their newest time, so the first one goes last.
+    gateway.hour += 1000;
+    gateway.fill();
+    gateway.hour -= 1000;
+    let other = gateway.seal(AT, &hour("gw-2", AT, 1, |_| 1.0));
+    gateway.fill_until_pruned(&other);
+    let Due { from, to, .. } = hours(Kind::Minute, AT, AT + 1);
+    let entries: Vec<_> = gateway.history.index().overlapping(from, to, None).map(|(_, entry)| entry).collect();
+    for (number, extent) in entries.iter().filter(|it| it.kind == Kind::Minute).filter_map(|it| it.payload) {
+        let path = file(&gateway.dir, &payloads(number));
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[extent.at as usize] ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
+    assert_eq!(gateway.counts(&hour("gw-3", AT, 1, |_| 1.0)), [360 + 360; 2]);
+    assert!(!gateway.history.damage().is_empty());
 }
