@@ -2,7 +2,7 @@
 //!
 //! The SHA-256 of the first line is the checkpoint's hash, and its `body` field is the SHA-256 of the readings. History
 //! lines begin with `{"history":`, and the last one has the hash of all the others. They include the roster, and a
-//! marker line before the history of each additional region.
+//! marker line before the history of each additional region. Rules that the checkpoint names by hash are such a line too.
 //!
 //! Earlier releases refuse a new kind of line and ignore a new field, so the format grows only by fields.
 
@@ -42,6 +42,8 @@ pub enum BackupError {
     NoBody,
     #[error("it does not begin with a checkpoint")]
     NoCheckpoint,
+    #[error("the rules that its checkpoint names are missing or changed")]
+    RulesMismatch,
     #[error("lines of its history are missing or changed")]
     HistoryAltered,
     #[error("its history is cut short")]
@@ -98,6 +100,8 @@ enum Line {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         former: bool,
     },
+    /// The rules that the checkpoint names by hash. Earlier releases could not use them.
+    Rules { text: String },
     /// Who belongs to the cluster.
     Roster(RosterBackup),
     /// The history that follows is that of this region.
@@ -158,6 +162,11 @@ impl<W: Write> HistoryWriter<W> {
         self.write(&Line::Roster(roster))
     }
 
+    pub(crate) fn rules(&mut self, body: &Body) -> io::Result<()> {
+        let text = String::from_utf8(body.text().map_err(io::Error::other)?).map_err(io::Error::other)?;
+        self.write(&Line::Rules { text })
+    }
+
     pub(crate) fn region(&mut self, name: RegionId) -> io::Result<()> {
         self.write(&Line::Region { name })
     }
@@ -184,6 +193,7 @@ pub(crate) struct Contents {
     /// The text for [`read`].
     pub checkpoint: String,
     pub has_history: bool,
+    rules: Option<Body>,
     pub roster: Option<RosterBackup>,
     /// The regions whose history follows that of the checkpoint's region.
     pub regions: Vec<RegionId>,
@@ -193,6 +203,12 @@ pub(crate) struct Contents {
 }
 
 impl Contents {
+    /// The body of the rules, if the file's `checkpoint` names them by hash.
+    pub(crate) fn rules(&self, checkpoint: &Document) -> Result<Option<&Body>, BackupError> {
+        let is_named = self.rules.as_ref().map(Body::hash) == checkpoint.rules_body();
+        if is_named { Ok(self.rules.as_ref()) } else { Err(BackupError::RulesMismatch) }
+    }
+
     pub(crate) fn roster_lines(&self) -> Roster {
         self.roster.iter().flat_map(|roster| roster.lines.clone()).collect()
     }
@@ -262,8 +278,10 @@ pub(crate) fn read_with_offsets(
         }
         let damaged = |why: &dyn std::fmt::Display| BackupError::DamagedLine { number, why: why.to_string() };
         is_complete = false;
-        contents.has_history = true;
-        match serde_json::from_str(&line).map_err(|error| damaged(&error))? {
+        let parsed = serde_json::from_str(&line).map_err(|error| damaged(&error))?;
+        contents.has_history |= !matches!(parsed, Line::Rules { .. } | Line::End { .. });
+        match parsed {
+            Line::Rules { text } => contents.rules = Some(Body::of_text(text.as_bytes())),
             Line::Block { header, payload, lost } => {
                 if lost {
                     contents.lost_blocks.push((contents.regions.last().cloned(), header.clone()));
@@ -296,7 +314,7 @@ pub(crate) fn read_at(file: &mut BufReader<File>, offset: u64) -> io::Result<Kee
     match serde_json::from_str(&line)? {
         Line::Block { header, payload, .. } => decode_block(header, payload).map_err(io::Error::other),
         Line::Tail { chain, pieces, .. } => Ok(Keep::Copy { chain, pieces }),
-        Line::Roster(_) | Line::Region { .. } | Line::End { .. } => Err(io::Error::other("the file has changed")),
+        _ => Err(io::Error::other("the file has changed")),
     }
 }
 

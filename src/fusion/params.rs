@@ -2,6 +2,7 @@
 //!
 //! Documents carry the complete [`FusionParams`], so verifying an estimate needs only the readings in addition.
 
+mod index;
 mod record;
 mod retention;
 mod scale;
@@ -11,6 +12,7 @@ mod ttl;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use glob::{Pattern as Glob, PatternError};
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,7 @@ use crate::derived::{Derived, DerivedRule};
 pub use crate::edition::Edition;
 use crate::interval::Method;
 use crate::kind::{Kind, Measure};
+use crate::params::index::RuleIndex;
 use crate::params::stored::StoredParams;
 use crate::partial::{NUMBER_MAX, Terms};
 use crate::template::{Template, TemplateError};
@@ -231,21 +234,21 @@ pub struct RuleError {
     pub why: String,
 }
 
-/// The params, ready to be applied.
+/// The params, ready to be applied. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Rules {
-    params: FusionParams,
-    groups: Vec<Compiled>,
-    sensors: Vec<Pattern>,
-    /// Indexes of the sensor rules that describe sensors: `sigma`, `spread`, `min`, `max` and `kind`.
-    describing: Vec<usize>,
-    /// Indexes of the rules with individually looked-up settings, by channel. Rules with a glob are under the empty
-    /// name. The index is needed because thousands of sensors may each have a calibration record.
-    adding: BTreeMap<String, Vec<usize>>,
+    params: Arc<FusionParams>,
+    groups: Arc<[Compiled]>,
+    group_index: Arc<RuleIndex>,
+    sensors: Arc<[Pattern]>,
+    sensor_index: Arc<RuleIndex>,
     derived: Vec<Derived>,
     exclude: Vec<Glob>,
-    /// Rule indexes by name.
-    by_name: BTreeMap<String, usize>,
+    /// Indexes of the group rules by name.
+    by_name: Arc<BTreeMap<String, usize>>,
+    has_group_ttl: bool,
+    longest_ttl_ms: u64,
+    longest_keep_ms: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -279,6 +282,7 @@ impl Rules {
         }
         let mut by_name = BTreeMap::new();
         let mut groups = Vec::new();
+        let mut group_index = RuleIndex::default();
         for (at, rule) in params.groups.iter().enumerate() {
             let error = |why: String| RuleError { rule: format!("group {:?}", rule.name), why };
             if rule.name.is_empty() || by_name.insert(rule.name.clone(), at).is_some() {
@@ -289,6 +293,9 @@ impl Rules {
                 return Err(error("shared_sigma must be a number that is not negative".into()));
             }
             groups.push(Compiled::of(rule, params.edition).map_err(|why| error(why.to_string()))?);
+            for node in rule.nodes.iter().map(String::as_str).chain(rule.nodes.is_empty().then_some("*")) {
+                rule.channels.iter().for_each(|channel| group_index.add(at, node, channel));
+            }
         }
         let exclude = params.exclude.iter().map(|text| {
             let rule = "exclude".to_owned();
@@ -296,8 +303,7 @@ impl Rules {
         });
         let exclude = exclude.collect::<Result<Vec<_>, _>>()?;
         let mut sensors = Vec::new();
-        let mut describing = Vec::new();
-        let mut adding = BTreeMap::<_, Vec<_>>::new();
+        let mut sensor_index = RuleIndex::default();
         for (at, rule) in params.sensors.iter().enumerate() {
             let error = |why: String| RuleError { rule: format!("sensors {:?}", rule.sensors), why };
             sensors.push(Pattern::parse(&rule.sensors).map_err(|e| error(e.to_string()))?);
@@ -311,14 +317,8 @@ impl Rules {
                 return Err(error("min must be below max".into()));
             }
             Record::check(rule).map_err(|why| error(why.to_string()))?;
-            if !rule.has_only_additions() {
-                describing.push(at);
-            }
-            if rule.has_additions() {
-                let channel = rule.sensors.split_once(':').map_or(&*rule.sensors, |(_, channel)| channel);
-                let only = if channel.contains(['*', '?', '[']) { "".into() } else { written(channel) };
-                adding.entry(only.into_owned()).or_default().push(at);
-            }
+            let channel = rule.sensors.split_once(':').map_or(&*rule.sensors, |(_, channel)| channel);
+            sensor_index.add(at, sensors[at].only_node().unwrap_or("*"), &written(channel));
         }
         let mut derived: Vec<Derived> = Vec::new();
         for rule in &params.derived {
@@ -338,7 +338,20 @@ impl Rules {
                 why: "walk and coverage must be positive, and 1000 at most".into(),
             });
         }
-        Ok(Self { params, groups, sensors, describing, adding, derived, exclude, by_name })
+        let ttls = params.groups.iter().map(|rule| rule.ttl).chain(params.sensors.iter().map(|rule| rule.ttl));
+        Ok(Self {
+            has_group_ttl: params.groups.iter().any(|rule| rule.ttl.is_some()),
+            longest_ttl_ms: ttls.flatten().map(Ttl::as_millis).fold(params.ttl_ms, u64::max),
+            longest_keep_ms: params.sensors.iter().filter_map(|rule| rule.keep).map(Retention::as_millis).max(),
+            params: Arc::new(params),
+            groups: groups.into(),
+            group_index: Arc::new(group_index),
+            sensors: sensors.into(),
+            sensor_index: Arc::new(sensor_index),
+            derived,
+            exclude,
+            by_name: Arc::new(by_name),
+        })
     }
 
     /// Valid settings that are probably mistakes: channels that no sensor can have, and units that nothing converts to.
@@ -388,9 +401,9 @@ impl Rules {
         node: &'a NodeId,
         channel: &'a Channel,
     ) -> impl Iterator<Item = (Cow<'a, str>, &'a GroupRule)> {
-        let rules = self.params.groups.iter().zip(&self.groups);
         let name = self.name_of(channel);
-        rules.filter_map(move |(rule, compiled)| {
+        self.group_index.candidates(node.as_str(), &name).into_iter().filter_map(move |at| {
+            let (rule, compiled) = (&self.params.groups[at], &self.groups[at]);
             let here = compiled.nodes.is_empty() || fits(&compiled.nodes, node.as_str());
             if !here {
                 return None;
@@ -401,26 +414,23 @@ impl Rules {
 
     /// What is known of a sensor.
     pub fn sensor(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Option<&SensorRule> {
-        let name = self.name_of(channel);
-        let fits = |at: &&usize| self.sensors[**at].matches(region.as_str(), node.as_str(), &name);
-        self.describing.iter().find(fits).map(|at| &self.params.sensors[*at])
+        self.first_with((region, node, channel), |rule| !rule.has_only_additions())
     }
 
     /// The first rule that matches a sensor and has a given setting.
-    fn addition(
+    fn first_with(
         &self,
         (region, node, channel): (&RegionId, &NodeId, &Channel),
         has: impl Fn(&SensorRule) -> bool,
     ) -> Option<&SensorRule> {
-        if self.adding.is_empty() {
+        if self.sensors.is_empty() {
             return None;
         }
         let name = self.name_of(channel);
-        let fits = |at: &&usize| {
-            has(&self.params.sensors[**at]) && self.sensors[**at].matches(region.as_str(), node.as_str(), &name)
+        let fits = |at: usize| {
+            has(&self.params.sensors[at]) && self.sensors[at].matches(region.as_str(), node.as_str(), &name)
         };
-        let first = [&*name, ""].into_iter().filter_map(|key| self.adding.get(key)?.iter().find(fits)).min();
-        first.map(|at| &self.params.sensors[*at])
+        self.sensor_index.first(node.as_str(), &name, fits).map(|at| &self.params.sensors[at])
     }
 
     /// The rule with a sensor's calibration record at time `at`: the first rule in effect by then, or a newer one in
@@ -428,8 +438,8 @@ impl Rules {
     #[doc(hidden)]
     pub fn calibration(&self, region: &RegionId, node: &NodeId, channel: &Channel, at: Wall) -> Option<&SensorRule> {
         let holds = |rule: &SensorRule| rule.has_record() && rule.holds_from() <= Some(at);
-        let mut found = self.addition((region, node, channel), holds)?;
-        while let Some(newer) = self.addition((region, node, channel), |rule| {
+        let mut found = self.first_with((region, node, channel), holds)?;
+        while let Some(newer) = self.first_with((region, node, channel), |rule| {
             rule.sensors == found.sensors && rule.holds_from() > found.holds_from() && holds(rule)
         }) {
             found = newer;
@@ -441,10 +451,9 @@ impl Rules {
     #[doc(hidden)]
     pub fn naming(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> Vec<&SensorRule> {
         let name = self.name_of(channel);
-        let all = self.params.sensors.iter().zip(&self.sensors);
-        all.filter(|(_, pattern)| pattern.matches(region.as_str(), node.as_str(), &name))
-            .map(|(rule, _)| rule)
-            .collect()
+        let candidates = self.sensor_index.candidates(node.as_str(), &name).into_iter();
+        let matching = candidates.filter(|at| self.sensors[*at].matches(region.as_str(), node.as_str(), &name));
+        matching.map(|at| &self.params.sensors[at]).collect()
     }
 
     /// A reading's value as the record of its time corrects it, in the reading's unit and within the quantity's scale.
@@ -468,7 +477,7 @@ impl Rules {
 
     /// Whether a sensor is a reference instrument.
     pub(crate) fn is_reference(&self, region: &RegionId, node: &NodeId, channel: &Channel) -> bool {
-        let rule = self.addition((region, node, channel), |rule| rule.reference.is_some());
+        let rule = self.first_with((region, node, channel), |rule| rule.reference.is_some());
         rule.is_some_and(|rule| rule.reference == Some(true))
     }
 
@@ -482,18 +491,16 @@ impl Rules {
     /// allows for one missed report.
     #[doc(hidden)]
     pub fn ttl_of(&self, region: &RegionId, node: &NodeId, channel: &Channel, interval_s: Option<u32>) -> u64 {
-        let own = self.addition((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
-        let of_groups = || {
-            self.params.groups.iter().find(|rule| rule.ttl.is_some())?;
-            self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max()
-        };
+        let own = self.first_with((region, node, channel), |rule| rule.ttl.is_some()).and_then(|rule| rule.ttl);
+        let of_groups =
+            || self.has_group_ttl.then(|| self.groups_of(node, channel).filter_map(|(_, rule)| rule.ttl).max())?;
         own.or_else(of_groups).map_or_else(|| self.general_ttl_ms(interval_s), Ttl::as_millis)
     }
 
     /// The `ttl` of a sensor that no rule gives one. A general `ttl` below the default is a limit for all sensors.
     #[doc(hidden)]
     pub fn general_ttl_ms(&self, interval_s: Option<u32>) -> u64 {
-        let FusionParams { edition, ttl_ms, .. } = self.params;
+        let FusionParams { edition, ttl_ms, .. } = *self.params;
         match interval_s {
             Some(seconds) if edition >= Edition::DESCRIBED_SENSORS && ttl_ms >= DEFAULT_TTL_MS => {
                 ttl_ms.max(Self::ttl_for_interval_ms(seconds))
@@ -511,10 +518,7 @@ impl Rules {
     /// The longest time for which any reading counts, in milliseconds.
     #[doc(hidden)]
     pub fn longest_ttl_ms(&self) -> u64 {
-        let groups = self.params.groups.iter();
-        let sensors = self.params.sensors.iter();
-        let stated = groups.filter_map(|rule| rule.ttl).chain(sensors.filter_map(|rule| rule.ttl));
-        stated.map(Ttl::as_millis).fold(self.params.ttl_ms, u64::max)
+        self.longest_ttl_ms
     }
 
     /// The texts of [`Rules::warnings`].
@@ -697,7 +701,7 @@ impl Default for Rules {
 
 impl PartialEq for Rules {
     fn eq(&self, other: &Self) -> bool {
-        self.params == other.params
+        Arc::ptr_eq(&self.params, &other.params) || self.params == other.params
     }
 }
 

@@ -116,8 +116,8 @@ impl Store {
     fn recovered(&self) -> Recovered {
         let hashes = self.needed();
         let documents: Vec<Document> = hashes.iter().filter_map(|hash| self.documents.get(hash).cloned()).collect();
-        let bodies =
-            documents.iter().filter_map(|d| d.header().body).filter_map(|hash| self.bodies.get(&hash).cloned());
+        let named = documents.iter().flat_map(|document| [document.header().body, document.rules_body()]).flatten();
+        let bodies = named.filter_map(|hash| self.bodies.get(&hash).cloned());
         Recovered {
             cluster: self.cluster,
             hard: self.hard.clone(),

@@ -153,3 +153,33 @@ fn a_rolling_restart_moves_readings_to_everybody_and_back_to_their_regions() {
     c.ok(&["wait", "converged"]);
     assert!(crate::harness::extends(&c.ledger("gw-1"), &before), "the ledger goes on");
 }
+
+#[test]
+fn large_rules_are_applied_at_any_gateway_and_verified_from_the_ledger_and_a_backup() {
+    let c = three_by_three();
+    c.ok(&["cluster", "start", "--detach", "--config", &c.file()]);
+    let files = tempfile::tempdir().unwrap();
+    let [rules, backup] = ["rules.toml", "backup"].map(|name| files.path().join(name).display().to_string());
+    let origin = "ice bath,".repeat(11);
+    let record = |n| format!("[[fusion.sensor]]\nsensors = \"gw-{n}:temp\"\noffset = 100.0\norigin = \"{origin}\"\n\n");
+    let group = "[[fusion.group]]\nname = \"eu\"\nregions = [\"eu\"]\nchannels = [\"temp\"]\n\n";
+    std::fs::write(&rules, (1..450).map(record).fold(group.to_owned(), |text, record| text + &record)).unwrap();
+    // A gateway that does not lead passes the text on in parts.
+    let asked = if c.json(&["status"])["leader"] == "gw-4" { 4 } else { 3 };
+    c.ok(&["rules", "apply", &rules, "--node", &c.apis[asked]]);
+
+    c.ok(&["backup", &backup, "--node", &c.apis[0]]);
+    let text = std::fs::read_to_string(&backup).unwrap();
+    let checkpoint: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert!(checkpoint.to_string().len() < 8000, "{checkpoint}");
+    assert!(checkpoint["fused"]["estimates"][0]["value"].as_f64().unwrap() > 100.0, "{checkpoint}");
+    for arguments in [[backup.as_str(), "--bodies"], ["--group", "eu"], ["--group", "top"]] {
+        let verified = c.json(&[&["checkpoint", "verify"], &arguments[..]].concat());
+        assert!(verified["estimates_checked"].as_u64().unwrap() > 0, "{verified}");
+    }
+    std::fs::write(&backup, text.replace("100.0", "101.0")).unwrap();
+    assert_eq!(c.run(&["checkpoint", "verify", &backup]).status.code(), Some(1));
+
+    c.ok(&["rules", "undo"]);
+    assert_eq!(c.json(&["rules", "show"])["text"], "");
+}

@@ -55,6 +55,7 @@ pub(super) fn run(cx: &Context, args: RestoreArgs) -> Result<(), CliError> {
             "to recover from a checkpoint without readings, run `sensorctl cluster recover --from {file}`"
         )));
     };
+    contents.rules(&document).map_err(damaged)?;
     if args.history_only {
         return wait_for(add_history(cx, &args, region, &contents, &document));
     }

@@ -2,6 +2,7 @@
 
 mod compat;
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -32,6 +33,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout and poll interval for all running gateways to apply a change.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Rules that are listed for people after a change.
+const LISTED_MAX: usize = 50;
 
 #[derive(Args)]
 pub struct RulesArgs {
@@ -72,7 +75,7 @@ pub async fn run(cx: &Context, args: RulesArgs) -> Result<(), CliError> {
         RulesVerb::Undo => {
             let client = cx.client()?;
             let applied = client.command(Method::POST, "/v1/rules/undo", None::<&()>, TIMEOUT).await?;
-            print_differences(cx, &applied)?;
+            print_differences(cx, &applied, LISTED_MAX)?;
             wait_until_in_use(&client, &applied).await
         }
     }
@@ -90,7 +93,7 @@ pub(crate) async fn set_sensor_keys(
     mut tables: impl Iterator<Item = Map<String, Value>>,
 ) -> Result<(), CliError> {
     let Some(keys) = tables.next() else { return Ok(()) };
-    agreed(client).await?;
+    agreed_briefly(client).await?;
     let edit = EditRule { table: SENSOR.to_owned(), keys, more: tables.collect(), create: false, remove: false };
     let applied = change(client, Method::PATCH, &edit).await?;
     wait_until_in_use(client, &applied).await
@@ -126,9 +129,18 @@ async fn change(client: &Client, method: Method, body: &(impl Serialize + Sync))
 
 /// The agreed rules as a gateway knows them.
 async fn agreed(client: &Client) -> Result<AgreedRules, CliError> {
+    get_agreed(client, PATH).await
+}
+
+/// Like [`agreed`]. Only an older gateway sends the text.
+async fn agreed_briefly(client: &Client) -> Result<AgreedRules, CliError> {
+    get_agreed(client, &format!("{PATH}?brief=true")).await
+}
+
+async fn get_agreed(client: &Client, path: &str) -> Result<AgreedRules, CliError> {
     let older =
         || CliError::failed("this gateway runs a version without agreed rules").hint("upgrade all gateways first");
-    client.get_if_known(PATH, TIMEOUT).await?.ok_or_else(older)
+    client.get_if_known(path, TIMEOUT).await?.ok_or_else(older)
 }
 
 async fn show(cx: &Context) -> Result<(), CliError> {
@@ -159,7 +171,8 @@ async fn history(cx: &Context) -> Result<(), CliError> {
         text("by", |change| change.by.clone()),
         text("change", |change| change.what.clone()),
     ];
-    let agreed = agreed(&cx.client()?).await?;
+    let client = cx.client()?;
+    let agreed = if cx.format.is_for_people() { agreed_briefly(&client).await? } else { agreed(&client).await? };
     output::print(cx.format, &agreed, &agreed.history, COLUMNS)?;
     if agreed.history.last().is_some_and(|oldest| oldest.number > 1) {
         print_note("`sensorctl events` has earlier changes");
@@ -171,7 +184,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     let read = rules::load(&args.file).map_err(|error| CliError::new(Kind::Config, error.to_string()))?;
     read.doubts.iter().for_each(|doubt| print_note(doubt));
     let client = cx.client()?;
-    let before = agreed(&client).await?;
+    let before = agreed_briefly(&client).await?;
     let applied = if args.prune || before.has_modes {
         let text = saved::render_file(&read.tables, read.complete_at);
         let mode = (!args.prune).then_some(ReplaceMode::Keep);
@@ -179,7 +192,7 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
     } else {
         compat::replace_keeping_saved(&client, &before, &read, dry_run).await?
     };
-    print_differences(cx, &applied)?;
+    print_differences(cx, &applied, if dry_run { usize::MAX } else { LISTED_MAX })?;
     print_kept(&applied.kept);
     // Skip the warnings that were printed above with their line numbers.
     applied.warnings.iter().skip(read.doubts.len()).for_each(|warning| print_note(warning));
@@ -196,20 +209,24 @@ async fn replace(cx: &Context, args: &FileArgs, dry_run: bool) -> Result<(), Cli
 /// Prints what the changed alarms watch, and every alarm that watches nothing. The change is made even if that fails.
 async fn print_watched(client: &Client, applied: &RulesApplied) {
     let Ok(rules) = client.get::<EffectiveRules>("/v1/rules/effective?watches=true", TIMEOUT).await else { return };
+    let changed: BTreeSet<&str> =
+        applied.differences.iter().filter(|it| it.table == ALARM).map(|it| it.name.as_str()).collect();
+    let mut warnings = Vec::new();
+    let mut notes = Vec::new();
     for EffectiveRule { keys, watches, .. } in rules.alarms {
         let (Some(name), Some(Watched { count, first })) = (keys.get("name").and_then(Value::as_str), watches) else {
             continue;
         };
         if count == 0 {
-            print_note(&format!(
-                "warning: the alarm {name:?} watches nothing now; check its names with `sensorctl get`"
-            ));
-        } else if applied.differences.iter().any(|changed| changed.table == ALARM && changed.name == name) {
+            warnings
+                .push(format!("warning: the alarm {name:?} watches nothing now; check its names with `sensorctl get`"));
+        } else if changed.contains(name) {
             let more = count - first.len() as u64;
             let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-            print_note(&format!("the alarm {name:?} watches {}{more}", first.join(", ")));
+            notes.push(format!("the alarm {name:?} watches {}{more}", first.join(", ")));
         }
     }
+    notes.iter().take(LISTED_MAX).chain(&warnings).for_each(|note| print_note(note));
 }
 
 fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
@@ -218,11 +235,11 @@ fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
 }
 
 fn print_kept(retained: &[String]) {
-    const LISTED_MAX: usize = 6;
+    const NAMED_MAX: usize = 6;
     if retained.is_empty() {
         return;
     }
-    let (listed, others) = retained.split_at(retained.len().min(LISTED_MAX));
+    let (listed, others) = retained.split_at(retained.len().min(NAMED_MAX));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     print_note(&format!(
         "kept rules that were saved by commands or the web page: {}{more}. --prune removes them",
@@ -230,7 +247,7 @@ fn print_kept(retained: &[String]) {
     ));
 }
 
-fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliError> {
+fn print_differences(cx: &Context, applied: &RulesApplied, listed_max: usize) -> Result<(), CliError> {
     if cx.format.is_for_people() && applied.differences.is_empty() {
         print_note(if applied.changed {
             "only the order or the source of the rules differs"
@@ -239,7 +256,10 @@ fn print_differences(cx: &Context, applied: &RulesApplied) -> Result<(), CliErro
         });
         return Ok(());
     }
-    let people = |_| applied.differences.iter().map(lines).collect::<Vec<_>>().join("\n\n");
+    let unlisted = applied.differences.len().saturating_sub(listed_max);
+    let rest = (unlisted > 0).then(|| format!("and {unlisted} more rules"));
+    let listed = applied.differences.iter().take(listed_max);
+    let people = |_| listed.clone().map(lines).chain(rest.clone()).collect::<Vec<_>>().join("\n\n");
     output::print_with(cx.format, applied, &applied.differences, people)
 }
 
@@ -257,7 +277,7 @@ async fn wait_until_in_use(client: &Client, applied: &RulesApplied) -> Result<()
     let number = applied.number;
     let end = Instant::now() + SPREAD_TIMEOUT;
     loop {
-        let mut now = agreed(client).await?;
+        let mut now = agreed_briefly(client).await?;
         if now.number < number {
             now.behind.push(now.answered_by);
         }

@@ -131,6 +131,10 @@ pub struct HeldBody {
     /// Time and index of the newest committed global document that references the checkpoint.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub global: Option<(Wall, Index)>,
+    /// The body of the checkpoint's rules, if it names them by hash. It is kept as long as the readings.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Hash>,
 }
 
 /// What a store gives back when a node starts on it.
@@ -144,7 +148,7 @@ pub struct Recovered {
     pub clock_mark: Hlc,
     /// The accepted and newest committed documents, and the genesis.
     pub documents: Vec<Document>,
-    /// Bodies of those documents, as far as they are held.
+    /// Bodies of those documents and of their rules, as far as they are held.
     pub bodies: Vec<Body>,
     /// Every body held that a committed checkpoint names.
     pub bodies_held: Vec<HeldBody>,

@@ -55,6 +55,10 @@ impl Node {
                 let current = self.region.group().map(Group::newest);
                 self.archive.fetch(cx, content, hash, current, from);
             }
+            consensus::Fact::FetchRules { hash, from } => {
+                let from = self.topology().linked_or_any_peer(cx, from);
+                self.archive.fetch_rules(cx, hash, from);
+            }
             consensus::Fact::WantCheckpoint => self.make_checkpoint(cx),
             consensus::Fact::Committed { position, document } => self.on_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_leadership_changed(cx),
@@ -138,7 +142,7 @@ impl Node {
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
         let top = TopLevel::of(self.topology(), &self.clients);
-        let rules = self.rule_state.rules_for_document(topology!(self), false);
+        let rules = self.rule_state.rules_for_document(topology!(self), &self.archive, false);
         self.pace.on_checkpoint_begun(top);
         self.region.make_checkpoint(cx, &mut self.replication, top, rules);
     }
@@ -189,7 +193,7 @@ impl Node {
         self.answer_voting(cx);
         self.joining.join_top_if_created(cx, topology!(self), &mut self.archive, document);
         self.replication.republish_self(cx, self.region.part());
-        self.rule_state.use_rules_of(topology!(self), document);
+        self.rule_state.use_rules_of(topology!(self), &self.archive, document);
         self.tick_alarms(cx);
         if self.is_leader() {
             if let Some(interval) = self.pace.next_interval(self.topology())

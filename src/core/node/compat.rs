@@ -71,6 +71,14 @@ pub(super) fn in_common_edition(replication: &Replication, rules: Arc<Rules>) ->
     Rules::new(rules.params().clone().in_fourth_edition()).map_or(rules, Arc::new)
 }
 
+/// The gateways that prevent rules which documents name by hash (N5).
+///
+/// Needed for 0.1.1 and every 0.1.0.
+pub(super) fn members_without_rules_by_hash(replication: &Replication) -> Vec<&str> {
+    let outdated = replication.members().filter(|(_, info)| !info.supports(Feature::RulesByHash) && !info.left);
+    outdated.map(|(node, _)| node.as_str()).collect()
+}
+
 /// The gateways that prevent the end of an upgrade, since they cannot read the newest layout of the store.
 ///
 /// Needed for every 0.1.0.

@@ -198,6 +198,10 @@ impl Joining {
             }
             let Some(hash) = sought else { continue };
             let document = archive.document(&hash);
+            if let Some(rules) = document.as_ref().and_then(Document::rules_body).filter(|it| !archive.has_rules(it)) {
+                archive.fetch_rules(cx, rules, from.clone());
+                continue;
+            }
             let missing = match &document {
                 None => Some((Content::Document, hash)),
                 Some(document) => {

@@ -79,6 +79,7 @@ use crate::hierarchy::Hierarchy;
 use crate::history::History;
 use crate::hlc::Hlc;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
+use crate::ledger::body::Body;
 use crate::message::{AccessMessage, Message, SessionMessage};
 use crate::notice::Notice;
 use crate::params::Params;
@@ -210,11 +211,13 @@ impl Node {
             Cx { now: node.believed(now), raw_wall: now.wall, rng: &mut rng, writes: &mut writes, fx: &mut fx };
         node.replication.keeps_history = node.history.is_some();
         recovered.own.iter().for_each(|own| node.alerting.recall(&own.channel, &own.value));
-        node.replication.restore(&cx, recovered.own, bodies);
+        let is_rules = |body: &Body| documents.iter().any(|document| document.rules_body() == Some(body.hash()));
+        let readings: Vec<Body> = bodies.iter().filter(|body| !is_rules(body)).cloned().collect();
+        node.replication.restore(&cx, recovered.own, &readings);
         if recovered.cluster.is_some() {
             node.resume(&mut cx, recovered.hard, documents);
         }
-        node.rule_state.recover_rules(topology!(node));
+        node.rule_state.recover_rules(topology!(node), &node.archive);
         node.tick_metering(&mut cx);
         node.ledgers.recover(&cx, topology!(node), &mut node.archive, &recovered.ledger, &recovered.thinned);
         node.writes = writes;

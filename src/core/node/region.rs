@@ -299,7 +299,7 @@ impl Region {
         top: TopLevel,
         alarms: Option<Box<Alarms>>,
     ) -> bool {
-        let rules = self.rules.take().and_then(|rules| rules.set);
+        let rules = self.rules.take();
         let removed = self.removed(replication);
         let is_true = std::mem::take(&mut self.pending_checkpoint) == PendingCheckpoint::Readings;
         let (members, unwanted) = self.candidates(replication, cx.now.mono);
@@ -315,7 +315,8 @@ impl Region {
         let founds_top = top == TopLevel::Wanted;
         let anchor = group.accepted().next_anchor(group.id(), group.hard().accepted.index);
         let history = self.named.next(anchor, made.taken_at.wall(), naming::newest(replication.chains_of_region()));
-        let contents = Contents::Readings { body: hash, fused: made.fused, founds_top, removed, history, alarms };
+        let (rules, fused) = rules.map_or((None, None), |rules| rules.into_fields(archive, made.fused));
+        let contents = Contents::Readings { body: hash, fused, founds_top, removed, history, alarms };
         group.propose(cx, archive, Snapshot { taken_at, counts: made.counts, contents, rules });
         false
     }

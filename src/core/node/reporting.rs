@@ -82,7 +82,7 @@ impl Node {
     pub(super) fn propose_global(&mut self, cx: &mut Cx<'_>) {
         let Some(parent) = self.top().map(|top| top.accepted().clone()) else { return };
         let regions = self.reports.regions_after(self.topology(), cx, &parent);
-        let rules = self.rule_state.rules_for_document(topology!(self), true);
+        let rules = self.rule_state.rules_for_document(topology!(self), &self.archive, true);
         let rules_number = rules.set.as_ref().map_or(0, |set| set.number);
         match self.reports.timing(self.topology(), cx.now.mono, &regions, rules_number) {
             Timing::Now => {}
@@ -100,7 +100,8 @@ impl Node {
         let taken_at = Stamp { time, node: self.me.node.clone() };
         let present = parent.header().all_regions().map(|(region, _)| region.clone()).collect();
         let fused = self.replication.fuse_regions(self.summaries(), &present, &regions, &rules.fusion, time.wall());
-        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules: rules.set };
+        let (rules, fused) = rules.into_fields(&mut self.archive, fused);
+        let snapshot = Snapshot { taken_at, counts, contents: Contents::Regions { regions, fused }, rules };
         self.reports.on_proposed(cx.now.mono);
         let Some(hierarchy) = &mut self.hierarchy else { return };
         hierarchy.group_mut(cx, self.region.lead()).propose(cx, &mut self.archive, snapshot);

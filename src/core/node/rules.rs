@@ -1,4 +1,4 @@
-//! Agreed rules: how a change gets into documents, and when a gateway uses it (N1 to N4).
+//! Agreed rules: how a change gets into documents, and when a gateway uses it (N1 to N5).
 //!
 //! The top decides, or the only region of a flat cluster. The leader of each region puts what the top has committed into its
 //! next document.
@@ -13,10 +13,12 @@ use std::sync::Arc;
 use crate::alarm::judge::State;
 use crate::alarm::rule::Rule;
 use crate::alerting::Alerting;
+use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
-use crate::fusion::params::Rules;
+use crate::fusion::document::Fused;
+use crate::fusion::params::{FusionParams, Rules};
 use crate::hierarchy::Hierarchy;
 use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
@@ -43,6 +45,9 @@ pub(super) struct RuleState {
     /// Its fusion rules with those of the file, and the gateways that they were made for.
     fusion: Arc<Rules>,
     members: Vec<(NodeId, RegionId)>,
+    needs_members: bool,
+    /// The fusion rules that were compiled last. They are found again while they are held here.
+    compiled: Option<Arc<Rules>>,
     /// Its alarms for this region.
     pub alarms: Vec<Rule>,
     /// Digests of the rules of the file that still count.
@@ -60,6 +65,36 @@ pub(super) struct RuleState {
 pub(super) struct DocumentRules {
     pub set: Option<Arc<RuleSet>>,
     pub fusion: Arc<Rules>,
+    recorded: Recorded,
+}
+
+/// What a document records of the fusion rules of its estimates.
+#[derive(Clone, Debug)]
+enum Recorded {
+    All,
+    /// The rules of the file and the region's gateways, since it names the agreed rules by hash.
+    File(FusionParams, Vec<NodeId>),
+    /// It has no estimates: they were made with a large set other than its own.
+    Nothing,
+}
+
+impl DocumentRules {
+    /// The `rules` and `fused` of the document.
+    pub(super) fn into_fields(
+        self,
+        archive: &mut Archive,
+        fused: Option<Box<Fused>>,
+    ) -> (Option<Arc<RuleSet>>, Option<Box<Fused>>) {
+        self.set.iter().for_each(|set| archive.cache_rules(set));
+        let fused = match self.recorded {
+            Recorded::All => fused,
+            Recorded::File(params, members) => {
+                fused.map(|it| Box::new(Fused { params, members: Some(members), ..*it }))
+            }
+            Recorded::Nothing => None,
+        };
+        (self.set.map(|set| set.in_document()), fused)
+    }
 }
 
 impl RuleState {
@@ -69,6 +104,8 @@ impl RuleState {
         Self {
             fusion: Arc::new(params.fusion.clone()),
             members: Vec::new(),
+            needs_members: false,
+            compiled: None,
             alarms: Vec::new(),
             file: rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region),
             newest: set.clone(),
@@ -79,30 +116,30 @@ impl RuleState {
     }
 
     /// Takes the rules of the documents on disk, at a start.
-    pub(crate) fn recover_rules(&mut self, topology: Topology<'_>) {
+    pub(crate) fn recover_rules(&mut self, topology: Topology<'_>, archive: &Archive) {
         let on_disk = |group: &Group| {
             // The genesis of a recovered cluster has the rules of the old one.
             group.committed().or(Some(group.accepted()).filter(|first| first.header().genesis.is_some())).cloned()
         };
         if let Some(document) = topology.top().and_then(on_disk) {
-            self.note_rules(&document);
+            self.note_rules(archive, &document);
         }
         if let Some(document) = topology.group().and_then(on_disk) {
-            self.use_rules_of(topology, &document);
+            self.use_rules_of(topology, archive, &document);
         }
     }
 
     /// A document of the region or the top is committed.
-    pub(super) fn note_rules(&mut self, document: &Document) {
-        if let Some(set) = document.header().rules.as_ref().filter(|set| set.number > self.newest.number) {
-            self.newest = set.clone();
+    pub(super) fn note_rules(&mut self, archive: &Archive, document: &Document) {
+        if let Some(set) = rules_after(self.newest.number, archive, document) {
+            self.newest = set;
         }
     }
 
     /// A document of the region is committed, and on disk (N3).
-    pub(crate) fn use_rules_of(&mut self, topology: Topology<'_>, document: &Document) {
-        self.note_rules(document);
-        if let Some(set) = document.header().rules.clone().filter(|set| set.number > self.set.number) {
+    pub(crate) fn use_rules_of(&mut self, topology: Topology<'_>, archive: &Archive, document: &Document) {
+        self.note_rules(archive, document);
+        if let Some(set) = rules_after(self.set.number, archive, document) {
             self.use_rules(topology, set);
         }
     }
@@ -113,10 +150,11 @@ impl RuleState {
 
         let params = topology.params;
         self.file = rules_report::digests(&params.fusion, &params.alarms.rules, &set, &params.region);
-        if fusion != *self.fusion {
-            self.fusion = Arc::new(fusion);
+        if fusion != self.fusion {
+            self.fusion = fusion;
         }
         self.refused.take_if(|(number, _)| *number <= set.number);
+        self.needs_members = set.needs_members();
         self.set = set;
         self.members = members;
         self.alarms = alarms;
@@ -128,32 +166,54 @@ impl RuleState {
         topology: Topology<'_>,
         set: &RuleSet,
         members: &[(NodeId, RegionId)],
-    ) -> Option<(Rules, Vec<Rule>)> {
+    ) -> Option<(Arc<Rules>, Vec<Rule>)> {
         if self.refused.as_ref().is_some_and(|(number, _)| *number == set.number) {
             return None;
         }
-        let fusion = set.fusion(&topology.params.fusion, members);
+        let fusion = set.shared_fusion(&topology.params.fusion, members);
+        self.compiled = fusion.clone().ok();
         let both = fusion.and_then(|fusion| Ok((fusion, set.alarms(&topology.params.region)?)));
         both.map_err(|why| self.refused = Some((set.number, why.chars().take(300).collect()))).ok()
     }
 
     /// The rules for the next document of the region, or of the top: the newest that it may have (N2).
-    pub(crate) fn rules_for_document(&mut self, topology: Topology<'_>, is_top: bool) -> DocumentRules {
+    pub(crate) fn rules_for_document(
+        &mut self,
+        topology: Topology<'_>,
+        archive: &Archive,
+        is_top: bool,
+    ) -> DocumentRules {
+        self.follow_members(topology);
         let group = if is_top { topology.top() } else { topology.group() };
         let decides = group.map(Group::id) == topology.deciding_group().map(Group::id);
-        let accepted = group.and_then(|group| group.accepted().header().rules.clone());
+        let accepted = group.map(Group::accepted);
         let pending = if decides { self.pending.as_ref().map(|(_, set)| set.clone()) } else { None };
-        let known = [pending, Some(self.newest.clone()), accepted.clone()];
+        let known = [pending, Some(self.newest.clone()), accepted.and_then(|document| archive.rules_of(document))];
         // For equal numbers the last set wins, which is the committed one.
-        let set = known.into_iter().flatten().max_by_key(|set| set.number).filter(|set| set.number > 0);
+        let set = known.into_iter().flatten().max_by_key(|set| set.number).unwrap_or_default();
+        let accepted = accepted.and_then(|document| document.header().rules.clone());
         let readable = |fusion| compat::in_common_edition(topology.replication, fusion);
-        let Some(newer) = set.clone().filter(|set| set.number != self.set.number) else {
-            return DocumentRules { set, fusion: readable(self.fusion.clone()) };
+        let members = if set.number == self.set.number { self.members.clone() } else { members_for(topology, &set) };
+        let fusion = if accepted.as_ref().is_some_and(|accepted| accepted.number > set.number) {
+            None
+        } else if set.number == self.set.number {
+            Some(self.fusion.clone())
+        } else {
+            self.compile(topology, &set, &members).map(|(fusion, _)| fusion)
         };
-        match self.compile(topology, &newer, &members_for(topology, &newer)) {
-            Some((fusion, _)) => DocumentRules { set, fusion: readable(Arc::new(fusion)) },
-            None => DocumentRules { set: accepted, fusion: readable(self.fusion.clone()) },
-        }
+        // A leader that cannot use the newest set repeats the accepted one.
+        let Some(fusion) = fusion else {
+            let recorded = if self.set.body.is_some() { Recorded::Nothing } else { Recorded::All };
+            return DocumentRules { set: accepted, fusion: readable(self.fusion.clone()), recorded };
+        };
+        let recorded = if set.body.is_some() {
+            let local = members.into_iter().filter(|(_, region)| !is_top && *region == topology.params.region);
+            let file = readable(Arc::new(topology.params.fusion.clone()));
+            Recorded::File(file.params().clone(), local.map(|(node, _)| node).collect())
+        } else {
+            Recorded::All
+        };
+        DocumentRules { set: (set.number > 0).then_some(set), fusion: readable(fusion), recorded }
     }
 
     fn answer_pending(&mut self, topology: Topology<'_>, cx: &mut Cx<'_>) {
@@ -200,7 +260,12 @@ impl RuleState {
             return Err(RefusedCommand::RulesChanged);
         }
         let params = topology.params;
-        set.fusion(&params.fusion, &members_for(topology, &set)).map_err(RefusedCommand::Rules)?;
+        let outdated = compat::members_without_rules_by_hash(topology.replication);
+        if set.body.is_some() && !outdated.is_empty() {
+            return Err(RefusedCommand::NotUpgraded(outdated.join(", ")));
+        }
+        let fusion = set.shared_fusion(&params.fusion, &members_for(topology, &set));
+        self.compiled = Some(fusion.map_err(RefusedCommand::Rules)?);
         set.alarms(&params.region).map_err(RefusedCommand::Rules)?;
         self.pending = Some((request, set));
         Ok(())
@@ -208,7 +273,7 @@ impl RuleState {
 
     /// Compiles the set in use again if it depends on the gateways, and those have changed.
     fn follow_members(&mut self, topology: Topology<'_>) {
-        if self.set.needs_members() && members_for(topology, &self.set) != self.members {
+        if self.needs_members && members_for(topology, &self.set) != self.members {
             self.use_rules(topology, self.set.clone());
         }
     }
@@ -299,6 +364,12 @@ impl Node {
             self.replication.publish(cx, system::channel(rules_report::CHANNEL), report);
         }
     }
+}
+
+/// The rules of a document, if their number is higher than this one.
+fn rules_after(number: u64, archive: &Archive, document: &Document) -> Option<Arc<RuleSet>> {
+    document.header().rules.as_ref().filter(|set| set.number > number)?;
+    archive.rules_of(document)
 }
 
 /// The rule reports of all gateways, not decoded.

@@ -122,6 +122,7 @@ impl Node {
                 let current = self.hierarchy.as_ref().map(|hierarchy| hierarchy.group().newest());
                 self.archive.fetch(cx, content, hash, current, from);
             }
+            consensus::Fact::FetchRules { hash, from } => self.archive.fetch_rules(cx, hash, from),
             consensus::Fact::WantCheckpoint => self.propose_global(cx),
             consensus::Fact::Committed { position, document } => self.on_global_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_top_leadership(cx),
@@ -143,7 +144,7 @@ impl Node {
         self.follow_epochs(cx);
         self.answer_regions(cx);
         self.joining.join_region(cx, topology!(self), &mut self.archive);
-        self.rule_state.note_rules(document);
+        self.rule_state.note_rules(&self.archive, document);
         self.tick_rules(cx);
     }
 

@@ -20,7 +20,7 @@ const UNITS: [(u32, [&str; 3]); 4] = [
 const DAYS_MAX: u32 = 100 * 366;
 
 impl Retention {
-    fn as_millis(self) -> u64 {
+    pub(super) fn as_millis(self) -> u64 {
         u64::from(self.0) * 86_400_000
     }
 }
@@ -59,13 +59,13 @@ impl Rules {
         if channel.is_system() {
             return self.longest_keep_ms();
         }
-        self.addition((region, node, channel), |rule| rule.keep.is_some())?.keep.map(Retention::as_millis)
+        self.first_with((region, node, channel), |rule| rule.keep.is_some())?.keep.map(Retention::as_millis)
     }
 
     /// The longest retention of any rule, in milliseconds.
     #[doc(hidden)]
     pub fn longest_keep_ms(&self) -> Option<u64> {
-        self.params.sensors.iter().filter_map(|rule| rule.keep).map(Retention::as_millis).max()
+        self.longest_keep_ms
     }
 }
 

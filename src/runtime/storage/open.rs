@@ -1,5 +1,6 @@
 //! Opens a data directory and recovers a node's state.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use crate::{entropy, file};
 use sensorctl_core::hard_state::{HardState, HeldBody, Position, Recovered, StoreIdentity};
 use sensorctl_core::id::{ClusterId, GroupId, Hash, Index, NameError, StoreId};
 use sensorctl_core::ledger::body::Body;
+use sensorctl_core::ledger::document::Document;
 use sensorctl_core::roster::Line;
 
 /// Bytes of pages that a store keeps in memory.
@@ -245,6 +247,9 @@ impl Storage {
         if let Some(hash) = newest.filter(|hash| bodies.iter().all(|body| body.hash() != *hash)) {
             bodies.extend(self.body(&hash).ok().flatten());
         }
+        // A set that is missing or damaged is fetched again with the next document.
+        let rules: BTreeSet<Hash> = recovered.documents.iter().filter_map(Document::rules_body).collect();
+        bodies.extend(rules.iter().filter_map(|hash| self.body(hash).ok().flatten()));
         recovered.bodies = bodies;
 
         recovered.own = self.own_entries().map_err(|error| open_failure(dir, error))?.into_values().collect();

@@ -1,14 +1,18 @@
 //! Reads documents, bodies and the ledger while the node runs, verifying each against its key.
 
+use std::collections::BTreeSet;
+
 use redb::ReadableDatabase;
 
 use crate::storage::compression::decompress;
 use crate::storage::tables::unseal;
 use crate::storage::{Storage, tables};
+use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Hash, Index};
 use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
+use sensorctl_core::state::entry::{Entry, Key};
 
 /// Why stored data could not be read. The node continues; peers may have it.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +71,20 @@ impl Storage {
         let corrupt = |why: String| ReadError::Corrupt { what: format!("body {}", hash.short()), why };
         let bytes = decompress("body", bytes.value()).map_err(|error| corrupt(error.why))?;
         Body::from_packed(&bytes[..], *hash).map(Some).map_err(|error| corrupt(error.to_string()))
+    }
+
+    /// The fusion rules with which a checkpoint's estimates of these readings were made. `None` if it has no estimates,
+    /// or its rules are not stored or are of a newer version.
+    ///
+    /// # Errors
+    /// [`ReadError`] if the disk fails.
+    #[doc(hidden)]
+    pub fn fusion_rules(&self, document: &Document, readings: &[(Key, Entry)]) -> Result<Option<Rules>, ReadError> {
+        let body = document.rules_body().map(|hash| self.body(&hash)).transpose()?.flatten();
+        let set = body.and_then(|body| document.header().rules.as_ref()?.resolve(&body));
+        let origins: BTreeSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
+        let fused = document.estimates_with(set.as_deref(), |node| origins.contains(node));
+        Ok(fused.ok().flatten().and_then(|fused| Rules::new(fused.params).ok()))
     }
 
     /// Whether the body with this hash is stored.

@@ -55,6 +55,10 @@ pub enum RecoverError {
     /// The new store cannot be written.
     #[error(transparent)]
     Write(#[from] WriteError),
+    /// The checkpoint names its rules by hash, and the store lacks them.
+    #[doc(hidden)]
+    #[error("the rules of this checkpoint are not held here; recover from a newer checkpoint, or from a backup")]
+    NoRules,
     /// Nothing to move: the store is in memory.
     #[error("a store in memory cannot be recovered")]
     InMemory,
@@ -82,6 +86,10 @@ impl Storage {
             Some(hash) => self.body(&hash)?,
             None => None,
         };
+        let rules = match recovery.from.rules_body() {
+            Some(hash) => Some(self.body(&hash)?.ok_or(RecoverError::NoRules)?),
+            None => None,
+        };
         let mark = self.clock_mark()?;
         let store = StoreId(entropy::bits());
         let voter = Voter { node: recovery.node.clone(), store };
@@ -106,10 +114,12 @@ impl Storage {
         records.extend(mark.map(Record::ClockMark));
         records.extend(own.into_iter().map(Record::Own));
         records.extend(recovery.roster.into_lines().map(|(about, line)| Record::Roster(about, line)));
+        records.extend(rules.map(Record::Body));
         let readings = body.as_ref().map(|_| header.counts.readings);
         if let Some(body) = body {
             let taken_at = header.taken_at.time.wall();
-            let stored = HeldBody { index: Index(0), taken_at, hash: body.hash(), global: None };
+            let rules = recovery.from.rules_body();
+            let stored = HeldBody { index: Index(0), taken_at, hash: body.hash(), global: None, rules };
             records.extend([Record::Body(body), Record::KeepBody(stored)]);
         }
         fresh.commit(vec![(PersistSeq(1), records)])?;

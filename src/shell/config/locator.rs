@@ -16,6 +16,8 @@ pub(super) struct Locator<'a> {
     file: &'a str,
     text: &'a str,
     document: OnceCell<Option<DeValue<'a>>>,
+    /// The offsets of the line feeds.
+    line_ends: OnceCell<Vec<usize>>,
     /// Prefixes under which a path is looked up, each with the number of leading components to skip.
     roots: Vec<(Path, usize)>,
     /// Appended to each location.
@@ -25,18 +27,19 @@ pub(super) struct Locator<'a> {
 impl<'a> Locator<'a> {
     /// For the settings of a file.
     pub(super) fn new(text: &'a str, file: &'a str) -> Self {
-        Self { file, text, document: OnceCell::new(), roots: vec![(Path::new(), 0)], note: String::new() }
+        let roots = vec![(Path::new(), 0)];
+        Self { file, text, document: OnceCell::new(), line_ends: OnceCell::new(), roots, note: String::new() }
     }
 
     /// A locator for settings nested in parts of the same file. The first root that has a setting wins; the last is the
     /// fallback.
     pub(super) fn under(&self, roots: Vec<(Path, usize)>, note: String) -> Self {
-        Self { file: self.file, text: self.text, document: OnceCell::new(), roots, note }
+        Self { roots, note, ..Self::new(self.text, self.file) }
     }
 
     /// This locator for another version of the text with the same offsets.
     pub(super) fn of_text<'b>(&'b self, text: &'b str) -> Locator<'b> {
-        Locator { file: self.file, text, document: OnceCell::new(), roots: self.roots.clone(), note: self.note.clone() }
+        Locator { roots: self.roots.clone(), note: self.note.clone(), ..Locator::new(text, self.file) }
     }
 
     /// `file:line` of a setting, or of the innermost table that would hold it.
@@ -80,13 +83,18 @@ impl<'a> Locator<'a> {
 
     /// The line of a byte of the file, as it is written.
     pub(crate) fn line_text(&self, at: usize) -> &'a str {
-        let line = line_of(self.text, at);
-        self.text.lines().nth(line - 1).unwrap_or_default()
+        self.text.lines().nth(self.line_of(at) - 1).unwrap_or_default()
     }
 
     /// `file:line` of a byte of the file.
     pub(super) fn line(&self, at: usize) -> String {
-        format!("{}:{}{}", self.file, line_of(self.text, at), self.note)
+        format!("{}:{}{}", self.file, self.line_of(at), self.note)
+    }
+
+    /// The line of a byte, from 1.
+    fn line_of(&self, at: usize) -> usize {
+        let ends = self.line_ends.get_or_init(|| self.text.match_indices('\n').map(|(end, _)| end).collect());
+        ends.partition_point(|end| *end < at) + 1
     }
 
     /// The position of the last path component that exists, and whether all exist.
@@ -126,11 +134,6 @@ fn texts_at(value: &Spanned<DeValue<'_>>, show: &mut impl FnMut(&str, usize)) {
         DeValue::String(text) => show(text, value.span().start),
         other => texts(other, show),
     }
-}
-
-/// The line of a byte, from 1.
-fn line_of(text: &str, at: usize) -> usize {
-    text.as_bytes()[..at.min(text.len())].iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
 fn document(text: &str) -> Option<DeValue<'_>> {

@@ -4,7 +4,7 @@
 
 pub mod saved;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use serde_json::{Map, Value};
@@ -14,14 +14,15 @@ use crate::config::locator::Locator;
 use crate::config::raw::RawNode;
 use crate::config::{ConfigError, error, fusion, text};
 use sensorctl_core::id::RegionId;
-use sensorctl_core::ledger::rules::{ALARM, Table};
+use sensorctl_core::ledger::rules::{ALARM, ByName, Table};
 use sensorctl_core::time::Wall;
 
-/// Maximum size of the rules as `rules show` prints them. With quotes escaped, they must pass between gateways unsplit.
-pub(crate) const TEXT_BYTES_MAX: usize = 48 * 1024;
-/// Maximum file size, including comments.
-const FILE_BYTES_MAX: usize = 1024 * 1024;
-const ALARMS_MAX: usize = 256;
+/// Maximum size of a text of rules.
+pub(crate) const TEXT_BYTES_MAX: usize = 16 << 20;
+const ALARMS_MAX: usize = 10_000;
+/// What version 0.1.1 takes, as `rules show` prints it. Documents carry such rules themselves.
+const SMALL_TEXT_BYTES_MAX: usize = 48 * 1024;
+const SMALL_ALARMS_MAX: usize = 256;
 const REGIONS: &str = "regions";
 
 /// The rules of a file.
@@ -39,12 +40,16 @@ pub struct RulesFile {
 /// # Errors
 /// [`ConfigError`] names file, line and what is wrong.
 pub fn load(path: &Path) -> Result<RulesFile, ConfigError> {
-    parse(&text::read(path)?, &path.display().to_string())
+    parse(&read(path)?, &path.display().to_string())
+}
+
+fn read(path: &Path) -> Result<String, ConfigError> {
+    text::read_at_most(path, TEXT_BYTES_MAX as u64, "rules")
 }
 
 /// Whether a file has rules, and none of the other sections of a gateway's file.
 pub fn is_rules_file(path: &Path) -> bool {
-    let table = text::read(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
+    let table = read(path).ok().and_then(|text| text.parse::<toml::Table>().ok()).unwrap_or_default();
     !table.is_empty() && table.keys().all(|key| key == ALARM || key == "fusion")
 }
 
@@ -53,12 +58,7 @@ pub fn is_rules_file(path: &Path) -> bool {
 /// # Errors
 /// [`ConfigError`] names the line and what is wrong.
 pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
-    if text.len() > FILE_BYTES_MAX {
-        return Err(ConfigError::new(format!(
-            "{file}: has {} bytes; at most {FILE_BYTES_MAX} are allowed",
-            text.len()
-        )));
-    }
+    check_size(text.len(), file)?;
     let at = Locator::new(text, file);
     let mut found = Vec::new();
     let mut add = |path: &[&str], why: String| found.push(format!("{}: {} {why}", at.place(path), alarms::name(path)));
@@ -75,19 +75,29 @@ pub fn parse(text: &str, file: &str) -> Result<RulesFile, ConfigError> {
     let tables = tables(&raw, scopes);
     check_alarms(&raw, &tables, &mut add);
     ConfigError::from_findings(found)?;
-    let bytes = render(&tables).len();
-    if bytes > TEXT_BYTES_MAX {
-        let hint = "combine similar rules with `*` or `{room}`, or remove old calibration records";
-        return Err(ConfigError::new(format!(
-            "{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}"
-        )));
-    }
+    check_size(render(&tables).len(), file)?;
     let warning = |(path, why): (Vec<String>, String)| {
         format!("{}: fusion.{why}", at.place(&[vec!["fusion".into()], path].concat()))
     };
     // The inputs of a derived value may be groups in the gateways' files, which only a gateway can tell.
     let warnings = fusion::warnings(&raw, &rules).into_iter().filter(|(path, _)| path[0] != "derived");
     Ok(RulesFile { tables, doubts: warnings.map(warning).collect(), complete_at: saved::complete_at(text) })
+}
+
+fn check_size(bytes: usize, file: &str) -> Result<(), ConfigError> {
+    if bytes <= TEXT_BYTES_MAX {
+        return Ok(());
+    }
+    let hint = "combine similar rules with `*` or `{room}`";
+    Err(ConfigError::new(format!("{file}: the rules have {bytes} bytes, and {TEXT_BYTES_MAX} are allowed; {hint}")))
+}
+
+/// Whether documents must name these rules by hash, which released versions cannot use.
+pub(crate) fn are_large(tables: &[Table]) -> bool {
+    // An empty line separates the tables.
+    let mut bytes = tables.iter().map(|table| render_keys(&table.kind, &keys_of(table)).len() + 1);
+    bytes.try_fold(SMALL_TEXT_BYTES_MAX + 1, usize::checked_sub).is_none()
+        || tables.iter().filter(|table| table.kind == ALARM).count() > SMALL_ALARMS_MAX
 }
 
 /// For each kind of table, the regions to which each table applies.
@@ -147,11 +157,12 @@ fn check_alarms(raw: &RawNode, tables: &[Table], add: &mut impl FnMut(&[&str], S
         return add(&[ALARM], format!("appears {} times; at most {ALARMS_MAX} are allowed", raw.alarm.len()));
     }
     let tables: Vec<&Table> = tables.iter().filter(|table| table.kind == ALARM).collect();
+    let by_name = ByName::new(tables.iter().copied());
     for (at, (alarm, table)) in raw.alarm.iter().zip(&tables).enumerate() {
-        let overlaps = |other: &&Table| table.regions.is_empty() || table.regions.iter().any(|it| other.applies_in(it));
+        let overlaps = |other: &Table| table.regions.is_empty() || table.regions.iter().any(|it| other.applies_in(it));
         if let Err(error) = alarm.rule().check() {
             add(&[ALARM, &at.to_string(), error.key], error.why);
-        } else if tables[..at].iter().any(|other| other.name() == table.name() && overlaps(other)) {
+        } else if by_name.find(table, overlaps).is_some_and(|(other, _)| other < at) {
             let why = "is used by another alarm in the same region; give each a name of its own, or other regions";
             add(&[ALARM, &at.to_string(), "name"], why.to_owned());
         }
@@ -227,13 +238,21 @@ impl Difference<'_> {
 
 /// The rules that were added, changed or removed. There are none if only their order differs.
 pub fn differences<'a>(before: &'a [Table], after: &'a [Table]) -> Vec<Difference<'a>> {
-    let mut gone: Vec<&Table> = before.iter().filter(|table| !after.iter().any(|it| it.is_same(table))).collect();
-    let mut all = Vec::new();
-    for table in after.iter().filter(|table| !before.iter().any(|it| it.is_same(table))) {
-        let same = gone.iter().position(|old| old.kind == table.kind && old.name() == table.name());
-        all.push(Difference { before: same.map(|at| gone.remove(at)), after: Some(table) });
+    let lacking = |tables: &'a [Table], others: &'a [Table]| {
+        let others = ByName::new(others);
+        tables.iter().filter(move |table| others.find(table, |it| it.is_same(table)).is_none())
+    };
+    let mut all: Vec<_> = lacking(after, before).map(|table| Difference { before: None, after: Some(table) }).collect();
+    let mut added = BTreeMap::<_, VecDeque<usize>>::new();
+    for (at, table) in all.iter().filter_map(|difference| difference.after).enumerate() {
+        added.entry((table.name(), &table.kind)).or_default().push_back(at);
     }
-    all.extend(gone.into_iter().map(|table| Difference { before: Some(table), after: None }));
+    for table in lacking(before, after) {
+        match added.get_mut(&(table.name(), &table.kind)).and_then(VecDeque::pop_front) {
+            Some(at) => all[at].before = Some(table),
+            None => all.push(Difference { before: Some(table), after: None }),
+        }
+    }
     all
 }
 
@@ -289,6 +308,20 @@ above = 41.0
         let other = parse(&TEXT.replace("5.0", "4.0").replace("\"**\"", "\"a\""), "rules.toml").unwrap().tables;
         let expected = r#"added fusion.sensor "a", changed alarm "warm", removed fusion.sensor "**""#;
         assert_eq!(summary(&tables, &other), expected);
+    }
+
+    #[test]
+    fn rules_are_large_from_the_first_byte_that_a_released_version_refuses() {
+        let of_length = |bytes: usize| {
+            let text =
+                |origin: &str| format!("[[fusion.sensor]]\nsensors = \"a\"\noffset = 1.0\norigin = \"{origin}\"\n");
+            let mut tables = parse(&text("x"), "rules.toml").unwrap().tables;
+            tables[0].keys["origin"] = "x".repeat(bytes - text("").len()).into();
+            tables
+        };
+        assert!(!are_large(&of_length(SMALL_TEXT_BYTES_MAX)) && are_large(&of_length(SMALL_TEXT_BYTES_MAX + 1)));
+        let refused = parse(&"\n".repeat(TEXT_BYTES_MAX + 1), "rules.toml").unwrap_err().to_string();
+        assert!(refused.contains("16777216 are allowed"), "{refused}");
     }
 
     #[test]

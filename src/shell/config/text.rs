@@ -42,15 +42,20 @@ const BYTES_MAX: u64 = 2 << 20;
 /// # Errors
 /// If the file is unreadable or not UTF-8. The error names the detected format or the first invalid line.
 pub(super) fn read(path: &Path) -> Result<String, ConfigError> {
+    read_at_most(path, BYTES_MAX, "settings")
+}
+
+/// Like [`read`], for `what` has another limit.
+pub(super) fn read_at_most(path: &Path, bytes_max: u64, what: &str) -> Result<String, ConfigError> {
     let file = path.display();
     let mut bytes = Vec::new();
     std::fs::File::open(path)
-        .and_then(|opened| opened.take(BYTES_MAX + 1).read_to_end(&mut bytes))
+        .and_then(|opened| opened.take(bytes_max + 1).read_to_end(&mut bytes))
         .map_err(|error| ConfigError::new(format!("{file}: {error}")))?;
-    if bytes.len() as u64 > BYTES_MAX {
-        let limit = BYTES_MAX >> 20;
+    if bytes.len() as u64 > bytes_max {
+        let limit = bytes_max >> 20;
         return Err(ConfigError::new(format!(
-            "{file}: settings and rules have at most {limit} MiB; is this the right file?"
+            "{file}: {what} have at most {limit} MiB; is this the right file?"
         )));
     }
     decode(bytes).map_err(|(line, why)| match line {

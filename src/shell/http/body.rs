@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use futures_util::{FutureExt, StreamExt};
 use hyper::body::Body as _;
 
+use crate::config::rules;
 use crate::http::budget::{Budget, SHORT_BYTES_MAX};
 use crate::http::error::Failure;
 use sensorctl_core::roster::Role;
@@ -15,6 +16,8 @@ use sensorctl_runtime::task;
 
 /// Largest body of a request, in bytes.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Largest body of an administrator's request: the longest rules, with their quotes and line feeds escaped.
+pub(super) const ADMIN_BYTES_MAX: usize = 2 * rules::TEXT_BYTES_MAX;
 /// How long a body may take to arrive.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the rest of a refused body is drained.
@@ -31,7 +34,11 @@ pub(super) async fn bytes_of(
     body: Body,
 ) -> Result<Bytes, Failure> {
     // Routes below the write role never draw on the budget.
-    let bytes_max = if role >= Some(Role::Write) { BYTES_MAX } else { SHORT_BYTES_MAX };
+    let bytes_max = match role {
+        Some(Role::Admin) => ADMIN_BYTES_MAX,
+        Some(Role::Write) => BYTES_MAX,
+        Some(Role::Read) | None => SHORT_BYTES_MAX,
+    };
     let announced = body.size_hint().lower();
     let mut parts = body.into_data_stream();
     let outcome = {

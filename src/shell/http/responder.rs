@@ -13,13 +13,16 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::http::auth::access::Connection;
+use crate::http::body::ADMIN_BYTES_MAX;
+use crate::http::budget::Budget;
 use crate::http::error::LEADER;
-use crate::http::remote::compress;
+use crate::http::remote::{UPLOAD, compress, decompress};
 use crate::http::service::ApiService;
 use crate::offload::offload;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::message::query::{Ask, Outcome, Part, Query};
 use sensorctl_core::queries::PART_BYTES_MAX;
+use sensorctl_core::roster::Role;
 use sensorctl_runtime::runner::NodeHandle;
 
 /// Requests of other gateways that are open at a time, watches included.
@@ -36,21 +39,20 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
     let mut incoming = node.incoming_queries();
     let mut open: BTreeMap<(Option<NodeId>, u64), mpsc::Sender<Query>> = BTreeMap::new();
     let mut tasks = JoinSet::new();
+    let uploads = Budget::default();
     while let Some(query) = incoming.recv().await {
         while tasks.try_join_next().is_some() {}
         open.retain(|_, parts| !parts.is_closed());
         let key = (query.route.first().cloned(), query.id);
         let why = match (&query.ask, open.get(&key)) {
-            (Ask::Part(_), Some(parts)) => {
+            (_, Some(parts)) => {
                 let _ = parts.try_send(query);
                 continue;
             }
-            // Ignore a duplicate request.
-            (Ask::Start { .. }, Some(_)) => continue,
             (Ask::Start { .. }, None) if open.len() < OPEN_MAX => {
                 let (parts, requests) = mpsc::channel(1);
                 open.insert(key, parts);
-                tasks.spawn(respond(node.clone(), service.clone(), query, requests));
+                tasks.spawn(respond(node.clone(), service.clone(), uploads.clone(), query, requests));
                 continue;
             }
             (Ask::Start { .. }, None) => format!("it is already handling {OPEN_MAX} requests from other gateways"),
@@ -60,8 +62,27 @@ pub(super) async fn run(node: NodeHandle, service: Arc<ApiService>) {
     }
 }
 
-async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, mut requests: mpsc::Receiver<Query>) {
+async fn respond(
+    node: NodeHandle,
+    service: Arc<ApiService>,
+    uploads: Budget,
+    mut query: Query,
+    mut requests: mpsc::Receiver<Query>,
+) {
+    let mut uploaded = uploads.buffer();
+    while let Ask::Start { method, body, .. } = &query.ask
+        && method == UPLOAD
+    {
+        let fits = |part: &Bytes| query.role == Role::Admin && uploaded.len() + part.len() <= ADMIN_BYTES_MAX;
+        if decompress(body).ok().filter(fits).is_none_or(|part| uploaded.push(&part).is_err()) {
+            return node.answer_query(&query, Outcome::Failed("the request is too long".to_owned())).await;
+        }
+        node.answer_query(&query, Outcome::Part(Part::default())).await;
+        let Ok(Some(next)) = timeout(REQUESTER_TIMEOUT, requests.recv()).await else { return };
+        query = next;
+    }
     let Ask::Start { method, path, body } = std::mem::replace(&mut query.ask, Ask::Part(0)) else { return };
+    let body = if uploaded.len() > 0 { Bytes::from(uploaded) } else { body.into() };
     let request = Request::builder().method(method.as_str()).uri(path).header(CONTENT_TYPE, "application/json");
     let request =
         query.route.first().into_iter().fold(request, |request, requester| request.extension(requester.clone()));
@@ -89,10 +110,14 @@ async fn respond(node: NodeHandle, service: Arc<ApiService>, mut query: Query, m
             return;
         }
         // The next query may arrive by another route.
-        match timeout(REQUESTER_TIMEOUT, requests.recv()).await {
-            Ok(Some(next)) if next.ask == Ask::Part(number + 1) => query = next,
-            _ => return,
-        }
+        query = loop {
+            match timeout(REQUESTER_TIMEOUT, requests.recv()).await {
+                Ok(Some(next)) if next.ask == Ask::Part(number + 1) => break next,
+                // Ignore a duplicate request.
+                Ok(Some(Query { ask: Ask::Start { .. }, .. })) => {}
+                _ => return,
+            }
+        };
     }
 }
 

@@ -15,8 +15,8 @@ use sensorctl_core::fusion::groups::{GroupKey, Groups};
 use sensorctl_core::fusion::params::{Rules, SensorRule};
 use sensorctl_core::hard_state::Position;
 use sensorctl_core::id::{GroupId, Index, RegionId};
-use sensorctl_core::ledger::body::Body;
 use sensorctl_core::ledger::document::Document;
+use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_core::time::Wall;
 use sensorctl_runtime::runner::NodeHandle;
 use sensorctl_runtime::storage::ReadError;
@@ -148,11 +148,15 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
     let mut all = Vec::new();
     let mut lost = 0;
     if let Some(hash) = &header.body
-        && (expected > 0 || fused.params.sensors.iter().any(SensorRule::has_record))
+        && (expected > 0 || fused.members.is_some() || fused.params.sensors.iter().any(SensorRule::has_record))
     {
-        let at = header.taken_at.time.wall();
-        match node.storage().body(hash)?.and_then(|body| compute(fused, &body, &node.params().region, at)) {
-            Some(computed) => all = computed,
+        let entries = node.storage().body(hash)?.and_then(|body| body.entries().ok());
+        let readings: Option<Vec<_>> = entries.map(|all| all.into_iter().map(KeyedEntry::into_parts).collect());
+        let rules = readings.as_ref().map(|readings| node.storage().fusion_rules(document, readings)).transpose()?;
+        match readings.zip(rules.flatten()) {
+            Some((readings, rules)) => {
+                all = compute(fused, &rules, readings, &node.params().region, header.taken_at.time.wall());
+            }
             None => lost = expected.max(1),
         }
     }
@@ -162,15 +166,14 @@ fn estimates(node: &NodeHandle, document: &Document) -> Result<(Vec<Estimate>, u
 }
 
 /// The estimates that a document may lack.
-fn compute(fused: &Fused, body: &Body, region: &RegionId, at: Wall) -> Option<Vec<Estimate>> {
-    let rules = Rules::new(fused.params.clone()).ok()?;
+fn compute(fused: &Fused, rules: &Rules, readings: Vec<(Key, Entry)>, region: &RegionId, at: Wall) -> Vec<Estimate> {
     let mut groups = Groups::new(rules.clone());
     let mut calibrated = BTreeSet::new();
-    for entry in body.entries().ok()?.into_iter().filter(|entry| !entry.channel.is_system()) {
+    for (key, entry) in readings.into_iter().filter(|(key, _)| !key.channel.is_system()) {
         let Some(reading) = entry.value.reading() else { continue };
-        groups.put(region, &entry.origin, &entry.channel, &reading);
-        if rules.calibrated(region, &entry.origin, &entry.channel, &reading).is_some() {
-            calibrated.insert((entry.origin, entry.channel));
+        groups.put(region, &key.origin, &key.channel, &reading);
+        if rules.calibrated(region, &key.origin, &key.channel, &reading).is_some() {
+            calibrated.insert((key.origin, key.channel));
         }
     }
     let is_lacking = |key: &GroupKey| match (&key.rule, groups.lone(key, Some(region))) {
@@ -179,5 +182,5 @@ fn compute(fused: &Fused, body: &Body, region: &RegionId, at: Wall) -> Option<Ve
         (None, None) => fused.omitted > 0,
     };
     let keys = groups.subjects().into_iter().map(|(key, _)| key).filter(is_lacking);
-    Some(keys.map(|key| groups.estimate(&key, Some(region), at)).collect())
+    keys.map(|key| groups.estimate(&key, Some(region), at)).collect()
 }

@@ -137,8 +137,10 @@ impl Cluster {
         let keys =
             [("sensors".to_owned(), "**".into()), ("sigma".to_owned(), (id as f64).into())].into_iter().collect();
         let table = Table { kind: SENSOR.to_owned(), regions: Default::default(), keys, saved: None };
-        let set =
-            node.newest_rules().next(vec![table], Default::default(), "the operator".into(), String::new()).into();
+        let set = node.newest_rules().next(vec![table], Default::default(), "the operator".into(), String::new());
+        // With every third seed, most sets are named by hash, as large ones are.
+        let is_by_hash = self.plan.seed.is_multiple_of(3) && !set.number.is_multiple_of(4);
+        let set = if is_by_hash { set.with_body() } else { set }.into();
         self.queue.after(1_000, SimEvent::Operate { at: Some(m), command: Command::ApplyRules { set } });
     }
 

@@ -103,7 +103,14 @@ pub fn acknowledged(actor: Actor<'_>, ack: &CheckpointAck) -> OracleResult {
     }
     let pair = (ack.term, ack.index);
     match actor.store.hard(&ack.group).map(|hard| &hard.accepted) {
-        Some(accepted) if accepted.pair() == pair && accepted.hash == ack.hash => Ok(()),
+        Some(accepted) if accepted.pair() == pair && accepted.hash == ack.hash => {
+            match actor.store.documents.get(&ack.hash).and_then(Document::rules_body) {
+                Some(rules) if !actor.store.bodies.contains_key(&rules) => {
+                    Err(format!("{} acknowledges {pair:?} without its rules", ack.voter.node))
+                }
+                _ => Ok(()),
+            }
+        }
         // The voter has accepted a newer document since.
         Some(accepted) if accepted.pair() > pair => Ok(()),
         accepted => Err(format!("{} acknowledges {pair:?} {:?} and holds {accepted:?}", ack.voter.node, ack.hash)),

@@ -39,6 +39,10 @@ impl AgreedRules {
             return Err(format!("{at} has rules {} after {}", set.number, newest.1));
         }
         *newest = (*newest).max((header.index, set.number));
+        if set.named_body().is_some() {
+            let has_all_rules = header.fused.as_ref().is_some_and(|fused| fused.members.is_none());
+            return if has_all_rules { Err(format!("{at} repeats the rules that it names by hash")) } else { Ok(()) };
+        }
         let expected = set.fusion(&Rules::default(), &[])?;
         match header.fused.as_ref().filter(|fused| fused.params.sensors != expected.params().sensors) {
             Some(_) => Err(format!("{at} names rules {}, and its estimates were made with others", set.number)),
@@ -50,14 +54,14 @@ impl AgreedRules {
     ///
     /// # Errors
     /// If the set is not committed, or the gateway's store has used a newer one, in this incarnation or an earlier one.
-    pub fn in_use(&mut self, store: &Voter, set: &RuleSet) -> OracleResult {
+    pub fn in_use(&mut self, store: &Voter, set: &Arc<RuleSet>) -> OracleResult {
         let highest = self.used.get(store).copied().unwrap_or_default();
         if set.number < highest {
             return Err(format!("{} uses rules {} after {highest}", store.node, set.number));
         }
         if set.number > highest {
             self.used.insert(store.clone(), set.number);
-            if self.sets.get(&set.number).is_none_or(|committed| **committed != *set) {
+            if self.sets.get(&set.number).is_none_or(|committed| *committed != set.in_document()) {
                 return Err(format!("{} uses rules {} that are not committed", store.node, set.number));
             }
         }
@@ -93,7 +97,7 @@ mod tests {
         assert_eq!(rules.committed(&with(1, set("x"))), Ok(()));
         assert!(rules.committed(&with(2, set("y"))).unwrap_err().contains("other rules"));
         assert!(rules.committed(&with(2, RuleSet::default())).unwrap_err().contains("0 after 1"));
-        assert_eq!(rules.in_use(&store, &set("x")), Ok(()));
-        assert!(rules.in_use(&store, &RuleSet::default()).is_err());
+        assert_eq!(rules.in_use(&store, &set("x").into()), Ok(()));
+        assert!(rules.in_use(&store, &Arc::default()).is_err());
     }
 }

@@ -16,6 +16,7 @@ use crate::print::output::{Column, duration_ms, print_note, text, value_text};
 use crate::print::{output, time};
 use crate::verbs::alarms::replay::{Firing, Trial};
 use crate::verbs::alarms::survey::{MINUTE, Survey, joined};
+use crate::verbs::checkpoint::RuleSets;
 use crate::verbs::get::history::{Pages, PastArgs};
 use sensorctl_core::alarm::rule::{Checked, When};
 use sensorctl_core::fusion::params::Rules;
@@ -259,8 +260,11 @@ async fn agreed(client: &Client) -> Result<Rules, CliError> {
     let bytes = client.get_bytes(&format!("/v1/checkpoints/{}", latest.index), TIMEOUT).await?;
     let document = Document::parse(&String::from_utf8_lossy(&bytes))
         .map_err(|error| CliError::because("the newest checkpoint cannot be read", &error))?;
-    let params = document.header().fused.as_ref().map(|fused| fused.params.clone()).unwrap_or_default();
-    Rules::new(params).map_err(|error| CliError::because("the cluster's fusion rules are refused", &error))
+    let set = RuleSets::default().of(client, &document).await?;
+    let fused = document.estimates_with(set.as_deref(), |_| true);
+    let fused = fused.map_err(|why| CliError::failed(format!("the newest checkpoint cannot be used: {why}")))?;
+    Rules::new(fused.unwrap_or_default().params)
+        .map_err(|error| CliError::because("the cluster's fusion rules are refused", &error))
 }
 
 /// The readings of the newest checkpoint, if the gateway has them.

@@ -25,6 +25,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, number, print_note, text};
 use crate::print::{output, time};
 use crate::values;
+use crate::verbs::checkpoint::fetch_rules;
 use previous::{Identity, Previous, with_suffix};
 use region::RegionWriter;
 use sensorctl_core::id::{GroupId, RegionId};
@@ -103,15 +104,24 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             }
         })
         .map_err(|why| CliError::failed(format!("the gateway's answer is damaged: {why}")))?;
+    let rules = fetch_rules(&client, &document).await?;
+    if rules.is_none() && document.rules_body().is_some() {
+        return Err(CliError::failed("the gateway lacks the rules of its checkpoint").hint("ask another with --node"));
+    }
     let part = with_suffix(&args.file, ".part");
     let mut missing = Vec::new();
     let write = async {
         let mut file = BufWriter::new(std::fs::File::create(&part)?);
         file.write_all(&bytes)?;
+        let mut lines = HistoryWriter::new(&mut file);
+        rules.iter().try_for_each(|rules| lines.rules(rules))?;
         let previous = if args.no_history {
+            if rules.is_some() {
+                lines.finish()?;
+            }
             Previous::without_history(&args.file)
         } else {
-            let mut writer = Writer::begin(&client, &args.file, &document, &mut file).await?;
+            let mut writer = Writer::begin(&client, &args.file, &document, lines).await?;
             writer.write_regions(&client, &document, args.all).await?;
             writer.file.finish()?;
             written.blocks = writer.blocks;
@@ -153,12 +163,11 @@ struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     /// Writes the roster, and reads the files that exist at `path`.
-    async fn begin(client: &Client, path: &Path, checkpoint: &Document, file: W) -> Result<Self, CliError> {
+    async fn begin(client: &Client, path: &Path, checkpoint: &Document, mut file: HistoryWriter<W>) -> Result<Self, CliError> {
         let roster = roster(client).await?;
         let listed: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
         let stores = listed.chains.iter().map(|chain| chain.store);
         let previous = Previous::open(path, &Identity::new(checkpoint, roster.as_ref(), stores));
-        let mut file = HistoryWriter::new(file);
         if let Some(roster) = roster {
             file.roster(roster)?;
         }

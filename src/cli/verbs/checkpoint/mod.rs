@@ -5,10 +5,12 @@ mod export;
 mod latest;
 mod ls;
 mod recompute;
+mod rules;
 mod show;
 mod verify;
 
 pub use recompute::{EstimateError, RegionCheckpointError};
+pub(crate) use rules::{RuleSets, fetch_rules};
 pub use verify::{CheckpointId, Ledger, LedgerError, ledger};
 
 use std::time::Duration;

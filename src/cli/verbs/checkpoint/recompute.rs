@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Client;
 use crate::error::{CliError, Kind};
-use crate::verbs::checkpoint::{TIMEOUT, client_for_region};
+use crate::verbs::checkpoint::{RuleSets, TIMEOUT, client_for_region};
 use sensorctl_core::fusion::document::{Fused, Summary, summarize_again, verify};
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
 use sensorctl_core::ledger::document::{Document, DocumentError, Header};
+use sensorctl_core::ledger::rules::RuleSet;
 use sensorctl_core::state::entry::{Entry, Key, KeyedEntry};
 use sensorctl_shell::api::model::Status;
 
@@ -23,6 +24,7 @@ pub(super) struct Regions {
     unavailable: BTreeMap<RegionId, String>,
     /// The regions in `unavailable` in which no node responds.
     silent: BTreeSet<RegionId>,
+    pub sets: RuleSets,
 }
 
 /// Why a summary could not be recomputed.
@@ -66,7 +68,8 @@ impl From<RegionCheckpointError> for RecomputeError {
 
 impl Regions {
     pub(super) fn new(client: &Client) -> Self {
-        Self { client: client.clone(), status: None, unavailable: BTreeMap::new(), silent: BTreeSet::new() }
+        let sets = RuleSets::default();
+        Self { client: client.clone(), status: None, unavailable: BTreeMap::new(), silent: BTreeSet::new(), sets }
     }
 
     /// Regions whose readings are unavailable, with the reason.
@@ -127,20 +130,25 @@ impl Regions {
         index: Index,
         hash: Option<Hash>,
     ) -> Result<Option<Summary>, RecomputeError> {
-        let (document, body) = self.fetch(status, region, index).await?;
+        let (node, document, body) = self.fetch(status, region, index).await?;
         let document = Document::parse(&String::from_utf8_lossy(&document)).map_err(RegionCheckpointError::Document)?;
         if let Some(referenced) = hash.filter(|hash| document.hash() != *hash) {
             return Err(RegionCheckpointError::OtherDocument { found: document.hash(), referenced }.into());
         }
         let header = document.header();
-        let (Some(fused), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
+        let (Some(_), Some(referenced)) = (&header.fused, header.body) else { return Ok(None) };
         if Hash::of(&body) != referenced {
             return Err(RegionCheckpointError::BodyMismatch.into());
         }
         let entries = entries(&body).map_err(RegionCheckpointError::Estimates)?;
+        let set = self.sets.of(&node, &document).await.map_err(|error| RecomputeError::Missing(error.message))?;
+        if set.is_none() && document.rules_body().is_some() {
+            return Err(RecomputeError::Missing("its rules are no longer kept".to_owned()));
+        }
+        let fused = with_rules(&document, set.as_deref(), &entries).map_err(RegionCheckpointError::Estimates)?;
         let stored = entries.iter().map(|(key, entry)| (key.borrowed(), entry));
         let at = header.taken_at.time.wall();
-        let summary = summarize_again(fused, stored, region, index, at).map_err(EstimateError::Mismatch);
+        let summary = summarize_again(&fused, stored, region, index, at).map_err(EstimateError::Mismatch);
         Ok(Some(summary.map_err(RegionCheckpointError::Estimates)?))
     }
 
@@ -150,7 +158,7 @@ impl Regions {
         status: &Status,
         region: &RegionId,
         index: Index,
-    ) -> Result<(Vec<u8>, Vec<u8>), RecomputeError> {
+    ) -> Result<(Client, Vec<u8>, Vec<u8>), RecomputeError> {
         if self.silent.contains(region) {
             return Err(RecomputeError::Missing(self.unavailable.get(region).cloned().unwrap_or_default()));
         }
@@ -169,7 +177,7 @@ impl Regions {
                 Err(error) => Err(error),
             };
             match stored {
-                Ok(stored) => return Ok(stored),
+                Ok((document, body)) => return Ok((node, document, body)),
                 Err(error) => {
                     silent &= error.kind == Kind::Unreachable;
                     why = error.message;
@@ -189,13 +197,25 @@ fn entries(body: &[u8]) -> Result<Vec<(Key, Entry)>, EstimateError> {
     entries.collect::<Result<_, _>>().map_err(EstimateError::InvalidReading)
 }
 
+/// A document's estimates, with all parameters that apply to these readings. `set` are the rules that it names by hash.
+pub(super) fn with_rules(
+    document: &Document,
+    set: Option<&RuleSet>,
+    readings: &[(Key, Entry)],
+) -> Result<Fused, EstimateError> {
+    let origins: BTreeSet<&str> = readings.iter().map(|(key, _)| key.origin.as_str()).collect();
+    let fused = document.estimates_with(set, |node| origins.contains(node));
+    fused.map(Option::unwrap_or_default).map_err(EstimateError::Mismatch)
+}
+
 /// Recomputes a document's estimates from its readings and parameters. Returns their number.
-pub(super) fn estimates(document: &Document, body: &[u8]) -> Result<u64, EstimateError> {
+pub(super) fn estimates(document: &Document, set: Option<&RuleSet>, body: &[u8]) -> Result<u64, EstimateError> {
     let header = document.header();
-    let (Some(fused), GroupId::Region(region)) = (&header.fused, &header.group) else { return Ok(0) };
+    let (Some(_), GroupId::Region(region)) = (&header.fused, &header.group) else { return Ok(0) };
     let entries = entries(body)?;
     let at = header.taken_at.time.wall();
-    verify(fused, entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, at)
+    let fused = with_rules(document, set, &entries)?;
+    verify(&fused, entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, at)
         .map_err(EstimateError::Mismatch)?;
     Ok(fused.estimates.len() as u64)
 }

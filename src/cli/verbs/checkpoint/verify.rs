@@ -1,18 +1,19 @@
 //! `sensorctl checkpoint verify`: recompute every hash and parent, from the genesis to the newest.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 
+use crate::backup_file::{self, BackupError};
 use crate::client::Client;
 use crate::context::Context;
 use crate::error::{CliError, Kind};
 use crate::print::output;
 use crate::print::output::{Column, number, or_dash, text};
 use crate::print::progress::{Progress, bar};
-use crate::verbs::checkpoint::recompute::{EstimateError, Regions, estimates};
+use crate::verbs::checkpoint::recompute::{EstimateError, Regions, estimates, with_rules};
 use crate::verbs::checkpoint::{Group, TIMEOUT};
 use sensorctl_core::fusion::document::verify_global;
 use sensorctl_core::id::{GroupId, Hash, Index, RegionId};
@@ -23,7 +24,7 @@ use sensorctl_shell::api::rfc3339;
 
 #[derive(Args)]
 pub(super) struct VerifyArgs {
-    /// Check these exported files, oldest first [default: the ledger of the gateway that is asked]
+    /// Check these backups or exported files, oldest first [default: the ledger of the gateway that is asked]
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Check only the chain of checkpoints, not their readings and estimates
@@ -111,6 +112,9 @@ pub enum LedgerError {
     Estimates { index: u64, error: EstimateError },
     #[error("{}: {error}", path.display())]
     FileDocument { path: PathBuf, error: DocumentError },
+    #[doc(hidden)]
+    #[error("{}: {error}", path.display())]
+    Backup { path: PathBuf, error: BackupError },
     /// The document in a file does not follow the one before it.
     #[error("{}: {error}", path.display())]
     FileOrder { path: PathBuf, error: Box<LedgerError> },
@@ -184,26 +188,43 @@ pub(super) async fn run(cx: &Context, args: VerifyArgs) -> Result<(), CliError> 
     let outcome = if args.files.is_empty() {
         walk(cx, &mut chain, !args.documents_only, &args.group).await?
     } else {
-        read_files(&mut chain, &args.files)?
+        read_files(&mut chain, &args.files, !args.documents_only)?
     };
     let verdict = chain.verdict(outcome.err().map(|error| error.to_string()));
     output::print(cx.format, &verdict, std::slice::from_ref(&verdict), COLUMNS)?;
     if verdict.ok { Ok(()) } else { Err(CliError::silent(Kind::Failed)) }
 }
 
-fn read_files(chain: &mut Chain, files: &[PathBuf]) -> Result<Result<(), LedgerError>, CliError> {
+fn read_files(chain: &mut Chain, files: &[PathBuf], bodies: bool) -> Result<Result<(), LedgerError>, CliError> {
     for path in files {
-        let bytes = std::fs::read_to_string(path)
+        std::fs::File::open(path)
             .map_err(|error| CliError::because(format!("cannot read {}", path.display()), &error))?;
-        let document = match Document::parse(&bytes) {
-            Ok(document) => document,
-            Err(error) => return Ok(Err(LedgerError::FileDocument { path: path.clone(), error })),
-        };
-        if let Err(error) = chain.add(&document, document.header().index) {
-            return Ok(Err(LedgerError::FileOrder { path: path.clone(), error: Box::new(error) }));
+        if let Err(error) = check_file(chain, path, bodies) {
+            return Ok(Err(error));
         }
     }
     Ok(Ok(()))
+}
+
+/// Checks an exported document, or a backup with its readings, rules and history.
+fn check_file(chain: &mut Chain, path: &Path, bodies: bool) -> Result<(), LedgerError> {
+    let damaged = |error| match error {
+        BackupError::Document(error) => LedgerError::FileDocument { path: path.into(), error },
+        error => LedgerError::Backup { path: path.into(), error },
+    };
+    let contents = backup_file::read_file(path, |_, _| Ok(())).map_err(damaged)?;
+    let (document, body) = backup_file::read(&contents.checkpoint).map_err(damaged)?;
+    let index = document.header().index;
+    chain
+        .add(&document, index)
+        .map_err(|error| LedgerError::FileOrder { path: path.into(), error: Box::new(error) })?;
+    let Some(readings) = body.filter(|_| bodies).and_then(|body| body.text().ok()) else { return Ok(()) };
+    let rules = contents.rules(&document).map_err(damaged)?;
+    let set = rules.and_then(|body| document.header().rules.as_ref()?.resolve(body));
+    chain.estimates_checked += estimates(&document, set.as_deref(), &readings)
+        .map_err(|error| LedgerError::Estimates { index: index.get(), error })?;
+    chain.bodies_checked += 1;
+    Ok(())
 }
 
 /// Rows per request.
@@ -284,26 +305,28 @@ async fn check(
         }
         _ => None,
     };
+    let is_global = group == Some(GroupId::Top) && document.header().group == GroupId::Top;
+    let set = if stored.is_some() || bodies && is_global { regions.sets.of(client, &document).await? } else { None };
+    // Rules are kept as long as readings.
+    let has_rules = set.is_some() || document.rules_body().is_none();
     if let Some((body, bytes)) = stored {
         let found = Hash::of(&bytes);
         if found != body {
             return Ok(Err(LedgerError::WrongBody { index: row_index, found, expected: body }));
         }
-        match estimates(&document, &bytes) {
+        match if has_rules { estimates(&document, set.as_deref(), &bytes) } else { Ok(0) } {
             Ok(checked) => chain.estimates_checked += checked,
             Err(error) => return Ok(Err(LedgerError::Estimates { index: row_index, error })),
         }
         chain.bodies_checked += 1;
     }
-    if let (true, Some(GroupId::Top), GroupId::Top, Some(fused)) =
-        (bodies, group, &document.header().group, &document.header().fused)
-    {
+    if let Some(fused) = document.header().fused.as_ref().filter(|_| bodies && is_global && has_rules) {
         let at = document.header().taken_at.time.wall();
         let checked = match regions.summaries(&before, document.header(), fused).await? {
             Ok(None) => Ok(0),
-            Ok(Some(summaries)) => verify_global(fused, &summaries, at)
-                .map(|()| fused.estimates.len() as u64)
-                .map_err(EstimateError::Mismatch),
+            Ok(Some(summaries)) => with_rules(&document, set.as_deref(), &[])
+                .and_then(|fused| verify_global(&fused, &summaries, at).map_err(EstimateError::Mismatch))
+                .map(|()| fused.estimates.len() as u64),
             Err(why) => Err(why),
         };
         match checked {

@@ -190,7 +190,9 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     }
     let part = Part { file: Path::new(from), region: None };
     let restored = if contents.is_some() { part.restore(config, NO_STORE)? } else { Restored::default() };
-    if let Some(body) = body {
+    // An exported checkpoint has no rules with it. The store may have them.
+    let rules = contents.and_then(|contents| contents.rules(&document).ok().flatten().cloned());
+    for body in body.into_iter().chain(rules) {
         let stored = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
         stored.map_err(|error| CliError::failed(chain(&error)))?;
     }

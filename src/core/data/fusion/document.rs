@@ -14,7 +14,7 @@ use crate::fusion::places::{
 };
 use crate::fusion::units;
 use crate::fusion::units::Conversion;
-use crate::id::{Index, RegionId};
+use crate::id::{Index, NodeId, RegionId};
 use crate::state::entry::{Entry, KeyRef};
 use crate::time::Wall;
 
@@ -32,6 +32,11 @@ const SUMMARY_EXACT_MAX: usize = 64;
 pub struct Fused {
     /// All parameters and rules. With the document's readings and `taken_at`, they suffice to recompute the estimates.
     pub params: FusionParams,
+    /// Present if `params` lack the agreed rules, which the document names by hash: the gateways of its region, to
+    /// which groups were narrowed.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members: Option<Vec<NodeId>>,
     /// In order of quantity, unit and rule.
     pub estimates: Vec<Estimate>,
     /// Estimates omitted because there are too many, or because a region reported a group twice.
@@ -228,7 +233,7 @@ pub fn fuse_region(chosen: &Chosen, at: Wall) -> Fused {
         estimate(key.subject(Some(region), part.unit), &partial, &terms, at).naming(REJECTED_MAX)
     });
     let params = rules.params().clone();
-    Fused { params, estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
+    Fused { params, members: None, estimates: estimated.collect(), omitted: *omitted, of: BTreeMap::new() }
 }
 
 /// The summary that a region's leader publishes for the checkpoint `index`, taken at time `at`.
@@ -293,7 +298,7 @@ pub fn fuse_global<'a>(summaries: impl IntoIterator<Item = &'a Summary>, rules: 
     let params = rules.params().clone();
     let estimates = estimates.collect();
     let omitted = count.saturating_sub(ESTIMATES_MAX) as u64 + twice;
-    Fused { params, estimates, omitted, of: BTreeMap::new() }
+    Fused { params, members: None, estimates, omitted, of: BTreeMap::new() }
 }
 
 impl Part {

@@ -78,7 +78,7 @@ impl Body {
     /// # Errors
     /// [`BodyError`] if the delta does not apply, or the hash differs.
     pub fn changed(&self, difference: &[u8], expected: Hash) -> Result<Self, BodyError> {
-        let made = Self::of_text(&apply(&self.text()?, difference, COMPARED_BYTES_MAX)?);
+        let made = Self::of_text(&apply(&self.text()?, difference, COMPARED_BYTES_MAX + self.text_len())?);
         let found = made.hash;
         if found == expected { Ok(made) } else { Err(BodyError::Hash { expected, found }) }
     }

@@ -9,5 +9,6 @@ pub(crate) mod epoch;
 mod shared;
 #[doc(hidden)]
 pub mod rules;
+mod rules_body;
 #[doc(hidden)]
 pub mod rules_report;

@@ -5,7 +5,7 @@
 //!
 //! Invariant: each change has the next number, and a number means one set in a cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,7 @@ use crate::alarm::silence::Silence;
 use crate::fusion::derived::DerivedRule;
 use crate::fusion::params::{GroupRule, Rules, SensorRule};
 use crate::id::{NodeId, RegionId};
+use crate::ledger::body::Body;
 use crate::pattern::{OPTIONS, Pattern};
 use crate::time::Wall;
 
@@ -41,6 +42,9 @@ pub struct RuleSet {
     pub silences: Vec<Silence>,
     /// The last changes, oldest first. The last one has made this set.
     pub history: Vec<Change>,
+    /// Its tables as a body, if documents name them by hash (N5).
+    #[serde(skip)]
+    pub body: Option<Body>,
 }
 
 /// One rule.
@@ -105,8 +109,25 @@ impl Table {
     }
 
     fn read<T: DeserializeOwned>(&self) -> Result<T, String> {
-        let read = serde_json::from_value(Value::Object(self.keys.clone()));
-        read.map_err(|error| format!("{} {:?}: {error}", self.kind, self.name()))
+        T::deserialize(&self.keys).map_err(|error| format!("{} {:?}: {error}", self.kind, self.name()))
+    }
+}
+
+/// A list of tables, indexed by kind and name.
+pub struct ByName<'a>(BTreeMap<(&'a str, &'a str), Vec<(usize, &'a Table)>>);
+
+impl<'a> ByName<'a> {
+    pub fn new(tables: impl IntoIterator<Item = &'a Table>) -> Self {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (at, table) in tables.into_iter().enumerate() {
+            all.entry((table.name(), table.kind.as_str())).or_default().push((at, table));
+        }
+        Self(all)
+    }
+
+    /// The first table with the kind and name of `like` that passes a test, and its position in the list.
+    pub fn find(&self, like: &'a Table, test: impl Fn(&Table) -> bool) -> Option<(usize, &'a Table)> {
+        self.0.get(&(like.name(), like.kind.as_str()))?.iter().copied().find(|(_, table)| test(table))
     }
 }
 
@@ -123,7 +144,7 @@ impl RuleSet {
             history.remove(0);
         }
         let silences = self.silences.iter().filter(|silence| at < silence.until).cloned().collect();
-        Self { number, tables, silences, history }
+        Self { number, tables, silences, history, body: None }
     }
 
     /// The set that reverts the newest table change not yet undone. `None` if the history has none.
@@ -224,8 +245,9 @@ fn narrowed_sensors(rule: SensorRule, regions: &BTreeSet<RegionId>) -> Vec<Senso
 /// Encodes `before` as a delta against `after`.
 fn pieces(before: &[Table], after: &[Table]) -> Vec<Piece> {
     let mut pieces = Vec::new();
+    let after = ByName::new(after);
     for table in before {
-        match (after.iter().position(|later| later == table), pieces.last_mut()) {
+        match (after.find(table, |later| later == table).map(|(at, _)| at), pieces.last_mut()) {
             (Some(at), Some(Piece::Kept(_, end))) if *end == at => *end += 1,
             (Some(at), _) => pieces.push(Piece::Kept(at, at + 1)),
             (None, _) => pieces.push(Piece::Table(table.clone())),

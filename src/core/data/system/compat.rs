@@ -33,6 +33,8 @@ pub enum Feature {
     CompressedStore,
     /// Recomputes estimates of edition 5.
     FifthEdition,
+    /// Fetches rules that documents name by hash, and takes long requests in parts.
+    RulesByHash,
 }
 
 impl NodeInfo {
@@ -45,7 +47,7 @@ impl NodeInfo {
             Feature::SharedTree => (1, self.shares_tree),
             Feature::Uplinks => (1, self.cross_ms.is_some()),
             Feature::Epochs | Feature::CompressedStore => (1, false),
-            Feature::FifthEdition => (2, false),
+            Feature::FifthEdition | Feature::RulesByHash => (2, false),
         };
         self.level >= level || is_announced
     }

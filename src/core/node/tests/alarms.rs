@@ -139,6 +139,15 @@ fn a_subsecond_excursion_fires_and_resolves() {
 
 #[test]
 fn agreed_rules_reach_a_region_that_was_away_and_fire_only_where_their_group_is() {
+    spread_rules(|set| set);
+}
+
+#[test]
+fn rules_that_are_named_by_hash_spread_and_last_in_the_same_way() {
+    spread_rules(RuleSet::with_body);
+}
+
+fn spread_rules(carried: fn(RuleSet) -> RuleSet) {
     let names = ["a", "b", "c"];
     let old = Rule { name: "warm".into(), group: Some("cold".into()), above: Some(99.0), ..Rule::default() };
     let mut world = regions(&names, old);
@@ -158,7 +167,8 @@ fn agreed_rules_reach_a_region_that_was_away_and_fire_only_where_their_group_is(
         table(GROUP, r#"{"name":"cold","channels":["temp"]}"#),
         table(ALARM, r#"{"name":"warm","group":"cold","above":5}"#),
     ];
-    let set = std::sync::Arc::new(RuleSet::default().next(tables, world.now.wall, String::new(), String::new()));
+    let set =
+        std::sync::Arc::new(carried(RuleSet::default().next(tables, world.now.wall, String::new(), String::new())));
     for _ in 0..2 {
         world.ask(leader, Command::ApplyRules { set: set.clone() });
     }

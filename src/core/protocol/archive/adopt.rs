@@ -15,9 +15,14 @@ impl Documents for Archive {
         self.holds_body(hash)
     }
 
+    fn has_rules(&self, hash: &Hash) -> bool {
+        self.cache.body(hash).is_some()
+    }
+
     fn adopt(&mut self, document: &Document) -> Vec<Record> {
         self.cache.add_document(document.clone(), false);
         let mut records: Vec<Record> = self.cache.write_document(&document.hash()).into_iter().collect();
+        records.extend(self.adopt_rules(document));
         if let Some(hash) = document.header().body {
             self.retention.want(hash, document.header().index);
             if !self.retention.is_written(&hash)

@@ -20,6 +20,8 @@ pub(super) const DOCUMENT_BYTES_CACHED: usize = 128 * 1024;
 pub(super) const DOCUMENTS_CACHED_MIN: usize = 8;
 /// Bodies in memory.
 const BODIES_CACHED: usize = 2;
+/// Bodies of rules in memory. A gateway that has missed fewer changes gets a delta.
+const RULES_CACHED: usize = 8;
 
 /// Documents and bodies in memory.
 #[derive(Debug, Default)]
@@ -32,6 +34,8 @@ pub(super) struct Cache {
     bodies: VecMap<Hash, Body>,
     /// The bodies in memory, the oldest first.
     body_age: VecDeque<Hash>,
+    /// The bodies of rules, the oldest first.
+    rules: VecDeque<Body>,
 }
 
 #[derive(Debug)]
@@ -50,7 +54,7 @@ impl Cache {
     pub(super) fn contains(&self, (content, hash): Key) -> bool {
         match content {
             Content::Document => self.documents.contains_key(&hash),
-            Content::Body => self.bodies.contains_key(&hash),
+            Content::Body => self.body(&hash).is_some(),
         }
     }
 
@@ -59,7 +63,24 @@ impl Cache {
     }
 
     pub(super) fn body(&self, hash: &Hash) -> Option<&Body> {
-        self.bodies.get(hash)
+        self.bodies.get(hash).or_else(|| self.rules(hash))
+    }
+
+    pub(super) fn rules(&self, hash: &Hash) -> Option<&Body> {
+        self.rules.iter().find(|body| body.hash() == *hash)
+    }
+
+    pub(super) fn newest_rules(&self) -> Option<Hash> {
+        self.rules.back().map(Body::hash)
+    }
+
+    /// Puts the body of a set of rules into memory, where bodies of readings do not displace it.
+    pub(super) fn add_rules(&mut self, body: Body) {
+        self.rules.retain(|known| known.hash() != body.hash());
+        self.rules.push_back(body);
+        if self.rules.len() > RULES_CACHED {
+            self.rules.pop_front();
+        }
     }
 
     /// Puts a document into memory, and drops the oldest ones if there are too many. `is_written` says that this one is

@@ -16,6 +16,8 @@ use crate::work::{Source, Work};
 
 /// How long a peer may take to answer before another one is asked.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest timeout of a fetch whose timeout grows.
+const FETCH_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// A fetch ends after this many failed requests. A caller that still needs the content starts a new fetch.
 pub(super) const FETCH_ATTEMPTS: u32 = 20;
 /// Number of requests to a peer that is about to receive the document itself.
@@ -32,6 +34,8 @@ pub(super) struct Fetch {
     pub(super) bytes: Vec<u8>,
     /// When another peer is asked.
     due: Mono,
+    /// A timeout in place of [`FETCH_TIMEOUT`], which doubles with each failure.
+    timeout: Option<Duration>,
     /// Number of failed attempts.
     attempts: u32,
     /// If the peer is about to receive the document itself: the node to try only after [`SOURCE_ATTEMPTS`].
@@ -44,6 +48,10 @@ impl Fetch {
     /// True if `peer` is the one that was asked.
     pub(super) fn is_from(&self, peer: &NodeId) -> bool {
         self.from == *peer
+    }
+
+    fn wait_from(&mut self, now: Mono) {
+        self.due = now + self.timeout.unwrap_or(FETCH_TIMEOUT);
     }
 }
 
@@ -60,18 +68,28 @@ impl Archive {
     /// Asks `from` for a document or body, unless it is being fetched already. `base` is a document shortly before or
     /// after it in the ledger: if we hold that one, or its body, the peer may respond with a delta.
     pub fn fetch(&mut self, cx: &Cx<'_>, content: Content, hash: Hash, base: Option<&Document>, from: NodeId) {
-        let key = (content, hash);
-        if self.fetches.contains_key(&key) {
-            return;
-        }
         let base = base.and_then(|base| match content {
             Content::Document => Some(base.hash()),
             Content::Body => base.header().body,
         });
         let base = base.filter(|base| self.cache.contains((content, *base)));
-        let due = cx.now.mono + FETCH_TIMEOUT;
-        self.fetches
-            .insert(key, Fetch { from, base, bytes: Vec::new(), due, attempts: 0, fallback: None, checking: None });
+        self.begin_fetch(cx, (content, hash), base, from, None);
+    }
+
+    pub(super) fn begin_fetch(
+        &mut self,
+        cx: &Cx<'_>,
+        key: Key,
+        base: Option<Hash>,
+        from: NodeId,
+        timeout: Option<Duration>,
+    ) {
+        if self.fetches.contains_key(&key) {
+            return;
+        }
+        let due = cx.now.mono + timeout.unwrap_or(FETCH_TIMEOUT);
+        let fetch = Fetch { from, base, bytes: Vec::new(), due, timeout, attempts: 0, fallback: None, checking: None };
+        self.fetches.insert(key, fetch);
         self.ask(key);
     }
 
@@ -106,7 +124,8 @@ impl Archive {
             }
             return;
         }
-        fetch.due = cx.now.mono + FETCH_TIMEOUT;
+        fetch.timeout = fetch.timeout.map(|timeout| (2 * timeout).min(FETCH_TIMEOUT_MAX));
+        fetch.wait_from(cx.now.mono);
         if fetch.fallback.is_some() {
             let fallback = fetch.fallback.take_if(|_| fetch.attempts >= SOURCE_ATTEMPTS);
             fetch.from = fallback.unwrap_or_else(|| fetch.from.clone());
@@ -171,7 +190,7 @@ impl Archive {
             }
         };
         fetch.bytes.extend_from_slice(&chunk.data);
-        fetch.due = cx.now.mono + FETCH_TIMEOUT;
+        fetch.wait_from(cx.now.mono);
         let length = fetch.bytes.len() as u64;
         if length < total && !chunk.data.is_empty() {
             return self.ask(key);
@@ -210,7 +229,7 @@ impl Archive {
         let answer = fetch.checking.take();
         let from = fetch.from.clone();
         if answer.is_some() {
-            fetch.due = cx.now.mono + FETCH_TIMEOUT;
+            fetch.wait_from(cx.now.mono);
         }
         match answer {
             _ if is_sound => self.on_arrived(cx, key, &from),

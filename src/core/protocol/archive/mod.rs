@@ -14,6 +14,7 @@ mod fetch;
 mod gaps;
 mod proposals;
 mod retention;
+mod rules;
 mod serve;
 #[cfg(test)]
 mod tests;
@@ -98,12 +99,17 @@ impl Archive {
             documents_kept: Duration::MAX,
             facts: Vec::new(),
         };
-        for document in documents {
-            archive.cache.add_document(document, true);
-        }
         for body in bodies {
             archive.retention.write(body.hash());
-            archive.cache_body(body);
+            if documents.iter().any(|document| document.rules_body() == Some(body.hash())) {
+                archive.cache.add_rules(body);
+            } else {
+                archive.cache_body(body);
+            }
+        }
+        for document in documents {
+            archive.adopt_rules(&document);
+            archive.cache.add_document(document, true);
         }
         archive
     }

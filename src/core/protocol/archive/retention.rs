@@ -1,6 +1,7 @@
 //! Which bodies are kept on disk: those of the newest checkpoints, and one for each hour of the last week.
 //!
-//! The rule applies twice: to the checkpoints of this region's ledger, and to those that global documents name.
+//! The rule applies twice: to the checkpoints of this region's ledger, and to those that global documents name. The body
+//! of a set of rules is kept until the region has committed a newer set, and as long as the readings of a checkpoint with it.
 //!
 //! Invariant: the body that an accepted document names is kept, whether the document belongs to this region or to one
 //! that the node has left. The node may have to propose that document again, and must then be able to send its body.
@@ -25,6 +26,8 @@ pub(super) struct Retention {
     written: BTreeSet<Hash>,
     /// Bodies of documents that are not committed yet, with the document's index.
     tentative: VecMap<Hash, Index>,
+    /// Bodies of the rule sets that the region has not replaced yet, with the number of the set.
+    rules: VecMap<Hash, u64>,
     of_region: Rotation,
     of_globals: Rotation,
     /// Bodies of documents that were accepted in a region which this node has left.
@@ -74,8 +77,9 @@ impl Retention {
     ) -> Self {
         let mut retention = Self {
             newest_retained,
-            written: stored.iter().map(|stored| stored.hash).collect(),
+            written: stored.iter().flat_map(bodies_of).collect(),
             tentative: VecMap::new(),
+            rules: VecMap::new(),
             of_region: Rotation::default(),
             of_globals: Rotation::default(),
             elsewhere: left.filter_map(|document| document.header().body).collect(),
@@ -104,6 +108,12 @@ impl Retention {
         self.tentative.insert(hash, index);
     }
 
+    /// Keeps the body of a set of rules until the region commits a set with a higher number.
+    pub(super) fn want_rules(&mut self, hash: Hash, number: u64) {
+        let highest = self.rules.entry(hash).or_insert(number);
+        *highest = number.max(*highest);
+    }
+
     /// A region's checkpoint that names the body `hash` is committed. Returns the reason to keep that body, and the
     /// bodies that are not kept any longer. The body `accepted` stays in any case.
     pub(super) fn on_committed(
@@ -114,11 +124,14 @@ impl Retention {
     ) -> (HeldBody, Vec<Hash>) {
         let header = document.header();
         let global = self.find(&hash).and_then(|stored| stored.global);
-        let stored = HeldBody { index: header.index, taken_at: header.taken_at.time.wall(), hash, global };
+        let rules = document.rules_body();
+        let stored = HeldBody { index: header.index, taken_at: header.taken_at.time.wall(), hash, global, rules };
         let over = |hash: &Hash, index: Index| index <= stored.index && Some(*hash) != accepted;
         let superseded = self.tentative.iter().filter(|(hash, index)| over(hash, **index)).map(|(hash, _)| *hash);
         let superseded: Vec<Hash> = superseded.collect();
-        let mut gone = Vec::new();
+        let number = header.rules.as_ref().map_or(0, |set| set.number);
+        let mut gone: Vec<Hash> = self.rules.iter().filter(|(_, of)| **of < number).map(|(hash, _)| *hash).collect();
+        self.rules.retain(|_, of| *of >= number);
         for hash in superseded {
             self.tentative.remove(&hash);
             gone.push(hash);
@@ -127,7 +140,7 @@ impl Retention {
             if Some(old.hash) == accepted {
                 self.tentative.insert(old.hash, old.index);
             }
-            gone.push(old.hash);
+            gone.extend(bodies_of(&old));
         }
         (stored, self.drop_unless_retained(gone))
     }
@@ -139,9 +152,10 @@ impl Retention {
         let position = |document: &Document| (document.header().taken_at.time.wall(), document.header().index);
         let at = position(global);
         let (taken_at, index) = position(referenced);
-        let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None });
+        let rules = referenced.rules_body();
+        let known = self.find(&hash).copied().unwrap_or(HeldBody { index, taken_at, hash, global: None, rules });
         let stored = HeldBody { global: Some(at), ..known };
-        let gone = self.of_globals.add(at, stored, self.newest_retained).into_iter().map(|old| old.hash).collect();
+        let gone = self.of_globals.add(at, stored, self.newest_retained).iter().flat_map(bodies_of).collect();
         Some((stored, self.drop_unless_retained(gone)))
     }
 
@@ -160,10 +174,16 @@ impl Retention {
     }
 
     fn is_kept(&self, hash: &Hash) -> bool {
-        self.of_region.all().chain(self.of_globals.all()).any(|stored| stored.hash == *hash)
+        self.of_region.all().chain(self.of_globals.all()).flat_map(bodies_of).any(|stored| stored == *hash)
+            || self.rules.contains_key(hash)
             || self.tentative.contains_key(hash)
             || self.elsewhere.contains(hash)
     }
+}
+
+/// The readings of a checkpoint, and its rules if it names them by hash.
+fn bodies_of(stored: &HeldBody) -> impl Iterator<Item = Hash> + use<> {
+    std::iter::once(stored.hash).chain(stored.rules)
 }
 
 #[cfg(test)]
@@ -259,7 +279,8 @@ mod tests {
     #[test]
     fn a_node_that_has_moved_keeps_what_it_accepted_before_and_its_new_region_s_newest() {
         let old = region("eu", 5000, 1);
-        let at = HeldBody { index: Index(5000), taken_at: Wall::from_millis(1000), hash: old.1, global: None };
+        let at =
+            HeldBody { index: Index(5000), taken_at: Wall::from_millis(1000), hash: old.1, global: None, rules: None };
         let mut retention = Retention::recover(2, &[at], std::iter::once(&old.0));
         let new: Vec<_> = (1..=9).map(|i| region("us", i, 8000 + i)).collect();
         let gone: Vec<Hash> = new.iter().flat_map(|one| commit(&mut retention, one)).collect();
@@ -272,7 +293,7 @@ mod tests {
         let held = |i: u64| {
             let (document, hash) = region("eu", i, i * 3600);
             let taken_at = document.header().taken_at.time.wall();
-            HeldBody { index: document.header().index, taken_at, hash, global: None }
+            HeldBody { index: document.header().index, taken_at, hash, global: None, rules: None }
         };
         let held: Vec<HeldBody> = (0..300).map(held).collect();
         let mut retention = Retention::recover(1, &held, std::iter::empty());

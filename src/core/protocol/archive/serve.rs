@@ -105,7 +105,9 @@ impl Archive {
         let base = request.base?;
         let pair = (self.cache.body(&base)?.clone(), self.cache.body(&hash)?.clone());
         let is_new = self.differences.of_body(base, hash).is_none();
-        (is_new && pair.0.text_len().max(pair.1.text_len()) <= COMPARED_BYTES_MAX).then_some(pair)
+        let is_short = pair.0.text_len().max(pair.1.text_len()) <= COMPARED_BYTES_MAX;
+        // Rules change seldom, so they are compared at any size.
+        (is_new && (is_short || self.cache.rules(&hash).is_some())).then_some(pair)
     }
 
     /// Two bodies have been compared: answers the peers that waited for it.

@@ -182,6 +182,7 @@ fn what_was_accepted_in_a_region_that_was_left_keeps_its_body_after_a_restart() 
         taken_at: Wall::from_millis(seconds * 1000),
         hash,
         global: None,
+        rules: None,
     };
     let held = [held(4999, 1, Hash::of(b"the first of its hour")), held(5000, 2, body.hash())];
     let mut archive = Archive::recover(&region("eu"), 2, vec![left], vec![body.clone()], &held);

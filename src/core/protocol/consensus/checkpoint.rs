@@ -202,10 +202,8 @@ impl Group {
         }
         let accepted = Accepted { ballot: propose.term, index: propose.index, hash: propose.hash };
         if accepted != self.hard.accepted {
-            if let Some(body) = document.header().body.filter(|body| !documents.has_body(body)) {
+            if self.fetch_missing_body(documents, &document, &propose.leader) {
                 self.bodyless = Some(propose.clone());
-                let content = crate::message::content::Content::Body;
-                self.facts.push(Fact::Fetch { content, hash: body, from: propose.leader.clone() });
                 return;
             }
             self.take_accepted(cx, documents, accepted, document);

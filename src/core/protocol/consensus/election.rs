@@ -267,18 +267,25 @@ impl Group {
         }
     }
 
-    /// Returns a document if its body is available too. Otherwise fetches what is missing.
+    /// Returns a document if its bodies are available too. Otherwise fetches what is missing.
     pub(super) fn complete(&mut self, documents: &impl Documents, hash: Hash, from: &NodeId) -> Option<Document> {
-        let missing = match documents.document(&hash) {
-            None => (Content::Document, hash),
-            Some(document) => match document.header().body {
-                Some(body) if !documents.has_body(&body) => (Content::Body, body),
-                _ => return Some(document),
-            },
+        let Some(document) = documents.document(&hash) else {
+            self.facts.push(Fact::Fetch { content: Content::Document, hash, from: from.clone() });
+            return None;
         };
-        let (content, hash) = missing;
-        self.facts.push(Fact::Fetch { content, hash, from: from.clone() });
-        None
+        (!self.fetch_missing_body(documents, &document, from)).then_some(document)
+    }
+
+    /// Fetches the rules or the readings that a document names, and returns true, if one of them is missing.
+    pub(super) fn fetch_missing_body(&mut self, documents: &impl Documents, document: &Document, from: &NodeId) -> bool {
+        if let Some(hash) = document.rules_body().filter(|hash| !documents.has_rules(hash)) {
+            self.facts.push(Fact::FetchRules { hash, from: from.clone() });
+        } else if let Some(hash) = document.header().body.filter(|hash| !documents.has_body(hash)) {
+            self.facts.push(Fact::Fetch { content: Content::Body, hash, from: from.clone() });
+        } else {
+            return false;
+        }
+        true
     }
 
     /// Handles a heartbeat: follows the leader, and learns what is committed.

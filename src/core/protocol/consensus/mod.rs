@@ -52,6 +52,9 @@ pub enum Fact {
     Ask { to: Vec<NodeId>, message: AgreementMessage },
     /// Fetch this document or body, if possible from that node, and call [`Group::on_content`] when it is there.
     Fetch { content: Content, hash: Hash, from: NodeId },
+    /// Get the body of a set of rules, and then call [`Group::on_content`].
+    #[doc(hidden)]
+    FetchRules { hash: Hash, from: NodeId },
     /// The next checkpoint is due: make one and call [`Group::propose`].
     WantCheckpoint,
     /// This document is committed, and that is on disk.
@@ -70,6 +73,11 @@ pub trait Documents {
     fn document(&self, hash: &Hash) -> Option<Document>;
     /// True if the body of this hash is available: on disk, or in memory, to be written with its document.
     fn has_body(&self, hash: &Hash) -> bool;
+    /// True if the body of a set of rules is available for use.
+    #[doc(hidden)]
+    fn has_rules(&self, hash: &Hash) -> bool {
+        self.has_body(hash)
+    }
     /// Keeps a document whose body is available. Returns the records that must be written for both; none if they are on
     /// disk or on their way there.
     fn adopt(&mut self, document: &Document) -> Vec<Record>;

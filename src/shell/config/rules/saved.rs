@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::config::rules::{RulesFile, render};
 use sensorctl_core::fusion::calibration::{KEYS, REPLACED};
-use sensorctl_core::ledger::rules::{ALARM, SENSOR, Table};
+use sensorctl_core::ledger::rules::{ALARM, ByName, SENSOR, Table};
 use sensorctl_core::time::Wall;
 
 const HEADER: &str = "# Includes the rules saved by commands and the page until ";
@@ -60,20 +60,26 @@ fn replaces(a: &Table, b: &Table) -> bool {
 pub(crate) fn after_edit(base: &[Table], tables: &[Table], at: Wall) -> Vec<Table> {
     // Later than any header so far, even if the clock of the last leader was ahead.
     let at = newest(base).map_or(at, |newest| at.max(Wall::from_millis(newest.as_millis() + 1)));
-    let saved = |table: &Table| base.iter().find(|old| replaces(old, table)).map_or(Some(at), |old| old.saved);
+    let base = ByName::new(base);
+    let saved = |table| base.find(table, |old| replaces(old, table)).map_or(Some(at), |(_, old)| old.saved);
     tables.iter().map(|table| Table { saved: saved(table), ..table.clone() }).collect()
 }
 
 /// The saved rules that the file never contained, and that applying it therefore keeps.
 pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
-    let is_kept = |old: &&Table| saved_at(old) > file.complete_at && !file.tables.iter().any(|new| replaces(old, new));
-    let mut retained: Vec<Table> = base.iter().filter(is_kept).cloned().collect();
-    for table in retained.iter_mut().filter(|table| table.kind == SENSOR && table.keys.contains_key("date")) {
+    let in_file = ByName::new(&file.tables);
+    let mut retained = Vec::new();
+    for old in base.iter().filter(|old| saved_at(old) > file.complete_at) {
+        if in_file.find(old, |new| replaces(old, new)).is_some() {
+            continue;
+        }
+        let mut table = old.clone();
         // Earlier versions add calibration records to the file's table. Its other settings stay under the file's
         // control.
-        if file.tables.iter().any(|new| new.kind == SENSOR && new.name() == table.name()) {
+        if old.kind == SENSOR && old.keys.contains_key("date") && in_file.find(old, |_| true).is_some() {
             table.keys.retain(|key, _| key == "sensors" || KEYS.contains(&key.as_str()));
         }
+        retained.push(table);
     }
     retained
 }
@@ -82,9 +88,10 @@ pub fn kept(base: &[Table], file: &RulesFile) -> Vec<Table> {
 pub(crate) fn superseded(file: &[Table], retained: &[Table]) -> Vec<String> {
     let has = |table: &Table, key: &str| table.kind == SENSOR && table.keys.contains_key(key);
     let undated = file.iter().filter(|table| (has(table, "offset") || has(table, "gain")) && !has(table, "date"));
-    let warning = |table: &Table| {
-        let name = table.name();
-        let date = retained.iter().filter(|other| other.name() == name).find_map(|other| other.keys.get("date"))?;
+    let retained = ByName::new(retained);
+    let warning = |table| {
+        let (_, dated) = retained.find(table, |other| other.keys.contains_key("date"))?;
+        let (name, date) = (dated.name(), &dated.keys["date"]);
         Some(format!(
             "the calibration of {name:?} is superseded by the one saved for {date}; give it a later `date` \
              to use it now"
@@ -100,15 +107,16 @@ pub fn names(tables: &[Table]) -> Vec<String> {
 
 /// The tables of a file together with the `retained` ones. A saved rule that was copied into the file becomes the file's.
 pub fn after_apply(base: &[Table], file: &RulesFile, retained: &[Table]) -> Vec<Table> {
+    let base = ByName::new(base);
     let of_file = file.tables.iter().map(|table| {
-        let exported = base.iter().find(|old| replaces(old, table) && saved_at(old) <= file.complete_at);
-        let saved = exported.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |old| old.saved);
+        let exported = base.find(table, |old| replaces(old, table) && saved_at(old) <= file.complete_at);
+        let saved = exported.map_or_else(|| calibrated_at(table).map(|_| Wall::default()), |(_, old)| old.saved);
         Table { saved, ..table.clone() }
     });
     // Retained sensor tables go first, since the first rule that names a sensor takes effect.
     let (first, last): (Vec<Table>, Vec<Table>) = retained.iter().cloned().partition(|table| table.kind == SENSOR);
     let mut tables: Vec<Table> = first.into_iter().chain(of_file).chain(last).collect();
-    tables.sort_by_key(|table| (table.kind == ALARM, table.kind.clone()));
+    tables.sort_by(|a, b| (a.kind == ALARM, &a.kind).cmp(&(b.kind == ALARM, &b.kind)));
     tables
 }
 

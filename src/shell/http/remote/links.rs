@@ -1,4 +1,5 @@
 //! A request over the gateway links. The response comes in parts, and the next part is asked for when the last one is taken.
+//! A long body is uploaded in parts before the request itself.
 
 use std::io::{self, Read as _, Write as _};
 use std::time::Duration;
@@ -19,6 +20,8 @@ use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_runtime::entropy;
 use sensorctl_runtime::runner::QueryError;
 
+/// The method of a query that carries a compressed part of the body of the request with the same id.
+pub(crate) const UPLOAD: &str = "UPLOAD";
 /// How long a later part may take. A gateway that has nothing to send yet sends an empty part before that.
 const PART_TIMEOUT: Duration = Duration::from_secs(20);
 /// When an unanswered `GET` is sent a second time. A link that closes drops its queries, and nobody reports that.
@@ -28,8 +31,13 @@ pub(super) async fn send(api: &Api, to: &NodeId, request: &Request, timeout: Dur
     let role = request.role;
     let attempt = || async move {
         let id = entropy::seed();
-        let ask =
-            Ask::Start { method: request.method.to_string(), path: request.path.clone(), body: request.body.to_vec() };
+        let is_long = request.body.len() > PART_BYTES_MAX;
+        for part in request.body.chunks(PART_BYTES_MAX).filter(|_| is_long) {
+            let ask = Ask::Start { method: UPLOAD.to_owned(), path: String::new(), body: compress(part) };
+            api.node.query(id, to, role, ask, PART_TIMEOUT).await?;
+        }
+        let body = if is_long { Vec::new() } else { request.body.to_vec() };
+        let ask = Ask::Start { method: request.method.to_string(), path: request.path.clone(), body };
         api.node.query(id, to, role, ask, timeout).await.map(|part| (id, part))
     };
     let (id, first) =
@@ -73,7 +81,7 @@ pub(crate) fn compress(bytes: &[u8]) -> Vec<u8> {
     encoder.write_all(bytes).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
 }
 
-fn decompress(data: &[u8]) -> io::Result<Bytes> {
+pub(crate) fn decompress(data: &[u8]) -> io::Result<Bytes> {
     let mut bytes = Vec::new();
     DeflateDecoder::new(data).take(PART_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > PART_BYTES_MAX {

@@ -19,18 +19,19 @@ use crate::http::error::Failure;
 use crate::http::state::Api;
 use sensorctl_core::id::NodeId;
 use sensorctl_core::node::Node;
+use sensorctl_core::queries::PART_BYTES_MAX;
 use sensorctl_core::roster::Role;
 use sensorctl_core::state::entry::Key;
 use sensorctl_core::system::{self, Feature, NodeInfo};
 use sensorctl_core::view::Liveness;
 use sensorctl_runtime::runner::QueryError;
 
-pub(super) use links::compress;
+pub(super) use links::{UPLOAD, compress, decompress};
 
 /// Concurrent remote requests per client request.
 pub(super) const AT_ONCE: usize = 32;
 /// Maximum size of a buffered response.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A request to another gateway.
 pub(super) struct Request {
@@ -87,6 +88,9 @@ pub(super) async fn send(
         known.ok().flatten().ok_or_else(|| RemoteError::new(node, "no gateway of this name is known here"))?;
     if matches!(liveness, Some(Liveness::Dead | Liveness::Left)) {
         return Err(RemoteError::new(node, "it is offline"));
+    }
+    if request.body.len() > PART_BYTES_MAX && !info.supports(Feature::RulesByHash) {
+        return Err(RemoteError::new(node, "it runs an older version, which takes no request this long; upgrade it"));
     }
     let why = if info.supports(Feature::Queries) {
         match links::send(api, node, request, timeout).await {

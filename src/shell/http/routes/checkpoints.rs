@@ -163,14 +163,25 @@ pub(super) async fn document_at(
 }
 
 pub(super) async fn document(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
-    let hash: Hash =
-        hash.parse().map_err(|error: sensorctl_core::id::NameError| Failure::bad_request(error.to_string()))?;
+    let hash = parse_hash(&hash)?;
     let missing = || Failure::not_found(format!("document {} is not held here", hash.short()));
     let document = api.node.storage().document(&hash)?;
     if document.is_none() {
         api.hold(&GroupId::Top).await?;
     }
     Ok(document_bytes(&document.ok_or_else(missing)?))
+}
+
+/// The exact bytes of the rules that a checkpoint names by this hash.
+pub(super) async fn rules(State(api): State<Api>, Path(hash): Path<String>) -> Result<Response, Failure> {
+    let hash = parse_hash(&hash)?;
+    let gone = || Failure::gone(format!("the rules {} are not kept here", hash.short()));
+    let text = api.node.storage().body(&hash)?.ok_or_else(gone)?.text().map_err(|error| corrupt(&error))?;
+    Ok(([(header::CONTENT_TYPE, "application/json")], text).into_response())
+}
+
+fn parse_hash(text: &str) -> Result<Hash, Failure> {
+    text.parse().map_err(|error: sensorctl_core::id::NameError| Failure::bad_request(error.to_string()))
 }
 
 /// The exact bytes, whose SHA-256 is the checkpoint's identity.

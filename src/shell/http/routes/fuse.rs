@@ -24,7 +24,6 @@ use crate::http::state::Api;
 use sensorctl_core::consensus::Group;
 use sensorctl_core::fusion::document::groups_of;
 use sensorctl_core::fusion::estimate::{Contribution, Estimate};
-use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Rejected;
 use sensorctl_core::id::{GroupId, Hash, NodeId, RegionId};
 use sensorctl_core::ledger::document::Document;
@@ -156,7 +155,8 @@ fn at_checkpoint(
     let body = checkpoints::body(api, index, &document)?.ok_or_else(none)?;
     let entries = body.entries().map_err(|error| checkpoints::corrupt(&error))?;
     let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
-    let rules = Rules::new(fused.params.clone()).map_err(|error| Failure::gone(error.to_string()))?;
+    let gone = || Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get()));
+    let rules = api.node.storage().fusion_rules(&document, &entries)?.ok_or_else(gone)?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();
     let views = selected.map(|estimate| {

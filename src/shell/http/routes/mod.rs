@@ -83,6 +83,7 @@ pub(super) fn all() -> Routes {
         .read("/v1/checkpoints/{index}", checkpoints::document_at)
         .read("/v1/checkpoints/{index}/body", checkpoints::body_at)
         .read("/v1/documents/{hash}", checkpoints::document)
+        .read("/v1/rules/sets/{hash}", checkpoints::rules)
         .read("/v1/alarms", alarms::list)
         .read("/v1/rules", rules::show)
         .read("/v1/rules/effective", effective_rules::list)

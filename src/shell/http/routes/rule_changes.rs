@@ -26,7 +26,6 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout and polling interval for this gateway to apply the new rules before it responds.
 const IN_USE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
 const ACTOR_CHARS_MAX: usize = 150;
 
 #[derive(Deserialize, JsonSchema)]
@@ -99,11 +98,11 @@ impl<'a> Change<'a> {
         forward: Forward<'_, impl Serialize + Sync>,
     ) -> Result<RulesApplied, Failure> {
         compat::require_agreed_rules(self.api).await?;
-        let applied = RulesApplied { number: next.number, changed: true, ..self.compare(&next.tables) };
-        let applied = match self.api.node.ask(Command::ApplyRules { set: Arc::new(next) }, TIMEOUT).await? {
+        let set = Arc::new(if rules::are_large(&next.tables) { next.with_body() } else { next });
+        let applied = match self.api.node.ask(Command::ApplyRules { set: set.clone() }, TIMEOUT).await? {
             Reply::Redirect { .. } => self.forward(forward).await?,
             Reply::Refused { why } => return Err(why.into()),
-            _ => applied,
+            _ => RulesApplied { number: set.number, changed: true, ..self.compare(&set.tables) },
         };
         self.wait_until_in_use(applied.number).await;
         Ok(applied)
@@ -125,7 +124,7 @@ impl<'a> Change<'a> {
         let body = serde_json::to_vec(body).expect("a request is JSON").into();
         let response = remote::send(api, &leader, &remote::Request { method, path, body, role }, TIMEOUT).await?;
         let status = response.status();
-        let body = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await.unwrap_or_default();
+        let body = to_bytes(response.into_body(), remote::ANSWER_BYTES_MAX).await.unwrap_or_default();
         serde_json::from_slice(&body).map_err(|_| match serde_json::from_slice(&body) {
             Ok(ApiErrorBody { error }) => {
                 error.hint.into_iter().fold(Failure::new(status, &error.kind, error.message), Failure::hint)

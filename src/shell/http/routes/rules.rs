@@ -1,9 +1,13 @@
 //! `/v1/rules`: shows, replaces, edits and takes back the agreed rules.
 
+use std::collections::BTreeSet;
+
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode};
 use axum::{Extension, Json};
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::api::rfc3339;
@@ -20,16 +24,27 @@ use crate::http::state::Api;
 use crate::status::rules::Reports;
 use sensorctl_core::alarm::post::AlarmConfig;
 use sensorctl_core::event::RefusedCommand;
-use sensorctl_core::ledger::rules::{ALARM, DERIVED, GROUP, RuleSet, SENSOR, Table};
+use sensorctl_core::ledger::rules::{ALARM, ByName, DERIVED, GROUP, RuleSet, SENSOR, Table};
 use sensorctl_core::node::Node;
 use sensorctl_core::roster::Role;
 use sensorctl_core::system;
 use sensorctl_core::view::Liveness;
 
-/// Maximum further rules per `PATCH`. More records would exceed the size limit of the agreed rules.
+/// Maximum further rules per `PATCH`. Each is compared with all agreed rules.
 const EDITS_MAX: usize = 1000;
 
-pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Failure> {
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct ShowQuery {
+    /// Leave `text` empty.
+    #[serde(default)]
+    brief: bool,
+}
+
+pub(super) async fn show(
+    State(api): State<Api>,
+    query: Result<Query<ShowQuery>, QueryRejection>,
+) -> Result<Json<AgreedRules>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
     let (set, view) = api.node.inspect(|node, now| (node.newest_rules().clone(), node.view(now))).await?;
     let history = set.history.iter().rev().cloned();
     let history = history.map(|it| RuleChange { number: it.number, time: rfc3339(it.at), by: it.by, what: it.what });
@@ -38,7 +53,7 @@ pub(super) async fn show(State(api): State<Api>) -> Result<Json<AgreedRules>, Fa
         schema: "sensorctl/rules/v1".into(),
         answered_by: api.node.params().node.to_string(),
         number: set.number,
-        text: saved::render_file(&set.tables, saved::newest(&set.tables)),
+        text: if query.brief { String::new() } else { saved::render_file(&set.tables, saved::newest(&set.tables)) },
         has_modes: true,
         history: history.collect(),
         offline: offline.map(|member| member.node.to_string()).collect(),
@@ -88,16 +103,19 @@ async fn apply(api: &Api, change: &Change<'_>, wanted: ReplaceRules) -> Result<R
 
 /// Resolves the words and labels in alarms. An alarm that is agreed as it stands keeps its meaning.
 async fn resolve_names(api: &Api, base: &[Table], tables: &mut [Table]) -> Result<Vec<String>, Failure> {
-    let is_new_alarm = |table: &Table| table.kind == ALARM && base.iter().all(|known| known.keys != table.keys);
-    if !tables.iter().any(is_new_alarm) {
+    let agreed = ByName::new(base.iter().filter(|table| table.kind == ALARM));
+    let is_new_alarm = |table| agreed.find(table, |known| known.keys == table.keys).is_none();
+    let are_new: Vec<bool> = tables.iter().map(|table| table.kind == ALARM && is_new_alarm(table)).collect();
+    if !are_new.contains(&true) {
         return Ok(Vec::new());
     }
     let in_use = api.node.rules().get();
-    let is_replaced = |name: &str| tables.iter().any(|table| table.kind == GROUP && table.name() == name);
-    let in_use = in_use.params().groups.iter().filter(|rule| !is_replaced(&rule.name));
+    let replaced: BTreeSet<&str> = tables.iter().filter(|table| table.kind == GROUP).map(Table::name).collect();
+    let in_use = in_use.params().groups.iter().filter(|rule| !replaced.contains(rule.name.as_str()));
     let in_use = in_use.filter_map(|rule| serde_json::to_value(rule).ok()?.as_object().cloned());
     let groups = tables.iter().filter(|table| table.kind == GROUP).map(rules::keys_of).chain(in_use).collect();
-    Ok(Subjects::of(api).await?.resolve(groups, tables.iter_mut().filter(|table| is_new_alarm(table))))
+    let new = tables.iter_mut().zip(are_new).filter_map(|(table, is_new)| is_new.then_some(table));
+    Ok(Subjects::of(api).await?.resolve(groups, new))
 }
 
 /// Commits these tables as the agreed rules, or forwards `request` to the deciding gateway.
@@ -127,7 +145,8 @@ async fn unknown_names(api: &Api, tables: &[Table]) -> Result<Vec<String>, Failu
         (announced.flat_map(|announced| announced.sends).collect::<Vec<_>>(), node.view(now).regions)
     };
     let (receivers, regions) = api.node.inspect(receivers).await?;
-    let set = RuleSet { tables: tables.to_vec(), ..RuleSet::default() };
+    let tables = tables.iter().filter(|table| table.kind != SENSOR).cloned().collect();
+    let set = RuleSet { tables, ..RuleSet::default() };
     let fusion = set.fusion(&api.node.params().fusion, &[]).map_err(RefusedCommand::Rules)?;
     let is_group = |name: &str| {
         name.contains(['*', '?', '['])

@@ -18,7 +18,9 @@ const SELECTOR_KEYS: [&str; 2] = ["sensors", "regions"];
 /// Sets `keys` among all agreed tables, each with its kind. `in_effect` are the rules of this gateway.
 pub(super) fn edit(all: &mut Vec<(&str, Keys)>, mut keys: Keys, in_effect: &[SensorRule]) {
     let name = only(&keys, &SELECTOR_KEYS);
-    let is_named = |(kind, table): &(&str, Keys)| *kind == SENSOR && only(table, &SELECTOR_KEYS) == name;
+    let is_named = |(kind, table): &(&str, Keys)| {
+        *kind == SENSOR && SELECTOR_KEYS.iter().all(|key| table.get(*key) == name.get(*key))
+    };
     if !all.iter().any(is_named) {
         // Agreed tables replace those of the file that have the same `sensors`.
         let local = in_effect.iter().filter(|rule| name.get("sensors").is_some_and(|name| *name == *rule.sensors));

@@ -1,0 +1,173 @@
+//! Large sets of rules, whose tables documents name by the hash of a body (N5).
+//!
+//! In a document such a set is a *reference*: it has its number, silences and changes, and one table with the hash.
+//! Released versions refuse that kind of table, so they keep their rules and report it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Map;
+
+use crate::fusion::document::Fused;
+use crate::fusion::params::Rules;
+use crate::id::{GroupId, Hash, NodeId, RegionId};
+use crate::ledger::body::Body;
+use crate::ledger::document::Document;
+use crate::ledger::rules::{Change, Piece, RuleSet, SENSOR, Table};
+use crate::ledger::shared::Shared;
+use crate::pattern::Pattern;
+
+/// The kind and the only key of a reference's table.
+const KIND: &str = "rules.by_hash";
+const KEY: &str = "hash";
+
+/// Sets and their fusion rules. Each takes megabytes, and one process may run hundreds of gateways.
+static SETS: Shared<RuleSet> = Shared::new();
+static COMPILED: Shared<Rules> = Shared::new();
+
+/// The text of a body. A change of silences leaves it as it is.
+#[derive(Serialize, Deserialize)]
+struct Contents<T, P> {
+    tables: T,
+    /// [`Change::before`], by the number of the change.
+    before: BTreeMap<u64, P>,
+}
+
+impl RuleSet {
+    /// This set, with its tables in a body.
+    #[must_use]
+    pub fn with_body(self) -> Self {
+        let before = self.history.iter().filter_map(|change| Some((change.number, change.before.as_ref()?))).collect();
+        let text = serde_json::to_vec(&Contents { tables: &self.tables, before }).expect("rules are JSON");
+        Self { body: Some(Body::of_text(&text)), ..self }
+    }
+
+    /// The set as a document has it: a reference if it has a body.
+    pub fn in_document(self: &Arc<Self>) -> Arc<Self> {
+        let Some(body) = &self.body else { return self.clone() };
+        let keys = Map::from_iter([(KEY.to_owned(), body.hash().to_string().into())]);
+        let table = Table { kind: KIND.to_owned(), regions: Default::default(), keys, saved: None };
+        let summary = |Change { number, at, by, what, .. }: &Change| Change {
+            number: *number,
+            at: *at,
+            by: by.clone(),
+            what: what.clone(),
+            before: None,
+        };
+        let history = self.history.iter().map(summary).collect();
+        Arc::new(Self {
+            number: self.number,
+            tables: vec![table],
+            silences: self.silences.clone(),
+            history,
+            body: None,
+        })
+    }
+
+    /// The body that this set names, if it is a reference.
+    pub fn named_body(&self) -> Option<Hash> {
+        self.tables.first().filter(|table| table.kind == KIND)?.keys.get(KEY)?.as_str()?.parse().ok()
+    }
+
+    /// The set that this reference stands for. `None` if `body` is not its body.
+    pub fn resolve(&self, body: &Body) -> Option<Arc<Self>> {
+        self.named_body().filter(|named| *named == body.hash())?;
+        let id = Hash::of(&serde_json::to_vec(self).expect("rules are JSON"));
+        if let Some(known) = SETS.find(id) {
+            return Some(known);
+        }
+        let mut contents: Contents<Vec<Table>, Vec<Piece>> = serde_json::from_slice(&body.text().ok()?).ok()?;
+        let mut set = Self { tables: contents.tables, body: Some(body.clone()), ..self.clone() };
+        set.history.iter_mut().for_each(|change| change.before = contents.before.remove(&change.number));
+        let set = Arc::new(set);
+        SETS.offer(id, &set);
+        Some(set)
+    }
+
+    /// Like [`RuleSet::fusion`]. The tables of a body are compiled once, as long as the result is in use.
+    pub(crate) fn shared_fusion(&self, local: &Rules, members: &[(NodeId, RegionId)]) -> Result<Arc<Rules>, String> {
+        let Some(body) = &self.body else { return self.fusion(local, members).map(Arc::new) };
+        let id = Hash::of(format!("{} {:?} {members:?}", body.hash(), local.params()).as_bytes());
+        if let Some(known) = COMPILED.find(id) {
+            return Ok(known);
+        }
+        let rules = Arc::new(self.fusion(local, members)?);
+        COMPILED.offer(id, &rules);
+        Ok(rules)
+    }
+}
+
+#[doc(hidden)]
+impl Document {
+    /// The body of its rules, if it names them by hash.
+    pub fn rules_body(&self) -> Option<Hash> {
+        self.header().rules.as_ref()?.named_body()
+    }
+
+    /// Its estimates, with the parameters that recompute them. `set` is its resolved set, if it names one by hash.
+    /// Sensor settings for other regions, and for gateways that fail `has_readings`, may be left out.
+    ///
+    /// # Errors
+    /// If the set is needed and missing, or is refused.
+    pub fn estimates_with(
+        &self,
+        set: Option<&RuleSet>,
+        has_readings: impl Fn(&str) -> bool,
+    ) -> Result<Option<Fused>, String> {
+        let Some(mut fused) = self.header().fused.as_deref().cloned() else { return Ok(None) };
+        let Some(members) = fused.members.take() else { return Ok(Some(fused)) };
+        let set = set.ok_or("its rules are missing")?;
+        let region = match &self.header().group {
+            GroupId::Region(region) => Some(region),
+            GroupId::Top => None,
+        };
+        let may_match = |table: &Table| {
+            let (Some(region), Ok(pattern)) = (region, Pattern::parse(table.name())) else { return false };
+            table.applies_in(region)
+                && pattern.matches_region(region.as_str())
+                && pattern.only_node().is_none_or(&has_readings)
+        };
+        let tables = set.tables.iter().filter(|table| table.kind != SENSOR || may_match(table)).cloned().collect();
+        let members: Vec<_> = members.into_iter().filter_map(|node| Some((node, region?.clone()))).collect();
+        let local = Rules::new(fused.params).map_err(|error| error.to_string())?;
+        fused.params = RuleSet { tables, ..RuleSet::default() }.fusion(&local, &members)?.params().clone();
+        Ok(Some(fused))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::time::Wall;
+
+    fn next(set: &RuleSet, names: &[&str]) -> RuleSet {
+        let table = |name: &&str| Table {
+            kind: SENSOR.to_owned(),
+            regions: Default::default(),
+            keys: Map::from_iter([("sensors".to_owned(), (*name).into())]),
+            saved: None,
+        };
+        set.next(names.iter().map(table).collect(), Wall::default(), "the owner".into(), String::new()).with_body()
+    }
+
+    #[test]
+    fn a_reference_resolves_to_its_set_which_can_be_undone() {
+        let first = next(&RuleSet::default(), &["a"]);
+        let second = Arc::new(next(&first, &["b"]));
+        let text = serde_json::to_string(&second.in_document()).unwrap();
+        assert!(!text.contains("sensors"), "{text}");
+        let reference: RuleSet = serde_json::from_str(&text).unwrap();
+        assert_eq!(reference.resolve(first.body.as_ref().unwrap()), None);
+        let resolved = reference.resolve(second.body.as_ref().unwrap()).unwrap();
+        assert_eq!(resolved, second);
+        assert_eq!(resolved.undo(Wall::default(), String::new()).unwrap().tables, first.tables);
+        assert!(reference.fusion(&Rules::default(), &[]).is_err(), "a reference must not count as no rules");
+    }
+
+    #[test]
+    fn a_change_that_leaves_the_tables_alone_keeps_the_body() {
+        let first = next(&RuleSet::default(), &["a"]);
+        assert_eq!(next(&first, &["a"]).body, first.body);
+    }
+}

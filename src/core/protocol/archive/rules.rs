@@ -1,0 +1,51 @@
+//! The bodies of large rule sets (N5). The newest stay in memory: gateways use them, and they are the bases of deltas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::archive::Archive;
+use crate::cx::Cx;
+use crate::hard_state::Record;
+use crate::id::{Hash, NodeId};
+use crate::ledger::document::Document;
+use crate::ledger::rules::RuleSet;
+use crate::message::content::Content;
+
+/// The first timeout for a chunk of rules, which may have to cross a slow uplink. Each failure doubles it.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Archive {
+    /// Gets the body of a set into memory: from the disk if it is there, and else from a peer.
+    pub(crate) fn fetch_rules(&mut self, cx: &mut Cx<'_>, hash: Hash, from: NodeId) {
+        self.body_or_load(cx, &hash);
+        let base = self.cache.newest_rules();
+        self.begin_fetch(cx, (Content::Body, hash), base, from, Some(FETCH_TIMEOUT));
+    }
+
+    /// Puts the body of a set that this node is about to propose into memory.
+    pub(crate) fn cache_rules(&mut self, set: &RuleSet) {
+        if let Some(body) = &set.body {
+            self.cache.add_rules(body.clone());
+        }
+    }
+
+    /// The rules of a document, with their tables. `None` if it has none, or their body is not in memory.
+    pub(crate) fn rules_of(&self, document: &Document) -> Option<Arc<RuleSet>> {
+        let set = document.header().rules.as_ref()?;
+        match set.named_body() {
+            Some(hash) => set.resolve(self.cache.body(&hash)?),
+            None => Some(set.clone()),
+        }
+    }
+
+    /// Keeps the body of a document's rules. Returns its record, unless it is on disk already.
+    pub(super) fn adopt_rules(&mut self, document: &Document) -> Option<Record> {
+        let set = document.header().rules.as_ref()?;
+        let body = self.cache.body(&set.named_body()?)?.clone();
+        let is_written = self.retention.is_written(&body.hash());
+        self.retention.write(body.hash());
+        self.retention.want_rules(body.hash(), set.number);
+        self.cache.add_rules(body.clone());
+        (!is_written).then_some(Record::Body(body))
+    }
+}
