@@ -36,6 +36,22 @@ pub(super) fn without_repeats(mut rows: Vec<Row>, late: Vec<Row>) -> Vec<Row> {
     rows
 }
 
+/// Adds rows from the chains of other gateways. Those lack later corrections, so the row of the gateway that measured
+/// counts unless it has seen fewer samples.
+pub(super) fn add_adopted(rows: &mut Vec<Row>, adopted: Vec<Row>) {
+    let seen = |row: &Row| row.samples().saturating_add(row.detail.and_then(|it| it.tally).map_or(0, |it| it.struck));
+    let mut added = Vec::new();
+    for row in adopted {
+        match rows.binary_search_by_key(&row.from, |row| row.from) {
+            Ok(at) if seen(&rows[at]) < seen(&row) => rows[at] = row,
+            Ok(_) => {}
+            Err(_) => added.push(row),
+        }
+    }
+    rows.append(&mut added);
+    rows.sort_by_key(|row| row.from);
+}
+
 /// Counts the samples that were struck out since `outdated` was made as excluded. Of two chains' rows the fuller one
 /// counts, which would otherwise bring those samples back.
 pub(super) fn supersede(rows: &mut Vec<Row>, outdated: &[Row]) {

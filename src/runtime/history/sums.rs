@@ -6,7 +6,7 @@ use tracing::warn;
 
 use crate::history::History;
 use crate::history::index::{Entry, Index};
-use crate::history::overlap::{have_same_samples, supersede, without_repeats};
+use crate::history::overlap::{add_adopted, have_same_samples, supersede, without_repeats};
 use crate::history::read::SeriesFilter;
 use crate::history::unsealed::Unsealed;
 use crate::live_rules::LiveRules;
@@ -104,6 +104,7 @@ impl History {
         let all = SummaryQuery { wanted: &|_, _| true, recent: &Series::new() };
         let mut rows = self.rows_of(due, due.kind, Some(me), &all);
         self.include_former_stores(&mut rows, due);
+        self.complete_adopted_hours(&mut rows, due);
         // Rollups written by a released version cannot be recomputed once their samples are gone.
         for detail in rows.values_mut().flatten().filter_map(|row| row.detail.as_mut()) {
             detail.tally.get_or_insert_default();
@@ -135,6 +136,30 @@ impl History {
             for (source, outdated) in outdated {
                 supersede(rows.entry(source).or_default(), &outdated);
             }
+        }
+    }
+
+    /// Makes the rollups of adopted samples cover their whole hours. The rest of such an hour is in the chain of the
+    /// gateway that measured it, and of two chains' rows only one counts.
+    fn complete_adopted_hours(&self, rows: &mut Table, due: Due) {
+        let adopted: BTreeSet<Source> = {
+            let index = self.index();
+            let blocks = index.overlapping(due.from, due.to, None);
+            let owners: BTreeSet<_> = blocks.map(|((chain, _), _)| index.node_of(chain)).collect();
+            rows.keys().filter(|(node, _)| *node != self.0.me.node && owners.contains(node)).cloned().collect()
+        };
+        if adopted.is_empty() {
+            return;
+        }
+        let query = SummaryQuery {
+            wanted: &|node, channel| adopted.contains(&(node.clone(), channel.clone())),
+            recent: &Series::new(),
+        };
+        for (source, mut complete) in self.rows_of(due, due.kind, None, &query) {
+            let own = rows.entry(source).or_default();
+            let hours: BTreeSet<Wall> = own.iter().map(|row| Span::Hour.start(row.from)).collect();
+            complete.retain(|row| hours.contains(&Span::Hour.start(row.from)));
+            *own = complete;
         }
     }
 
@@ -279,8 +304,16 @@ impl History {
 
     fn stored_rows(&self, stretch: &Stretch, length: Kind, wanted: SeriesFilter<'_>) -> Table {
         let mut rows = Table::new();
+        let mut adopted = Table::new();
         for entry in &stretch.sums {
-            series::fuller(&mut rows, self.rows_in(*entry, stretch.time, length, wanted));
+            let owner = self.index().node_of(entry.key.0).clone();
+            let all = self.rows_in(*entry, stretch.time, length, wanted).into_iter();
+            let (own, of_others) = all.partition(|((node, _), _)| *node == owner);
+            series::fuller(&mut rows, own);
+            series::fuller(&mut adopted, of_others);
+        }
+        for (source, adopted) in adopted {
+            add_adopted(rows.entry(source).or_default(), adopted);
         }
         rows
     }

@@ -18,8 +18,12 @@ struct Gateway {
 
 impl Gateway {
     fn new(store: u128) -> Self {
+        Self::named("gw-1", store)
+    }
+
+    fn named(node: &str, store: u128) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let own = Voter { store: StoreId(store), ..super::store("gw-1") };
+        let own = Voter { store: StoreId(store), ..super::store(node) };
         let (history, _) = History::open(Some(dir.path()), &own, 400_000, Depth::System);
         history.await_rollups();
         Self { history, own, number: 0, hour: 2 * AT, dir }
@@ -44,6 +48,11 @@ impl Gateway {
     /// Stores the minute rollup of the first two days.
     fn sum_up(&mut self) -> Block {
         self.append(next(&self.own, 0, self.history.sum_up(Wall::from_millis(48 * HOUR)).unwrap()))
+    }
+
+    /// Stores the hour rollup of those days.
+    fn sum_up_hours(&mut self) -> Block {
+        self.append(next(&self.own, 0, self.history.sum_up(Wall::from_millis(100 * 24 * HOUR)).unwrap()))
     }
 
     /// Seals an hour that closes the current file.
@@ -87,6 +96,28 @@ fn readings_that_come_again_after_pruning_count_once() {
     gateway.seal(AT, &readings());
     gateway.sum_up();
     assert_eq!(gateway.counts(&Series::new()), [360; 2]);
+}
+
+#[test]
+fn an_hour_whose_end_was_adopted_counts_all_readings_and_later_strikes() {
+    let part = |range: std::ops::Range<usize>| -> Series {
+        readings().into_iter().map(|(source, samples)| (source, samples[range.clone()].to_vec())).collect()
+    };
+    let mut origin = Gateway::new(1);
+    let mut replica = Gateway::named("gw-2", 2);
+    for block in [origin.seal(AT, &part(0..100)), origin.sum_up(), origin.sum_up_hours()] {
+        keep_block(&replica.history, &block);
+    }
+    replica.seal(AT, &part(100..360));
+    replica.sum_up();
+    replica.sum_up_hours();
+    assert_eq!(replica.counts(&Series::new()), [360; 2]);
+    origin.seal(AT, &part(100..360));
+    origin.seal(AT, &strikes(200));
+    origin.sum_up();
+    origin.sum_up_hours();
+    origin.history.all_blocks().skip(3).for_each(|block| keep_block(&replica.history, &block));
+    assert_eq!(replica.counts(&Series::new()), [160; 2]);
 }
 
 #[test]
