@@ -13,7 +13,7 @@ use crate::open_files;
 use crate::print::output::{Column, size, text, until_full};
 use crate::print::{output, time};
 use crate::verbs::status;
-use sensorctl_shell::api::model::{AccessState, DiskUse, Estimates, HistoryUse, Status, Tokens};
+use sensorctl_shell::api::model::{AccessState, DiskUse, Estimates, HistoryUse, RegionStatus, Status, Tokens};
 use sensorctl_shell::status::reasons::FRAGILE_TOP;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -72,7 +72,10 @@ pub async fn run(cx: &Context, _: DoctorArgs) -> Result<(), CliError> {
                 findings.extend(client.get("/v1/fuse", TIMEOUT).await.ok().map(|found| sensors(&status, &found)));
                 // Older gateways do not report this.
                 if let Ok(found) = client.get::<DiskUse>("/v1/disk", TIMEOUT).await {
-                    findings.extend([Some(disk(&found)), found.history.as_ref().map(history)].into_iter().flatten());
+                    findings.push(disk(&found));
+                    findings.extend(
+                        found.history.iter().flat_map(|it| [history(it)].into_iter().chain(copies(&status, it))),
+                    );
                 }
                 findings.extend(warnings(&status));
                 findings.extend(access(&client, &status).await);
@@ -126,8 +129,7 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
             let more = names.split_off(LISTED_MAX).len();
             names.push(format!("{more} more"));
         }
-        let what = format!("{what} {}; {remedy}", names.join(", "));
-        (!names.is_empty()).then_some(Finding { check, ok: true, warning: true, what })
+        warning_about(check, &names, what, remedy)
     };
     let warnings = [
         warning(
@@ -143,6 +145,33 @@ async fn access(client: &Client, status: &Status) -> Vec<Finding> {
             "tokens of removed gateways are still valid:",
             "`sensorctl token rm NAME` revokes one",
         ),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+/// A warning about these names, if there are any.
+fn warning_about(check: &'static str, names: &[String], what: &str, remedy: &str) -> Option<Finding> {
+    let what = format!("{what} {}; {remedy}", names.join(", "));
+    (!names.is_empty()).then_some(Finding { check, ok: true, warning: true, what })
+}
+
+/// Warns of each gateway whose history is on its own disk only. `history` is that of the gateway that was asked.
+fn copies(status: &Status, history: &HistoryUse) -> Vec<Finding> {
+    let only_gateway = |region: &RegionStatus| {
+        let members: Vec<_> = status.nodes.iter().filter(|node| node.region == region.id).collect();
+        let [only] = members[..] else { return None };
+        (region.alive <= 1 && !region.copy_at_hub).then(|| only.id.clone())
+    };
+    let alone: Vec<String> = status.regions.iter().filter_map(only_gateway).collect();
+    let remedy = if status.regions.len() > 1 {
+        "for a site, run `sensorctl regions copy SITE on`; else add a gateway, or make backups"
+    } else {
+        "add a gateway, or make backups"
+    };
+    let pruned = "this gateway is full, so only one disk has the older history of";
+    let warnings = [
+        warning_about("copies", &alone, "only one disk has the history of", remedy),
+        warning_about("copies", &history.pruned_copies, pruned, "raise history.size_max at the hub, or make backups"),
     ];
     warnings.into_iter().flatten().collect()
 }

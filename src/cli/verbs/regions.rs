@@ -35,6 +35,13 @@ enum RegionsVerb {
         /// Whether it votes
         vote: Switch,
     },
+    /// Let the hub keep a copy of the history of a site that has one gateway, or end that
+    Copy {
+        /// Name of the region
+        region: RegionId,
+        /// Whether the hub keeps the copy
+        copy: Switch,
+    },
     /// Close a site for a season: it keeps its keys and data, and raises no alarm
     Close {
         /// Name of the region
@@ -69,8 +76,9 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
     match args.verb {
         None => list(cx, &client).await,
         Some(RegionsVerb::Vote { region, vote }) => set_vote(&client, &region, vote == Switch::On).await,
+        Some(RegionsVerb::Copy { region, copy }) => set_copy(&client, &region, copy == Switch::On).await,
         Some(RegionsVerb::Close { region }) => {
-            set(&client, &region, RegionSettings { closed: Some(true), votes: None }).await?;
+            set(&client, &region, RegionSettings { closed: Some(true), ..Default::default() }).await?;
             until_vote(&client, &region, false).await?;
             print_note(&format!(
                 "region {region} is closed, and raises no alarm until `sensorctl regions open {region}`"
@@ -78,7 +86,7 @@ pub async fn run(cx: &Context, args: RegionsArgs) -> Result<(), CliError> {
             Ok(())
         }
         Some(RegionsVerb::Open { region }) => {
-            set(&client, &region, RegionSettings { closed: Some(false), votes: None }).await?;
+            set(&client, &region, RegionSettings { closed: Some(false), ..Default::default() }).await?;
             print_note(&format!("region {region} is open"));
             Ok(())
         }
@@ -94,9 +102,20 @@ async fn set(client: &Client, region: &RegionId, settings: RegionSettings) -> Re
 }
 
 async fn set_vote(client: &Client, region: &RegionId, votes: bool) -> Result<(), CliError> {
-    set(client, region, RegionSettings { votes: Some(votes), closed: None }).await?;
+    set(client, region, RegionSettings { votes: Some(votes), ..Default::default() }).await?;
     until_vote(client, region, votes).await?;
     print_note(&format!("region {region} {}", if votes { "votes" } else { "has no vote" }));
+    Ok(())
+}
+
+async fn set_copy(client: &Client, region: &RegionId, copy: bool) -> Result<(), CliError> {
+    set(client, region, RegionSettings { copy: Some(copy), ..Default::default() }).await?;
+    let has_copy = status::ask(client).await?.regions.iter().any(|it| it.id == region.as_str() && it.copy_at_hub);
+    print_note(&match (copy, has_copy) {
+        (false, _) => format!("the hub gets no more history of region {region}"),
+        (true, true) => format!("the hub keeps a copy of the history of region {region} while that has one gateway"),
+        (true, false) => format!("the setting is saved, but region {region} sends nothing: it has scope = \"region\""),
+    });
     Ok(())
 }
 

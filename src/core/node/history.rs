@@ -140,7 +140,7 @@ impl Node {
     pub(super) fn publish_chains(&mut self, cx: &mut Cx<'_>) {
         if let Some(history) = &self.history {
             self.replication.publish(cx, system::channel(system::HISTORY), Value::of(&history.chains()));
-            uplink::send_chains_to_host(cx, &self.params, self.replication.gossip_mut(), history);
+            uplink::send_chains_to_host(cx, &self.me.node, &self.sessions, self.replication.gossip_mut(), history);
         }
     }
 

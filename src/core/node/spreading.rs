@@ -55,6 +55,10 @@ impl Node {
         self.replication.on_peer_down(cx, peer);
         if let Some(history) = &mut self.history {
             history.on_guest_gone(cx, &Voter { node: peer.node.clone(), store: peer.store });
+            // On its next link, the host must be told again that it has a guest.
+            if history.host() == Some(&peer.node) {
+                history.set_host(cx, None);
+            }
         }
         if self.replication.is_metered() {
             self.tick_uplink(cx);

@@ -33,6 +33,9 @@ pub(super) struct Line {
     /// True if its payload is in a file for blocks that a rule retains.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retained: bool,
+    /// True for a copy of a block of another region.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_guest: bool,
 }
 
 impl Line {

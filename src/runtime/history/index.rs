@@ -1,6 +1,7 @@
 //! In-memory index of blocks and their locations, so that a lookup by time needs no disk read.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use crate::history::damage::Damage;
 use crate::history::headers::{Extent, Line};
@@ -29,6 +30,10 @@ pub(super) struct Entry {
     pub is_current: bool,
     /// True if its payload was last written to a file for retained samples.
     pub is_retained: bool,
+    /// True for a copy of a block of another region.
+    pub is_guest: bool,
+    /// True if it came with its payload.
+    had_payload: bool,
     count: u64,
 }
 
@@ -45,9 +50,21 @@ impl Entry {
         let header @ &Header { number, kind, from, to, count, .. } = &line.block.header;
         let is_current = kind == Kind::Raw || line.has_tallies;
         let payload = line.extent();
-        let is_retained = line.is_retained;
-        let id = header.id();
-        Self { key: (0, number), id, line: extent, payload, sum: None, from, to, kind, is_current, is_retained, count }
+        Self {
+            key: (0, number),
+            id: header.id(),
+            line: extent,
+            payload,
+            sum: None,
+            from,
+            to,
+            kind,
+            is_current,
+            is_retained: line.is_retained,
+            is_guest: line.is_guest,
+            had_payload: payload.is_some(),
+            count,
+        }
     }
 }
 
@@ -57,6 +74,8 @@ pub(super) enum Class {
     Of(Kind),
     /// Samples that a rule retains.
     Retained,
+    /// Blocks of any kind that the hub keeps for sites. They only use the room that its own region leaves.
+    Guest,
 }
 
 /// A file of payloads of one class. The class is irrelevant while it is empty.
@@ -90,6 +109,8 @@ pub(super) struct Index {
     segments: BTreeMap<u32, Segment>,
     /// Length of the file of headers.
     pub headers: u64,
+    /// The part of `headers` that is about guests.
+    guest_headers: u64,
     /// Whether a file was deleted since this flag was last taken.
     pub has_deleted: bool,
     /// Whether own blocks are deleted only after their rollups are stored.
@@ -120,10 +141,15 @@ impl Index {
             let segment = self.segments.get_mut(number);
             segment.filter(|segment| extent.at + u64::from(extent.length) <= segment.bytes).is_some_and(|segment| {
                 segment.to = segment.to.max(entry.to);
-                segment.class = Some(if line.is_retained { Class::Retained } else { Class::Of(entry.kind) });
+                segment.class = Some(match (line.is_guest, line.is_retained) {
+                    (true, _) => Class::Guest,
+                    (false, true) => Class::Retained,
+                    (false, false) => Class::Of(entry.kind),
+                });
                 true
             })
         });
+        self.guest_headers += if line.is_guest { u64::from(extent.length) } else { 0 };
         let is_match = |chain: &Voter| (&chain.node, chain.store) == (&header.node, header.store);
         let chain = self.chains.iter().position(is_match).unwrap_or_else(|| {
             self.chains.push(Voter { node: header.node.clone(), store: header.store });
@@ -229,7 +255,7 @@ impl Index {
         let (kind, rollup) = match self.segments.get(&file).and_then(|segment| segment.class) {
             Some(Class::Retained | Class::Of(Kind::Raw)) => (Kind::Raw, Kind::Minute),
             Some(Class::Of(Kind::Minute)) => (Kind::Minute, Kind::Hour),
-            Some(Class::Of(Kind::Hour)) | None => return Vec::new(),
+            Some(Class::Of(Kind::Hour) | Class::Guest) | None => return Vec::new(),
         };
         let end = Wall::from_millis(u64::MAX);
         let due = |in_file: &dyn Fn(u32) -> bool| {
@@ -276,14 +302,44 @@ impl Index {
         lengths.try_fold(bytes_max, u64::checked_sub).is_some()
     }
 
-    /// The blocks of a kind whose payloads were deleted to make room.
+    /// The region's blocks of a kind whose payloads were deleted to make room.
     pub(super) fn deleted(&self, kind: Kind) -> impl Iterator<Item = &Entry> {
-        self.blocks.values().filter(move |entry| entry.is_gone(kind) && !self.damage.contains_key(&entry.key))
+        self.blocks.values().filter(move |entry| entry.kind == kind && !entry.is_guest && self.is_deleted(entry))
+    }
+
+    pub(super) fn is_deleted(&self, entry: &Entry) -> bool {
+        entry.payload.is_none() && !self.damage.contains_key(&entry.key)
+    }
+
+    /// The guests of which blocks were deleted to make room.
+    pub(super) fn pruned_guests(&self) -> BTreeSet<NodeId> {
+        let pruned = self.blocks.values().filter(|entry| entry.is_guest && entry.had_payload && self.is_deleted(entry));
+        pruned.map(|entry| self.node_of(entry.key.0).clone()).collect()
+    }
+
+    /// For each former store of a gateway, the time of its last sample in a block.
+    pub(super) fn ends_of_former_stores(&self, owner: &Voter) -> Vec<Wall> {
+        let end = |chain: &Voter| {
+            let blocks = self.overlapping(Wall::default(), Wall::from_millis(u64::MAX), Some(chain));
+            blocks.filter(|(_, entry)| entry.kind == Kind::Raw).map(|(_, entry)| entry.to).max()
+        };
+        self.former_chains(owner).iter().filter_map(end).collect()
+    }
+
+    /// True if an earlier block of the same chain has samples of this block's time in another file that may be deleted.
+    /// This block may correct those.
+    pub(super) fn may_correct_stored(&self, samples: &Entry) -> bool {
+        let file = |entry: &Entry| entry.payload.map(|(file, _)| file);
+        let is_plain = |file: u32| self.segments.get(&file).is_some_and(|it| it.class == Some(Class::Of(Kind::Raw)));
+        let chain = &self.chains[samples.key.0 as usize];
+        let mut same_time = self.overlapping(samples.from, samples.to + Duration::from_millis(1), Some(chain));
+        same_time.any(|(key, it)| key < samples.key && file(&it) != file(samples) && file(&it).is_some_and(is_plain))
     }
 
     /// The earliest block of a kind within this time whose payload is gone.
     pub(crate) fn first_gone(&self, kind: Kind, from: Wall, to: Wall) -> Option<Entry> {
-        let first = |length| self.in_order(length, from, to, |_| true).find(|entry| entry.is_gone(kind));
+        let first =
+            |length| self.in_order(length, from, to, |_| true).find(|entry| entry.is_gone(kind) && !entry.is_guest);
         [0, 1].into_iter().filter_map(first).min_by_key(|entry| entry.from).copied()
     }
 
@@ -389,7 +445,8 @@ impl Index {
         let deleted = self.deleted(kind);
         let after =
             deleted.map(|entry| Wall::from_millis(entry.to.as_millis().saturating_add(1))).max().unwrap_or_default();
-        let existing = self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some());
+        let existing =
+            self.blocks.values().filter(|entry| entry.kind == kind && entry.payload.is_some() && !entry.is_guest);
         let later = existing.clone().filter(|entry| entry.to >= after).map(|entry| entry.from.max(after)).min();
         later.or((existing.count() > 0).then_some(after))
     }
@@ -400,8 +457,11 @@ impl Index {
     }
 
     /// The bytes that count against a size limit. Headers are never deleted, so they count for a quarter of it at most.
+    /// What cannot be deleted of guests does not count: their headers, and their active file.
     pub(super) fn bytes_within(&self, size_max: u64) -> u64 {
-        self.bytes() - self.headers.saturating_sub(size_max / HEADERS_DIVISOR)
+        let own_headers = self.headers.saturating_sub(self.guest_headers);
+        let active = self.of_class(Class::Guest).next_back().map_or(0, |(_, segment)| segment.bytes);
+        self.bytes() - self.headers - active + own_headers.min(size_max / HEADERS_DIVISOR)
     }
 
     /// File and offset for the next payload of this class, with files limited to `bytes_max`.

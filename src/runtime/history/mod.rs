@@ -23,6 +23,7 @@ mod damage;
 mod deleted;
 mod folder;
 mod gaps;
+mod guests;
 mod headers;
 mod index;
 #[doc(hidden)]
@@ -43,7 +44,7 @@ mod tests;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, RwLock};
 
 use crate::clock::Clock;
 use crate::live_rules::LiveRules;
@@ -92,6 +93,8 @@ struct Inner {
     gaps: Mutex<Option<gaps::GapTracker>>,
     /// The rules for each channel's rollups, and the region they are applied to.
     profiles: RwLock<Option<(LiveRules, RegionId)>>,
+    /// Tells which gateways belong to other regions.
+    guests: OnceLock<guests::GuestFilter>,
 }
 
 #[derive(Default)]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use tracing::warn;
 
@@ -83,6 +83,7 @@ impl History {
             due: Mutex::default(),
             gaps: Mutex::default(),
             profiles: RwLock::default(),
+            guests: OnceLock::new(),
         }));
         for block in after_holes.into_iter().filter_map(|entry| history.load(entry)) {
             history.index().find_hole_before(&block.header);

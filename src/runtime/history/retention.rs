@@ -1,5 +1,6 @@
 //! Makes room in a full history. Blocks with readings that a rule retains have files of their own, which go last. So do
-//! the blocks of a gateway that has gone offline before it made their rollups.
+//! the blocks of a gateway that has gone offline before it made their rollups, and blocks that may correct readings
+//! which are still stored. Copies for other regions go first.
 //!
 //! A running gateway deletes its own blocks only once they have rollups, and exceeds the size limit meanwhile.
 
@@ -79,6 +80,9 @@ impl History {
 
     /// Chooses a file, and moves the blocks out of it that must outlast it.
     fn next_to_delete(&self) -> io::Result<Option<u32>> {
+        if let Some(file) = self.index().closed_files(Class::Guest).first() {
+            return Ok(Some(*file));
+        }
         let expendable = self.index().most_expendable(self.0.size_max);
         let closed = self.index().closed_files(Class::Retained);
         if self.0.profiles.read().expect("the lock is not poisoned").is_none() {
@@ -86,7 +90,10 @@ impl History {
         }
         let files = self.index().raw_by_file();
         let entries = |file: u32| files.get(&file).into_iter().flatten();
-        let protected = |file| entries(file).rev().filter(|it| self.awaits_owner(it) || self.has_retained(it));
+        // Blocks that were restored or fetched lie in the order of their chains, so older ones may be in newer files.
+        let may_correct = |entry: &Entry| self.index().may_correct_stored(entry);
+        let protected =
+            |file| entries(file).rev().filter(|it| self.awaits_owner(it) || may_correct(it) || self.has_retained(it));
         let newest = |file| entries(file).map(|entry| entry.to).max();
         // Once its retention expires, a retained file is deleted in order with the other samples.
         let oldest = self.index().closed_files(Class::Of(Kind::Raw)).first().copied();

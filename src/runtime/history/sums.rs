@@ -366,6 +366,7 @@ fn recent(question: &SummaryQuery<'_>, time: Due) -> Series {
 #[derive(Default)]
 struct RollupBlocks {
     sums: Option<Entry>,
+    covered: Vec<Entry>,
     newer: Vec<Entry>,
     is_pruned: bool,
 }
@@ -385,11 +386,16 @@ fn stretches(index: &Index, time: Due, chain: Option<&Voter>, question: &Summary
             let known = slots.entry(slot).or_default().entry(chain).or_default();
             if entry.payload.is_some() {
                 if entry.kind == time.kind {
-                    known.newer.clear();
+                    known.covered.append(&mut known.newer);
                     known.sums = Some(entry);
                 } else if entry.kind < time.kind {
                     // A rollup block does not cover blocks of finer resolution that were written after it.
                     known.newer.push(entry)
+                }
+            } else if entry.kind == time.kind {
+                // The earlier rollup is outdated, and may have readings that were struck out since.
+                if index.is_deleted(&entry) && known.sums.take().is_some() {
+                    known.newer.append(&mut known.covered);
                 }
             } else {
                 // Minute rollups are computed from samples, and hour rollups from minute rollups.

@@ -15,8 +15,15 @@ const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 impl History {
     /// Writes each block to a file of its class.
     pub(super) fn write_blocks(&self, blocks: &[&Block]) -> io::Result<()> {
-        let class =
-            |block: &Block| if self.is_retained(block) { Class::Retained } else { Class::Of(block.header.kind) };
+        let class = |block: &Block| {
+            if self.is_guest(&block.header.node) {
+                Class::Guest
+            } else if self.is_retained(block) {
+                Class::Retained
+            } else {
+                Class::Of(block.header.kind)
+            }
+        };
         self.write_classified(blocks.iter().map(|block| (class(block), *block)).collect())
     }
 
@@ -49,19 +56,20 @@ impl History {
     /// Writes the payloads of the first blocks, as many as go into one file and at least one. Returns their lines.
     fn write_payloads(&self, blocks: &[(Class, &Block)]) -> io::Result<Vec<Line>> {
         let class = blocks[0].0;
-        let has_rows = blocks[0].1.header.kind != Kind::Raw;
         let bytes_max = (self.0.size_max / SEGMENTS).min(SEGMENT_BYTES_MAX);
         let (segment, start) = self.index().room(class, bytes_max);
         let mut bytes = Vec::new();
         let mut lines = Vec::new();
         for (_, block) in blocks.iter().take_while(|(of, _)| *of == class) {
             let payload = block.payload.as_deref();
+            let has_rows = block.header.kind != Kind::Raw;
             lines.push(Line {
                 block: Block { header: block.header.clone(), covers: block.covers, payload: None },
                 payload: payload.map(|_| (segment, start + bytes.len() as u64)),
                 has_details: has_rows && payload.is_some_and(has_details),
                 has_tallies: has_rows && payload.is_some_and(has_tallies),
                 is_retained: class == Class::Retained,
+                is_guest: class == Class::Guest,
             });
             bytes.extend_from_slice(payload.unwrap_or_default());
             if start + bytes.len() as u64 >= bytes_max {

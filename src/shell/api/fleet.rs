@@ -18,6 +18,9 @@ pub struct RegionSettings {
     pub votes: Option<bool>,
     /// Whether it is closed for a season.
     pub closed: Option<bool>,
+    /// Whether the hub keeps a copy of its history while it has only one gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copy: Option<bool>,
 }
 
 /// `GET /v1/roster/backup`: who belongs to a cluster, and the gateway that answers.
@@ -32,6 +35,10 @@ pub struct RosterBackup {
     /// Hashes of keys and tokens, each with its line of the roster.
     #[schemars(with = "serde_json::Map<String, serde_json::Value>")]
     pub lines: BTreeMap<Hash, Line>,
+    /// With `?key=true`, from a gateway of a fleet's hub: its private key. Sites and clients trust a hub that is restored
+    /// with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
 }
 
 /// `POST /v1/reload`.

@@ -276,6 +276,7 @@ mod tests {
             uplink: None,
             non_voting: false,
             closed: false,
+            copy_at_hub: false,
         };
         Status {
             forwards: true,

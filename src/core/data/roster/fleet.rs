@@ -23,6 +23,8 @@ pub enum Setting<'a> {
     Closed(&'a RegionId),
     /// A token for the region was made with a metered uplink.
     Metered(&'a RegionId),
+    /// The hub keeps the history of the region's only gateway (M6).
+    CopyAtHub(&'a RegionId),
 }
 
 impl Setting<'_> {
@@ -32,6 +34,7 @@ impl Setting<'_> {
             Self::Votes(region) => format!("votes {region}"),
             Self::Closed(region) => format!("closed {region}"),
             Self::Metered(region) => format!("metered {region}"),
+            Self::CopyAtHub(region) => format!("copy {region}"),
         };
         Hash::of(format!("setting {name} {number}").as_bytes())
     }
@@ -50,6 +53,11 @@ impl Roster {
     /// The note that changes a setting. In concurrent changes, "off" wins.
     pub fn setting_note(&self, setting: Setting<'_>, is_on: bool) -> (Hash, Grant) {
         (setting.id(self.versions(setting).count()), grant(if is_on { ON } else { OFF }.to_owned()))
+    }
+
+    /// True if the hub keeps the history of a site while that has one gateway. For a metered site that is the default.
+    pub fn has_copy_at_hub(&self, site: &RegionId, is_metered: bool) -> bool {
+        self.setting(Setting::CopyAtHub(site)).unwrap_or(is_metered)
     }
 
     /// True if the region is closed for a season.

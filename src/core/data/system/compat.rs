@@ -35,6 +35,8 @@ pub enum Feature {
     FifthEdition,
     /// Fetches rules that documents name by hash, and takes long requests in parts.
     RulesByHash,
+    /// Keeps the history of a site's only gateway that is not metered.
+    HostsAnySite,
 }
 
 impl NodeInfo {
@@ -47,7 +49,7 @@ impl NodeInfo {
             Feature::SharedTree => (1, self.shares_tree),
             Feature::Uplinks => (1, self.cross_ms.is_some()),
             Feature::Epochs | Feature::CompressedStore => (1, false),
-            Feature::FifthEdition | Feature::RulesByHash => (2, false),
+            Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite => (2, false),
         };
         self.level >= level || is_announced
     }

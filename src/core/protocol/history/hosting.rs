@@ -1,6 +1,6 @@
-//! The history of a gateway that is alone in a metered region, kept at its hub (M6).
+//! The history of a gateway that is alone in its site, kept at its hub (M6).
 //!
-//! The gateway at the other end of the uplink, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
+//! A gateway of the hub to which it has a link, its *host*, gets the tail and fetches the blocks. Two more gateways of the hub
 //! fetch the blocks from the host, as they would those of any member.
 
 use crate::cx::Cx;
@@ -35,7 +35,7 @@ impl History {
         }
     }
 
-    /// The only gateway of a metered region announces its chains. Returns true if it is a new guest.
+    /// The only gateway of a site announces its chains. Returns true if it is a new guest.
     pub(crate) fn on_guest(&mut self, cx: &mut Cx<'_>, guest: Voter, mut chains: Chains) -> bool {
         let node = guest.node.clone();
         let is_new = self.guests.insert(guest, Mono::NEVER) != Some(Mono::NEVER);

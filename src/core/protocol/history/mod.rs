@@ -152,7 +152,7 @@ pub struct History {
     ring: Ring,
     /// The live and recently dead gateways, from which the replicas of our blocks are chosen.
     steady: Ring,
-    /// The gateway of the hub that keeps our history, if we are alone in a metered region (M6).
+    /// The gateway of the hub that keeps our history, if we are alone in a site (M6).
     host: Option<NodeId>,
     /// Gateways whose history we host, and until when their tails are retained after a disconnect.
     guests: VecMap<Voter, Mono>,

@@ -133,3 +133,40 @@ fn readings_that_were_deleted_before_their_rollup_are_named_until_it_comes() {
     keep_block(&history, &next(&other, 2, hours(Kind::Minute, 5, 6).seal(&rows)));
     assert!(history.unsummarized(ALL_TIMES).is_empty());
 }
+
+#[test]
+fn copies_of_a_site_use_only_the_room_that_the_hub_leaves() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut hub = Gateway::start(&dir, None);
+    hub.history.set_guests(|node| node.as_str() == "shop-1");
+    hub.measure(0..24);
+    for at in 0..400 {
+        keep_block(&hub.history, &block(&store("shop-1"), at + 1, at, &each_minute("shop-1", at)));
+    }
+    drop(hub);
+    let hub = Gateway::start(&dir, None);
+    let has_payload = |node: &str, number| hub.history.block(&store(node), number).unwrap().payload.is_some();
+    assert!((1..=hub.number).all(|number| has_payload("gw-1", number)));
+    assert!(!has_payload("shop-1", 1) && has_payload("shop-1", 400));
+    assert_eq!(hub.history.pruned_guests(), [store("shop-1").node].into());
+    assert_eq!(hub.history.usage().earliest, Some(Wall::default()));
+}
+
+#[test]
+fn a_strike_outlasts_its_reading_in_a_file_that_also_has_newer_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let history = Gateway::start(&dir, None).history;
+    let other = store("gw-2");
+    // After a restore, the end of one chain and the start of the next share a file.
+    keep_block(&history, &block(&store("gw-3"), 1, 10_000, &hour("gw-3", 10_000, 1, |_| 1.0)));
+    let first = each_minute("gw-2", 0);
+    let struck = first.iter().map(|(source, all)| (source.clone(), vec![Sample::struck(all[0].time)])).collect();
+    for at in 0..600 {
+        let samples = if at == 20 { &struck } else { &each_minute("gw-2", at) };
+        keep_block(&history, &block(&other, at + 1, if at == 20 { 0 } else { at }, samples));
+    }
+    assert!(
+        history.block(&other, 30).unwrap().payload.is_none() && history.block(&other, 1).unwrap().payload.is_some()
+    );
+    assert!(history.block(&other, 21).unwrap().payload.is_some());
+}

@@ -99,6 +99,9 @@ pub struct HistoryUse {
     /// The part of `bytes` that comes on top of `size_max`: headers of blocks beyond a quarter of it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub excess_header_bytes: Option<u64>,
+    /// In `/v1/disk`: the gateways of sites whose copies here lack their oldest part, since the history is full.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pruned_copies: Vec<String>,
 }
 
 /// Name and id of a cluster.
@@ -233,6 +236,9 @@ pub struct RegionStatus {
     /// True if it is closed for a season.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
+    /// True if the hub keeps a copy of its history while it has only one gateway.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_at_hub: bool,
 }
 
 impl NodeStatus {

@@ -24,7 +24,11 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn matching(api: &Api, request: &HistoryRequest, here: bool) -> Result<Vec<(String, Wall)>, Failure> {
     let params = api.node.params();
     let gap = api.node.history().gap().map(|(until, _)| Wall::default()..until);
-    let own = gap.into_iter().chain(api.node.storage().dir().into_iter().flat_map(lost::periods));
+    let own = gap.into_iter().chain(api.node.storage().dir().into_iter().flat_map(lost::periods).map(|lost| {
+        // Without a restore, the hub's copy may have brought the blocks of the lost disk back.
+        let recovered = if lost.start == Wall::default() { api.node.history().recovered_until() } else { None };
+        recovered.filter(|until| *until < lost.end).unwrap_or(lost.start)..lost.end
+    }));
     let mut losses: Vec<(NodeId, Range<Wall>)> = own.map(|period| (params.node.clone(), period)).collect();
     if !here && api.keyring.roster().losses().next().is_some() {
         let of_region = |node: &Node, _| {

@@ -149,7 +149,7 @@ async fn is_refusing(info: Option<&NodeInfo>) -> bool {
     matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
 }
 
-/// Queries the hub's history of a metered region's only gateway. If that gateway responded, queries only data that it
+/// Queries the hub's history of a site's only gateway. If that gateway responded, queries only data that it
 /// may have lost before its start.
 async fn query_hosts(api: &Api, request: &HistoryRequest, guest: NodeId, has_answered: bool) -> Answers {
     let name = guest.clone();

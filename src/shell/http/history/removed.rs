@@ -22,7 +22,7 @@ struct RemovedRegion {
     at: Wall,
     /// Empty in an open cluster, which has no record of them.
     gateways: Vec<NodeId>,
-    was_metered: bool,
+    had_copy_at_hub: bool,
 }
 
 impl Removed {
@@ -51,7 +51,8 @@ impl Removed {
                 let region = regions.entry(gateway.region.clone()).or_default();
                 region.at = region.at.max(gateway.at);
                 region.gateways.push(name.clone());
-                region.was_metered = roster.setting(Setting::Metered(&gateway.region)) == Some(true);
+                let was_metered = roster.setting(Setting::Metered(&gateway.region)) == Some(true);
+                region.had_copy_at_hub = roster.has_copy_at_hub(&gateway.region, was_metered);
             }
         }
         Self { gateways, regions }
@@ -64,7 +65,7 @@ impl Removed {
 
     /// The requested gateways of removed metered regions. The hub has what had reached it.
     pub(super) fn guests(&self, request: &HistoryRequest) -> Vec<NodeId> {
-        let metered = self.matching(request).filter(|(_, region)| region.was_metered);
+        let metered = self.matching(request).filter(|(_, region)| region.had_copy_at_hub);
         let gateways = metered.flat_map(|(id, region)| region.gateways.iter().map(move |node| (id, node)));
         let requested = gateways.filter(|(id, node)| request.pattern.matches_node(id.as_str(), node.as_str()));
         requested.map(|(_, node)| node.clone()).collect()

@@ -60,7 +60,8 @@ impl Region {
         } else {
             None
         };
-        let hosted = if region.metered { only.map(|member| member.node.clone()) } else { None };
+        let has_copy = api.keyring.roster().has_copy_at_hub(&region.id, region.metered);
+        let hosted = only.filter(|_| has_copy).map(|member| member.node.clone());
         in_region.retain(|member| member.node != params.node);
         in_region
             .sort_by_key(|member| (member.liveness != Liveness::Alive, Some(&member.node) != region.leader.as_ref()));

@@ -44,6 +44,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
     }
     let store = api.node.history().clone();
     let retention_bytes = task::spawn_blocking(move || store.retention_bytes()).await.ok().flatten();
+    let pruned_copies = api.node.history().pruned_guests().iter().map(ToString::to_string).collect();
     Ok(Json(DiskUse {
         schema: "sensorctl/disk/v1".to_owned(),
         node: params.node.to_string(),
@@ -52,7 +53,7 @@ pub(super) async fn disk(State(api): State<Api>) -> Result<Json<DiskUse>, Failur
         free_bytes: storage.free_bytes(),
         ledger_bytes,
         ledger_bytes_a_year,
-        history: history(&api).await?.map(|usage| HistoryUse { retention_bytes, ..usage }),
+        history: history(&api).await?.map(|usage| HistoryUse { retention_bytes, pruned_copies, ..usage }),
     }))
 }
 
@@ -78,6 +79,7 @@ pub(super) async fn history(api: &Api) -> Result<Option<HistoryUse>, Failure> {
         full_in_days,
         retention_bytes: None,
         excess_header_bytes,
+        pruned_copies: Vec::new(),
     }))
 }
 

@@ -23,7 +23,7 @@ pub(super) async fn set(
     Path(region): Path<String>,
     body: Result<Json<RegionSettings>, JsonRejection>,
 ) -> Result<Json<Value>, Failure> {
-    let Json(RegionSettings { votes, closed }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let Json(RegionSettings { votes, closed, copy }) = body.map_err(|error| Failure::bad_request(error.body_text()))?;
     let id = parse_region(&region)?;
     let view = api.node.view().await?;
     let roster = api.keyring.roster();
@@ -42,7 +42,11 @@ pub(super) async fn set(
     if votes == Some(true) && closed.unwrap_or_else(|| roster.is_region_closed(&id)) {
         return refused(&format!("is closed, and has no vote before `sensorctl regions open {id}`"));
     }
-    for (setting, value) in [(Setting::Votes(&id), votes), (Setting::Closed(&id), closed)] {
+    if copy.is_some() && first.contains_key(&id) {
+        return refused("is no site: the cluster began with it");
+    }
+    let settings = [(Setting::Votes(&id), votes), (Setting::Closed(&id), closed), (Setting::CopyAtHub(&id), copy)];
+    for (setting, value) in settings {
         if let Some(is_on) = value {
             write(&api, setting, is_on).await?;
         }
