@@ -2,6 +2,7 @@
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use tracing::{error, info, warn};
@@ -10,7 +11,7 @@ use crate::context::Context;
 use crate::error::{CliError, Kind, chain};
 use crate::local::member;
 use crate::signals::GatewaySignals;
-use crate::verbs::membership::first;
+use crate::verbs::membership::{first, rejoin};
 use sensorctl_runtime::{task, telemetry};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 use sensorctl_shell::gateway::{Gateway, StartError};
@@ -18,6 +19,9 @@ use sensorctl_shell::manager::Manager;
 use sensorctl_shell::own_address::OwnAddress;
 use sensorctl_shell::process;
 use sensorctl_shell::process::Program;
+
+/// How often a gateway checks whether its cluster was restored. Meanwhile it tells its neighbours.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub struct NodeArgs {
@@ -33,8 +37,8 @@ pub struct NodeArgs {
 enum End {
     /// It stays stopped.
     Stopped,
-    /// The process restarts and inherits the API socket.
-    Restart(Option<OwnedFd>),
+    /// The process restarts and inherits the API socket. Before that it leaves its cluster, if that `is_superseded`.
+    Restart { port: Option<OwnedFd>, is_superseded: bool },
 }
 
 /// The settings that override the file: environment, then flags.
@@ -69,6 +73,7 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
     for warning in &config.doubts {
         warn!(doubt = %warning, "the configuration may not work as intended");
     }
+    let (data_dir, name) = (config.data_dir.clone(), config.params.node.clone());
     let runtime = process::runtime()?;
     let manager = Manager::find();
     let outcome = runtime.block_on(async {
@@ -84,10 +89,16 @@ pub fn run(_: &Context, args: NodeArgs) -> Result<(), CliError> {
         serve(if joined { load()? } else { config }, &manager, signals).await
     });
     // A sensor's command or a slow disk does not delay shutdown.
-    runtime.shutdown_timeout(std::time::Duration::from_secs(1));
+    runtime.shutdown_timeout(Duration::from_secs(1));
     match outcome? {
         End::Stopped => Ok(()),
-        End::Restart(port) => {
+        End::Restart { port, is_superseded } => {
+            // After a failure the gateway runs on its old store, and tries again.
+            if let Some(dir) = data_dir.filter(|_| is_superseded)
+                && let Err(error) = rejoin::follow_restore(&dir, &name)
+            {
+                error!(err = %error.message, "cannot leave the cluster that was restored");
+            }
             let error = own.begin_anew(port.as_ref().map(AsFd::as_fd));
             Err(CliError::because("the gateway has ended, and its program cannot be started again", &error))
         }
@@ -107,6 +118,8 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
     let api = gateway.door();
     let mut is_leaving = false;
     let mut restarts = false;
+    let mut is_superseded = false;
+    let node = gateway.node.clone();
     let mut terminated = std::pin::pin!(signals.terminated());
     let mut restart_needed = std::pin::pin!(async {
         let has_moved = async {
@@ -115,10 +128,23 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
                 None => std::future::pending().await,
             }
         };
+        let was_restored = async {
+            loop {
+                tokio::time::sleep(RESTORE_POLL_INTERVAL).await;
+                if node.inspect(|node, _| node.is_superseded()).await.unwrap_or(false) {
+                    break;
+                }
+            }
+        };
         tokio::select! {
             () = api.restart_asked() => {}
             () = has_moved => info!("the address of this machine has changed"),
+            () = was_restored => {
+                warn!("the cluster was restored: this gateway sets its checkpoints aside, and joins with its history");
+                return true;
+            }
         }
+        false
     });
     loop {
         tokio::select! {
@@ -126,7 +152,8 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
                 return match outcome {
                     Ok(_) if restarts => {
                         info!("begins anew");
-                        Ok(End::Restart(gateway.port().and_then(|port| port.try_clone_to_owned().ok())))
+                        let port = gateway.port().and_then(|port| port.try_clone_to_owned().ok());
+                        Ok(End::Restart { port, is_superseded })
                     }
                     Ok(_) => {
                         info!("stopped");
@@ -138,8 +165,8 @@ async fn serve(mut config: NodeConfig, manager: &Manager, mut signals: GatewaySi
                     }
                 };
             }
-            () = &mut restart_needed, if !is_leaving => {
-                (is_leaving, restarts) = (true, true);
+            was_restored = &mut restart_needed, if !is_leaving => {
+                (is_leaving, restarts, is_superseded) = (true, true, was_restored);
                 info!("leaving, to restart");
                 manager.status("begins anew");
                 gateway.leave().await;

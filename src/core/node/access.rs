@@ -26,7 +26,10 @@ impl Node {
         }
         match self.access.objection(link, &hello) {
             Some(why) => self.sessions.keep_out(cx, link, why),
-            None => self.sessions.on_hello(cx, link, hello),
+            None => {
+                self.follow_restore(cx, link, &hello);
+                self.sessions.on_hello(cx, link, hello);
+            }
         }
     }
 

@@ -6,7 +6,9 @@ use crate::access::USES_MAX;
 use crate::event::{RefusedCommand, Reply};
 use crate::id::{Hash, NodeId, RegionId};
 use crate::node::topology::Topology;
-use crate::roster::{Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, TOKEN_NAME_MAX, Welcome};
+use crate::roster::{
+    Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, Setting, TOKEN_NAME_MAX, Welcome,
+};
 use crate::system::NodeInfo;
 use crate::time::Wall;
 use crate::view::Liveness;
@@ -30,9 +32,15 @@ pub(super) fn admit(
     let is_founder = topology.params.initial_voters.values().flatten().min() == Some(&topology.me.node);
     let naming = if is_founder { Naming::Number } else { Naming::Key };
     let newcomer = &Newcomer { region: region_to_bind(roster, newcomer), ..newcomer.clone() };
-    let (assignment, lines) = roster
+    let (assignment, mut lines) = roster
         .admit_naming(newcomer, own_key, &topology.me.node, now, is_known, naming)
         .map_err(RefusedCommand::NotAdmitted)?;
+    let has_had_gateways =
+        |site| roster.lines().any(|(_, line)| line.place().is_some_and(|it| it.region.as_ref() == Some(site)));
+    if let Some(site) = assignment.region.as_ref().filter(|it| topology.is_site(it) && !has_had_gateways(*it)) {
+        let (id, grant) = roster.setting_note(Setting::CopyAtHub(site), true);
+        lines.push((id, Line::new(grant, &topology.me.node, now)));
+    }
     let welcome = welcome(topology, assignment, lines.clone());
     Ok(RosterChange { lines, reply: Reply::Admitted(Box::new(welcome)) })
 }

@@ -359,15 +359,18 @@ impl Node {
     }
 }
 
-/// True if this node has the name of the cluster's only founder, and came in by a token: the cluster exists already.
+/// True if this node has the name of a founder, but the cluster exists already: it was restored, or this node replaces
+/// its only founder and came in by a token.
 fn replaces_founder(topology: Topology<'_>) -> bool {
     topology.params.initial_voters.values().flatten().count() == 1 && has_used_token(topology)
+        || topology.access.roster().last_restore().is_some()
 }
 
 /// True if this node has left the cluster for a restored one. Peers that have not rejoined yet still offer it.
 fn has_left(topology: Topology<'_>, cluster: Hash) -> bool {
     let key = Key::new(topology.me.node.clone(), system::channel(carried::FORMER_CLUSTER));
     topology.replica().held(&key).is_some_and(|entry| entry.value.read().is_ok_and(|former: Hash| former == cluster))
+        || topology.access.roster().is_superseded(cluster)
 }
 
 fn has_used_token(topology: Topology<'_>) -> bool {
@@ -393,6 +396,7 @@ fn reason_to_decline(topology: Topology<'_>, genesis: &Document, standing: Stand
     // After a recovery, the initial voters that come with a token are those of the former cluster.
     let founds = names().any(|node| *node == topology.params.node) && !has_used_token(topology);
     let is_ours = standing == Standing::Named
+        || topology.access.roster().restore_of(genesis.hash()).is_some()
         || (standing == Standing::Addressed && !founds)
         || names().any(|node| theirs.of_node(node).is_some());
     let named = |voters: Vec<&NodeId>| voters.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(", ");

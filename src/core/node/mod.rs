@@ -12,6 +12,7 @@
 //! - [`metering`]: whether the region is metered, and who has its uplink.
 //! - [`shared_tree`]: whether the region pushes along one tree.
 //! - [`region_reports`]: the checkpoints that regions report to the top.
+//! - [`restores`]: giving way to a restored cluster.
 //! - [`rules`]: the agreed rules.
 //! - [`delivery`]: the progress of outputs.
 //!
@@ -29,6 +30,7 @@
 mod access;
 mod admission;
 mod alarms;
+mod restores;
 mod rules;
 mod replication;
 mod region;
@@ -150,6 +152,8 @@ pub struct Node {
     history: Option<History>,
     /// When the node stops, once it leaves.
     leave_due: Mono,
+    /// Since when the cluster has had no running leader.
+    leaderless_since: Mono,
 }
 
 impl Node {
@@ -202,6 +206,7 @@ impl Node {
             deliveries: Deliveries::recover(&recovered.own),
             history: recovered.history.map(|found| History::recover(&me, params.history.clone(), found)),
             leave_due: Mono::NEVER,
+            leaderless_since: Mono::NEVER,
             me,
             params,
         };
@@ -267,6 +272,7 @@ impl Node {
                     self.replication.on_connected(link, addr);
                 }
                 if self.access.on_link_up(link, key) {
+                    self.sessions.restore = self.cluster().and_then(|it| self.access.roster().restore_of(it));
                     self.sessions.on_link_up(cx, link, dialed)
                 } else {
                     // Unauthorized peers get no reply.
@@ -403,6 +409,7 @@ impl Node {
                 self.plan_voters(cx);
             }
             self.follow_epochs(cx);
+            self.watch_leader(cx.now.mono);
             self.announce_candidate(cx);
             self.share_hub_time(cx);
             self.tick_top(cx);

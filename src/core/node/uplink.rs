@@ -10,10 +10,10 @@ use crate::message::{GossipMessage, Message, UplinkMessage};
 use crate::node::Node;
 use crate::node::topology::topology;
 use crate::notice::Notice;
-use crate::params::Params;
-use crate::state::entry::Value;
+use crate::session::Sessions;
+use crate::state::entry::{Scope, Value};
 use crate::system;
-use crate::system::{Chains, UplinkReport};
+use crate::system::{Chains, Feature, UplinkReport};
 use crate::time::Mono;
 
 impl Node {
@@ -45,18 +45,18 @@ impl Node {
             let hubs = self.topology().hubs();
             self.replication.gossip_mut().want_uplink(cx, is_wanted, regions, hubs);
         }
-        if self.params.uplink.metered {
-            if let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono) {
-                self.replication.publish(cx, system::channel(system::UPLINK), Value::of(&report));
-            }
-            self.choose_host(cx);
+        if self.params.uplink.metered
+            && let Some(report) = self.metering.take_due_report(topology!(self), cx.now.mono)
+        {
+            self.replication.publish(cx, system::channel(system::UPLINK), Value::of(&report));
         }
+        self.choose_host(cx);
         for node in self.metering.take_suspects(topology!(self), cx.now.mono) {
             self.replication.suspect(cx.now.mono, &node);
         }
     }
 
-    /// The gateways that may keep the history of a metered region's only gateway: its hub first (M6).
+    /// The gateways that may keep the history of a site's only gateway: its uplink's first (M6).
     #[doc(hidden)]
     pub fn hosts_of(&self, node: &NodeId) -> Vec<NodeId> {
         let hub = self.replica().system(node).and_then(|report: UplinkReport| report.hub).map(|(hub, _)| hub);
@@ -66,18 +66,34 @@ impl Node {
 
     /// Lets the hub keep our history while we are alone in the region (M6).
     fn choose_host(&mut self, cx: &mut Cx<'_>) {
-        let is_alone = self.replication.local_members().all(|(node, info)| *node == self.me.node || info.left);
-        let host = if is_alone {
-            self.topology().own_uplink().and_then(|link| self.sessions.name_on(link)).cloned()
-        } else {
-            None
-        };
+        let host = self.wanted_host();
         if let Some(history) = &mut self.history
             && history.set_host(cx, host)
         {
-            send_chains_to_host(cx, &self.params, self.replication.gossip_mut(), history);
+            send_chains_to_host(cx, &self.me.node, &self.sessions, self.replication.gossip_mut(), history);
             flush_soon(self.replication.gossip_mut(), &self.params.region);
         }
+    }
+
+    fn wanted_host(&self) -> Option<NodeId> {
+        let topology = self.topology();
+        let is_metered = self.params.uplink.metered;
+        let is_alone = || self.replication.local_members().all(|(node, info)| *node == self.me.node || info.left);
+        if !self.access.roster().has_copy_at_hub(&self.params.region, is_metered)
+            || self.params.scope == Scope::Region
+            || !is_alone()
+        {
+            return None;
+        }
+        if is_metered {
+            return topology.own_uplink().and_then(|link| self.sessions.name_on(link)).cloned();
+        }
+        let can_host = |hub: &NodeId| {
+            self.sessions.link_of(hub).is_some()
+                && self.replica().system::<Chains>(hub).is_some()
+                && self.replication.info_of(hub).is_some_and(|info| info.supports(Feature::HostsAnySite))
+        };
+        self.history.as_ref()?.host().cloned().into_iter().chain(topology.hubs()).find(can_host)
     }
 
     /// Counts a frame that is sent on our uplink, and times the probes in it (E2).
@@ -97,15 +113,18 @@ impl Node {
             UplinkMessage::UplinkBatch(_) if !self.replication.gossip().is_uplink(link) => {
                 self.replication.gossip_mut().on_unexpected_batch(cx, link)
             }
-            _ if !self.replication.gossip().is_uplink(link) => {}
             UplinkMessage::UplinkBatch(batch) => self.on_batch(cx, link, &batch),
             UplinkMessage::UplinkDigest(UplinkDigest { entries, history }) => {
-                entries.into_iter().for_each(|theirs| self.replication.on_uplink_digest(cx, link, theirs));
-                if let Some(chains) = history
+                let is_site = self.access.roster().has_copy_at_hub(&self.params.region, false);
+                let is_uplink = self.replication.gossip().is_uplink(link);
+                if let Some(theirs) = entries.filter(|_| is_uplink) {
+                    self.replication.on_uplink_digest(cx, link, theirs);
+                }
+                if let Some(chains) = history.filter(|_| is_uplink || self.access.may_change_roster(link))
                     && let Some(peer) = self.topology().sender_on(link)
                     && let Some(history) = &mut self.history
                 {
-                    on_chains_of_site(cx, self.replication.gossip_mut(), history, link, &peer, chains);
+                    on_chains_of_site(cx, self.replication.gossip_mut(), history, link, &peer, chains, is_site);
                 }
             }
         }
@@ -151,11 +170,15 @@ pub(super) fn flush_soon(gossip: &mut Gossip, region: &RegionId) {
 }
 
 /// Tells the host, if there is one, which blocks of our history there are to fetch.
-pub(super) fn send_chains_to_host(cx: &mut Cx<'_>, params: &Params, gossip: &mut Gossip, history: &History) {
-    if history.host().is_some()
-        && let Some(link) = gossip.uplink_of(&params.region)
-    {
-        send_chains(cx, gossip, link, history.chains_of(&params.node));
+pub(super) fn send_chains_to_host(
+    cx: &mut Cx<'_>,
+    me: &NodeId,
+    sessions: &Sessions,
+    gossip: &mut Gossip,
+    history: &History,
+) {
+    if let Some(link) = history.host().and_then(|host| sessions.link_of(host)) {
+        send_chains(cx, gossip, link, history.chains_of(me));
     }
 }
 
@@ -167,10 +190,11 @@ fn on_chains_of_site(
     link: LinkId,
     peer: &Voter,
     chains: Chains,
+    is_site: bool,
 ) {
     if history.host() == Some(&peer.node) {
         history.on_chains(cx, &peer.node, &chains);
-    } else if !gossip.is_metered() && history.on_guest(cx, peer.clone(), chains) {
+    } else if !gossip.is_metered() && !is_site && history.on_guest(cx, peer.clone(), chains) {
         send_chains(cx, gossip, link, history.chains_of(&peer.node));
     }
 }

@@ -123,6 +123,11 @@ impl Access {
         self.has_outposts && self.key_on(link).is_some_and(|key| self.roster.is_outpost(&key))
     }
 
+    /// True if the peer on this link has proved the key of a gateway of a closed cluster that is no outpost.
+    pub(crate) fn may_change_roster(&self, link: LinkId) -> bool {
+        self.roster.is_closed() && self.is_proved(link) && !self.is_outpost_on(link)
+    }
+
     /// True if the roster says that this node's key was removed.
     pub(crate) fn is_removed(&self) -> bool {
         self.me.is_some_and(|me| self.roster.mentions(&me) && self.roster.line(&me).is_none())

@@ -172,7 +172,22 @@ impl Identity {
         &self.pkcs8
     }
 
-    fn pem(&self) -> String {
+    /// Makes the key in this text that of the gateway whose data directory is `dir`, if `accepts` takes it.
+    ///
+    /// # Errors
+    /// If the text holds no key, or the directory cannot be written.
+    #[doc(hidden)]
+    pub fn install(dir: &Path, pem: &str, accepts: impl Fn(&Hash) -> bool) -> io::Result<bool> {
+        let identity = Self::from_pem(pem.as_bytes()).map_err(io::Error::other)?;
+        if !accepts(&identity.key) {
+            return Ok(false);
+        }
+        write(dir, &dir.join(IDENTITY_FILE), identity.pem().as_bytes()).map(|()| true)
+    }
+
+    /// The private key, as its file has it.
+    #[doc(hidden)]
+    pub fn pem(&self) -> String {
         let text = BASE64_STANDARD.encode(self.pkcs8.secret_pkcs8_der());
         let lines = text.as_bytes().chunks(PEM_LINE).map(|line| std::str::from_utf8(line).expect("base64 is ASCII"));
         let lines: Vec<&str> = lines.collect();

@@ -240,6 +240,10 @@ pub fn start(start: Start) -> (NodeHandle, JoinHandle<Result<StopReason, StopErr
     let rules = driver.rules.0.clone();
     if let Some(history) = &history {
         history.follow(rules.clone(), params.region.clone());
+        if let Some(keyring) = shared.keyring.clone() {
+            let region = params.region.clone();
+            history.set_guests(move |node| keyring.roster().last_region_of(node).is_some_and(|it| *it != region));
+        }
     }
     let driver = Arc::new(Mutex::new(driver));
     let handle = NodeHandle {

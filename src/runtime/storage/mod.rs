@@ -41,6 +41,8 @@ use memory::Memory;
 pub use guard::abort_on_panic;
 pub use open::{Depth, OpenError, Opened};
 pub use read::ReadError;
+#[doc(hidden)]
+pub use recover::Succession;
 pub use recover::{RecoverError, Recovery};
 pub use space::{disk_bytes, free_bytes};
 pub use write::{WriteError, Writer};

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::entropy;
 use crate::storage::marks::Watermarks;
@@ -12,8 +13,9 @@ use crate::storage::{ReadError, Storage, WriteError, open, tables};
 use sensorctl_core::hard_state::{HardState, HeldBody, Record};
 use sensorctl_core::id::{ClusterId, GroupId, Index, NodeId, PersistSeq, RegionId, StoreId, Voter};
 use sensorctl_core::ledger::document::Document;
-use sensorctl_core::roster::Roster;
+use sensorctl_core::roster::{Restore, Roster};
 use sensorctl_core::state::entry::KeyedEntry;
+use sensorctl_core::time::Wall;
 use sensorctl_core::voters::VotersError;
 
 /// What a new cluster is made from.
@@ -28,6 +30,14 @@ pub struct Recovery<'a> {
     pub from: &'a Document,
     /// The new cluster's members, if it is closed.
     pub roster: Roster,
+}
+
+/// What the roster records of a restore.
+#[derive(Clone, Copy)]
+pub struct Succession {
+    pub now: Wall,
+    /// True if the gateway has its former key on a new disk.
+    pub has_new_disk: bool,
 }
 
 /// The result of a recovery.
@@ -80,6 +90,20 @@ impl Storage {
     /// # Errors
     /// [`RecoverError`]; the old store is never deleted.
     pub fn recover_as_new(self, own: Vec<KeyedEntry>, recovery: Recovery<'_>) -> Result<Recovered, RecoverError> {
+        self.recover_as_successor(own, recovery, None)
+    }
+
+    /// Like [`Storage::recover_as_new`]. With a `succession`, the other gateways of the old cluster follow (A10).
+    ///
+    /// # Errors
+    /// [`RecoverError`]; the old store is never deleted.
+    #[doc(hidden)]
+    pub fn recover_as_successor(
+        self,
+        own: Vec<KeyedEntry>,
+        mut recovery: Recovery<'_>,
+        succession: Option<Succession>,
+    ) -> Result<Recovered, RecoverError> {
         let dir = self.dir.clone().ok_or(RecoverError::InMemory)?;
         let header = recovery.from.header();
         let body = match header.body {
@@ -96,6 +120,12 @@ impl Storage {
         let voters = BTreeMap::from([(recovery.region.clone(), vec![voter])]);
         let genesis = Document::recovered_genesis(recovery.cluster, voters, recovery.from)?;
         let cluster = genesis.hash();
+        if let Some(Succession { now, has_new_disk }) = succession {
+            // The clock of a new machine may be behind.
+            let after = recovery.roster.last_restore().map(|last| last.at).max(Some(header.taken_at.time.wall()));
+            let at = now.max(after.unwrap_or_default() + Duration::from_millis(1));
+            recovery.roster.merge([Restore { at, cluster, by: recovery.node.clone() }.note(has_new_disk)]);
+        }
 
         let lock = self.lock.clone();
         drop(self);

@@ -54,9 +54,7 @@ pub(super) fn read_at_most(path: &Path, bytes_max: u64, what: &str) -> Result<St
         .map_err(|error| ConfigError::new(format!("{file}: {error}")))?;
     if bytes.len() as u64 > bytes_max {
         let limit = bytes_max >> 20;
-        return Err(ConfigError::new(format!(
-            "{file}: {what} have at most {limit} MiB; is this the right file?"
-        )));
+        return Err(ConfigError::new(format!("{file}: {what} have at most {limit} MiB; is this the right file?")));
     }
     decode(bytes).map_err(|(line, why)| match line {
         Some(line) => ConfigError::new(format!("{file}:{line}: {why}")),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::api::events::Event;
 use crate::api::rfc3339;
@@ -92,6 +92,26 @@ impl Audit {
         }
     }
 
+    /// Warns of keys and tokens that a restore has made valid again, once their earlier removal is known. `before` is
+    /// the roster of the last call.
+    pub(crate) fn note_late_removals(&self, before: &Roster, roster: &Roster, now: Wall) {
+        let Some(restore) = roster.last_restore() else { return };
+        for (id, line) in roster.lines().filter(|(id, _)| before.line(id).is_some()) {
+            let Some((removed, _)) = line.removed.as_ref().filter(|(at, _)| *at < restore.at) else { continue };
+            let gateway = line.place().map(|assignment| assignment.node.to_string());
+            let key = gateway.as_ref().map(|node| format!("the key {} of {node}", id.short()));
+            let Some(what) = key.or_else(|| Some(format!("token {}", token_name(id, line)?))) else { continue };
+            let text = format!(
+                "{what} was removed at {}, but was valid here from the restore at {} until now; check the events since then",
+                rfc3339(*removed),
+                rfc3339(restore.at)
+            );
+            warn!("{text}");
+            let kind = "access".into();
+            self.events.note(Event { level: "warn".into(), kind, gateway, text, ..Event::default() }, now);
+        }
+    }
+
     /// Notes the changes that are new in the history of these rules.
     pub(crate) fn note_rules(&self, rules: &RuleSet) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,6 +178,10 @@ fn changes(roster: &Roster) -> Vec<Change<'_>> {
         if let Some(((kind, what), (at, on))) = removed.zip(line.removed.as_ref()) {
             changes.push(Change { kind, what, at: *at, on, actor: actor(Action::Removed(*id)), gateway });
         }
+    }
+    for (cluster, line) in roster.lines().filter(|(id, _)| roster.restore_of(**id).is_some()) {
+        let what = format!("the cluster was restored with the id {}", cluster.short());
+        changes.push(Change { kind: "restored", what, at: line.at, on: &line.by, actor: None, gateway: None });
     }
     for (before, line) in roster.closings().into_iter().enumerate() {
         let Grant::Closed(Closed { links, api }) = line.grant else { continue };

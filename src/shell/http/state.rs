@@ -159,15 +159,21 @@ impl Api {
 
     /// Writes changes of the roster into the events, and the use of tokens into their file, as long as it runs.
     pub(super) async fn keep_records(self) {
+        let mut known = self.keyring.roster();
         loop {
             tokio::time::sleep(RECORDS_INTERVAL).await;
             if !self.keyring.is_closed() {
                 continue;
             }
             let api = self.clone();
+            let roster = api.keyring.roster();
+            let before = std::mem::replace(&mut known, roster.clone());
             offload(async move {
-                let roster = api.keyring.roster();
-                api.audit.catch_up(&roster, api.node.clock().now().wall);
+                let now = api.node.clock().now().wall;
+                if !Arc::ptr_eq(&before, &roster) {
+                    api.audit.note_late_removals(&before, &roster, now);
+                }
+                api.audit.catch_up(&roster, now);
                 api.access.uses.save_if_due(|token| roster.line(token).is_some());
             })
             .await;

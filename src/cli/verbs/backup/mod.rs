@@ -9,7 +9,9 @@ mod unsealed;
 mod tests;
 
 use std::collections::BTreeSet;
-use std::io::{BufWriter, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -111,7 +113,9 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     let part = with_suffix(&args.file, ".part");
     let mut missing = Vec::new();
     let write = async {
-        let mut file = BufWriter::new(std::fs::File::create(&part)?);
+        let roster = if args.no_history { None } else { roster(&client).await? };
+        let has_key = roster.as_ref().is_some_and(|roster| roster.key.is_some());
+        let mut file = BufWriter::new(create(&part, has_key)?);
         file.write_all(&bytes)?;
         let mut lines = HistoryWriter::new(&mut file);
         rules.iter().try_for_each(|rules| lines.rules(rules))?;
@@ -121,7 +125,7 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
             }
             Previous::without_history(&args.file)
         } else {
-            let mut writer = Writer::begin(&client, &args.file, &document, lines).await?;
+            let mut writer = Writer::begin(&client, &args.file, &document, roster, lines).await?;
             writer.write_regions(&client, &document, args.all).await?;
             writer.file.finish()?;
             written.blocks = writer.blocks;
@@ -150,6 +154,13 @@ pub async fn backup(cx: &Context, args: BackupArgs) -> Result<(), CliError> {
     }
 }
 
+/// Creates a file, which only this user can read if it `is_secret`.
+fn create(path: &Path, is_secret: bool) -> io::Result<File> {
+    // A file that an interrupted backup has left would keep its permissions.
+    let _ = std::fs::remove_file(path);
+    File::options().write(true).create_new(true).mode(if is_secret { 0o600 } else { 0o666 }).open(path)
+}
+
 /// Writes the history lines of a new file.
 struct Writer<W> {
     file: HistoryWriter<W>,
@@ -163,8 +174,13 @@ struct Writer<W> {
 
 impl<W: Write> Writer<W> {
     /// Writes the roster, and reads the files that exist at `path`.
-    async fn begin(client: &Client, path: &Path, checkpoint: &Document, mut file: HistoryWriter<W>) -> Result<Self, CliError> {
-        let roster = roster(client).await?;
+    async fn begin(
+        client: &Client,
+        path: &Path,
+        checkpoint: &Document,
+        roster: Option<RosterBackup>,
+        mut file: HistoryWriter<W>,
+    ) -> Result<Self, CliError> {
         let listed: BlockChains = client.get("/v1/history/blocks", TIMEOUT).await?;
         let stores = listed.chains.iter().map(|chain| chain.store);
         let previous = Previous::open(path, &Identity::new(checkpoint, roster.as_ref(), stores));
@@ -256,7 +272,7 @@ enum Absence {
 
 /// The roster, with the tokens' hashes if this client may have them.
 async fn roster(client: &Client) -> Result<Option<RosterBackup>, CliError> {
-    match client.try_command(Method::GET, "/v1/roster/backup", None::<&()>, TIMEOUT).await {
+    match client.try_command(Method::GET, "/v1/roster/backup?key=true", None::<&()>, TIMEOUT).await {
         Ok(roster) => Ok(Some(roster)),
         Err(error) if error.is("not_found") => {
             print_note(

@@ -15,7 +15,7 @@ use crate::verbs::cluster::ClusterName;
 use crate::verbs::node;
 use sensorctl_core::access::USES_MAX;
 use sensorctl_core::hard_state::Record;
-use sensorctl_core::id::{GroupId, Index, PersistSeq, StoreId};
+use sensorctl_core::id::{GroupId, Hash, Index, PersistSeq, StoreId};
 use sensorctl_core::roster::{Assignment, Grant, Line, Roster};
 use sensorctl_runtime::access::{Identity, seed};
 use sensorctl_runtime::clock::Clock;
@@ -23,7 +23,7 @@ use sensorctl_runtime::history::lost;
 
 use sensorctl_core::ledger::document::Document;
 
-use sensorctl_runtime::storage::{Recovery, Storage, hash_prefix};
+use sensorctl_runtime::storage::{Recovery, Storage, Succession, hash_prefix};
 use sensorctl_shell::api::{hash_or_index, rfc3339};
 use sensorctl_shell::config::{NodeConfig, Overrides};
 
@@ -61,9 +61,9 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     let contents = file.is_file().then(|| backup_file::read_file(file, |_, _| Ok(())));
     let contents = contents.transpose().map_err(|why| CliError::failed(format!("{}: {why}", args.from)))?;
     if let Some(path) = &args.config {
-        let roster = recover(&load_with_environment(path)?, &args.from, contents.as_ref())?;
+        let outcome = recover(&load_with_environment(path)?, &args.from, contents.as_ref())?;
         eprintln!("start this gateway now");
-        print_rejoin_steps(&roster);
+        outcome.print_next_steps();
         return Ok(());
     }
     if cx.home.clusters().is_empty() {
@@ -92,7 +92,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
             Part { file, region: Some(region) }.restore(&load(&node.config_file())?, NO_STORE)?;
         }
     }
-    let roster = recover(&load(&survivor.config_file())?, &args.from, contents.as_ref())?;
+    let outcome = recover(&load(&survivor.config_file())?, &args.from, contents.as_ref())?;
     for node in cluster.nodes.iter().filter(|node| node.id != survivor.id) {
         let dir = node.dir.join("data");
         if let Some(aside) = Storage::set_aside(&dir)? {
@@ -101,7 +101,7 @@ pub fn run(cx: &Context, args: RecoverArgs) -> Result<(), CliError> {
     }
     eprintln!("`sensorctl cluster start --name {} --detach` starts the new cluster", cluster.name);
     if cluster.is_part_of_fleet() {
-        print_rejoin_steps(&roster);
+        outcome.print_next_steps();
     }
     Ok(())
 }
@@ -119,32 +119,65 @@ pub(crate) fn data_dir(config: &NodeConfig) -> Result<&Path, CliError> {
     config.data_dir.as_deref().ok_or_else(|| CliError::usage("this node keeps nothing on disk"))
 }
 
-fn print_rejoin_steps(roster: &Roster) {
-    if !roster.is_closed() {
-        eprintln!(
-            "then move store.redb aside in the data directory of each other gateway, and start it; its history stays"
-        );
-        return;
-    }
-    let others = roster.members().len().saturating_sub(1).min(USES_MAX as usize);
-    if others > 0 {
-        eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
-        eprintln!("run it with --rejoin on each that has its disk: it keeps its name, region and history");
+/// Where the key of a recovered gateway comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeyOrigin {
+    Disk,
+    Backup,
+    /// The other gateways do not know it.
+    New,
+}
+
+/// The new cluster.
+struct Outcome {
+    roster: Roster,
+    /// True if the other gateways join it by themselves.
+    is_followed: bool,
+}
+
+impl Outcome {
+    fn print_next_steps(&self) {
+        let others = self.roster.members().len().saturating_sub(1).min(USES_MAX as usize);
+        if !self.roster.is_closed() {
+            eprintln!(
+                "then move store.redb aside in the data directory of each other gateway, and start it; its history stays"
+            );
+        } else if self.is_followed && others > 0 {
+            eprintln!("the other gateways that have their disks then follow by themselves, with their history");
+            eprintln!("one that runs an older version needs `sensorctl join TOKEN --rejoin`");
+        } else if others > 0 {
+            eprintln!("then `sensorctl token gateway --uses {others} --for 7d` prints a line for the other gateways");
+            eprintln!("run it with --rejoin on each that has its disk: it keeps its name, region and history");
+        }
     }
 }
 
-/// The roster of the new cluster: the entries of the disk and the backup, with this gateway's current key.
-fn roster_of(config: &NodeConfig, mut roster: Roster, contents: Option<&Contents>) -> Result<Roster, CliError> {
+/// The roster of the new cluster: the entries of the disk and the backup, with this gateway's key. A gateway
+/// without a valid key takes its key from the backup, if that has it.
+fn roster_of(
+    config: &NodeConfig,
+    mut roster: Roster,
+    contents: Option<&Contents>,
+) -> Result<(Roster, KeyOrigin), CliError> {
     let dir = data_dir(config)?;
     roster.merge(seed::read(dir)?.into_lines());
     if let Some(backup) = contents.and_then(|contents| contents.roster.as_ref()) {
         roster.merge(backup.lines.clone());
     }
     if !roster.is_closed() {
-        return Ok(roster);
+        return Ok((roster, KeyOrigin::New));
     }
-    let key = Identity::open(dir).map_err(|error| CliError::failed(chain(&error)))?.key();
     let node = &config.params.node;
+    let is_own = |key: &Hash| roster.gateway(key).is_some_and(|it| it.node == *node);
+    let own_key = || Identity::open(dir).map(|it| it.key()).map_err(|error| CliError::failed(chain(&error)));
+    let mut origin = if is_own(&own_key()?) { KeyOrigin::Disk } else { KeyOrigin::New };
+    if origin == KeyOrigin::New
+        && let Some(pem) = contents.and_then(|contents| contents.roster.as_ref()?.key.as_deref())
+        && Identity::install(dir, pem, is_own).map_err(|error| CliError::because("cannot restore the key", &error))?
+    {
+        origin = KeyOrigin::Backup;
+    }
+    let key = own_key()?;
     if roster.mentions(&key) && roster.gateway(&key).is_none() {
         return Err(CliError::failed(format!("the key of {node} was removed from the cluster"))
             .hint("restore on another gateway, or on a new data directory"));
@@ -156,12 +189,11 @@ fn roster_of(config: &NodeConfig, mut roster: Roster, contents: Option<&Contents
     }
     roster.merge(changes);
     keys::write(dir, &roster)?;
-    Ok(roster)
+    Ok((roster, origin))
 }
 
-/// Makes the gateway the only voter of a new cluster, and returns the new roster. `contents` are those of the file
-/// `from`.
-fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Result<Roster, CliError> {
+/// Makes the gateway the only voter of a new cluster. `contents` are those of the file `from`.
+fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Result<Outcome, CliError> {
     let region = &config.params.region;
     if contents.is_some_and(|contents| contents.regions.contains(region)) {
         return Err(CliError::usage(format!(
@@ -196,7 +228,7 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         let stored = opened.storage.commit(vec![(PersistSeq(1), vec![Record::Body(body)])]);
         stored.map_err(|error| CliError::failed(chain(&error)))?;
     }
-    let mut roster = roster_of(config, opened.recovered.roster, contents)?;
+    let (mut roster, key) = roster_of(config, opened.recovered.roster, contents)?;
     let losses = contents.map(|contents| Losses::new(config, contents, &document, None, &restored));
     if let Some(losses) = &losses {
         losses.add_to(&mut roster, false);
@@ -210,9 +242,12 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
         roster: roster.clone(),
     };
     let newest = opened.storage.newest(&GroupId::Region(params.region.clone())).ok().flatten();
+    // Gateways would not accept a new key. And a site that was recovered by mistake must not take over the fleet.
+    let is_followed = key != KeyOrigin::New && params.initial_voters.contains_key(region);
+    let succession = Succession { now: Clock::default().now().wall, has_new_disk: key == KeyOrigin::Backup };
     let done = opened
         .storage
-        .recover_as_new(opened.recovered.own, recovery)
+        .recover_as_successor(opened.recovered.own, recovery, is_followed.then_some(succession))
         .map_err(|error| CliError::failed(chain(&error)))?;
     let header = document.header();
     eprintln!("RECOVERED under a NEW cluster id {}", done.cluster);
@@ -243,7 +278,9 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     eprintln!("  POSSIBLY LOST: whatever the other nodes committed or wrote after it");
     eprintln!("  {} is its only voter; the leader adds others as they join", params.node);
     eprintln!("  the old store is kept as {}", done.set_aside.display());
-    if roster.is_closed() {
+    if is_followed {
+        eprintln!("  keys and tokens that were removed after the checkpoint are valid until another gateway is back");
+    } else if roster.is_closed() {
         eprintln!("  the cluster is closed; remove again what was removed after the checkpoint");
     } else if contents.is_some_and(|contents| contents.roster.is_none()) {
         eprintln!(
@@ -254,7 +291,7 @@ fn recover(config: &NodeConfig, from: &str, contents: Option<&Contents>) -> Resu
     if let Some(losses) = losses {
         losses.record_and_print(dir, &roster)?;
     }
-    Ok(roster)
+    Ok(Outcome { roster, is_followed })
 }
 
 /// Whether the gateway was alone in its region at the time of the backup, and has another disk now. `stored` is the

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use toml::Value;
 
@@ -20,7 +20,7 @@ use sensorctl_core::hard_state::{Record, Recovered};
 use sensorctl_core::hlc::Hlc;
 use sensorctl_core::id::{Channel, GroupId, NodeId, PersistSeq};
 use sensorctl_core::params::Params;
-use sensorctl_core::roster::{NotAdmitted, Roster, Welcome};
+use sensorctl_core::roster::{NotAdmitted, Restore, Roster, Welcome};
 use sensorctl_core::state::entry::{self, Entry, Key, KeyedEntry, Scope};
 use sensorctl_runtime::access::{Identity, Token, seed};
 use sensorctl_runtime::clock::Clock;
@@ -127,19 +127,44 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
     let mut roster: Roster = welcome.roster.iter().cloned().collect();
     let mut known = stored.roster.clone();
     known.merge(seed::read(data)?.into_lines());
+    if let Some(Restore { by, .. }) = roster.last_restore()
+        && roster.keys_of(&by).all(|key| known.mentions(&key) && known.gateway(&key).is_none())
+        && roster.keys_of(&by).next().is_some()
+    {
+        return Err(CliError::failed(format!("{by} was restored with a key that was removed after the backup"))
+            .hint(format!("run `sensorctl rekey` on {by}, and then this command with a new token")));
+    }
     merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
     if stored.cluster.zip(welcome.cluster_id).is_some_and(|(ours, theirs)| ours != theirs)
-        && let Some(aside) = Storage::set_aside(data)?
+        && let Some(aside) = set_aside(data, stored, &welcome.node)?
     {
         print_note(&format!(
             "the history stays; the checkpoints of the former cluster are kept in {}",
             aside.display()
         ));
-        let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), carried_over(stored, &welcome.node))]);
-        written.map_err(|error| CliError::because("the latest readings and the alarms are not kept", &error))?;
     }
     Ok(())
+}
+
+/// Sets the store aside if its roster says that a restored cluster continues its own. The gateway must not be running.
+pub(crate) fn follow_restore(data: &Path, node: &NodeId) -> Result<(), CliError> {
+    let stored = Storage::open(data)?.recovered;
+    if stored.cluster.is_some_and(|cluster| stored.roster.is_superseded(cluster)) {
+        let mut roster = seed::read(data)?;
+        roster.merge(stored.roster.clone().into_lines());
+        keys::write(data, &roster)?;
+        set_aside(data, stored, node)?;
+    }
+    Ok(())
+}
+
+/// Replaces the store by one without a cluster, and returns where the old one is.
+fn set_aside(data: &Path, stored: Recovered, node: &NodeId) -> Result<Option<PathBuf>, CliError> {
+    let Some(aside) = Storage::set_aside(data)? else { return Ok(None) };
+    let written = Storage::open(data)?.storage.commit(vec![(PersistSeq(1), carried_over(stored, node))]);
+    written.map_err(|error| CliError::because("the latest readings and the alarms are not kept", &error))?;
+    Ok(Some(aside))
 }
 
 /// Keeps keys removed that were removed after the backup. A member that loses its key by this gets the one that has

@@ -10,6 +10,7 @@ mod fleet;
 mod losses;
 mod moves;
 mod notes;
+mod restores;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
@@ -27,6 +28,8 @@ pub use losses::Loss;
 pub use moves::{FormerRegion, RemovedGateway};
 #[doc(hidden)]
 pub use notes::Action;
+#[doc(hidden)]
+pub use restores::Restore;
 
 /// Maximum number of lines of a roster. A thousand gateways with ten tokens each need a tenth of it.
 pub const LINES_MAX: usize = 100_000;

@@ -79,7 +79,8 @@ impl Roster {
     pub(crate) fn disk_losses(&self) -> BTreeMap<&NodeId, Wall> {
         static NO_FOUNDERS: Founders = Founders::new();
         let keys = Keys::new(self, &NO_FOUNDERS).by_node.into_iter();
-        keys.filter_map(|(node, lines)| Some((node, former_disks(&lines).pop()?.1.end))).collect()
+        keys.filter_map(|(node, lines)| Some((node, former_disks(&lines, &self.new_disks_of(node)).pop()?.1.end)))
+            .collect()
     }
 
     /// The periods in which a gateway used disks that were replaced while it was alone in its region.
@@ -87,21 +88,25 @@ impl Roster {
         let keys = Keys::new(self, founders);
         let others = || keys.by_node.iter().filter(|(name, _)| **name != node).flat_map(|(_, lines)| lines);
         let was_valid = |line: &Line, at| line.at <= at && line.removed.as_ref().is_none_or(|(end, _)| at < *end);
-        let mut disks = former_disks(keys.by_node.get(node).map_or(&[], Vec::as_slice));
+        let mut disks = former_disks(keys.by_node.get(node).map_or(&[], Vec::as_slice), &self.new_disks_of(node));
         disks.retain(|(key, used)| !others().any(|it| was_valid(it, used.end) && keys.region(it) == keys.region(key)));
         disks.into_iter().map(|(_, used)| used).collect()
     }
 }
 
 /// The last key and the period of use of each former disk, given a gateway's keys in order. Keys whose validity
-/// overlaps are those of one disk: `rekey` adds the new key before it removes the old one.
-fn former_disks<'a>(keys: &[&'a Line]) -> Vec<(&'a Line, Range<Wall>)> {
+/// overlaps are those of one disk: `rekey` adds the new key before it removes the old one. At the times `restored`, a
+/// key has moved to a new disk.
+fn former_disks<'a>(keys: &[&'a Line], restored: &[Wall]) -> Vec<(&'a Line, Range<Wall>)> {
     let overlap = |old: &&Line, new: &&Line| old.removed.as_ref().is_none_or(|(at, _)| new.at < *at);
-    let disk = |keys: &[&'a Line]| {
-        let last = *keys.last()?;
-        Some((last, keys[0].at..last.removed.as_ref()?.0))
-    };
-    keys.chunk_by(overlap).filter_map(disk).collect()
+    let mut disks = Vec::new();
+    for keys in keys.chunk_by(overlap) {
+        let (mut start, last) = (keys[0].at, keys[keys.len() - 1]);
+        let removed = last.removed.as_ref().map(|(at, _)| *at);
+        let moves = restored.iter().copied().filter(|at| keys[0].at < *at && removed.is_none_or(|end| *at < end));
+        disks.extend(moves.chain(removed).map(|end| (last, std::mem::replace(&mut start, end)..end)));
+    }
+    disks
 }
 
 /// The keys of each gateway, the oldest first.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::hlc::Hlc;
 use crate::id::{ClusterId, NodeId, RegionId, StoreId};
+use crate::roster::Restore;
 use crate::system::Addr;
 use crate::time::Wall;
 
@@ -38,18 +39,38 @@ pub struct Hello {
     pub wall: Wall,
 }
 
-const USED_TIME_PARAMETER: &str = ";time=";
+/// The names of the parameters in [`Hello::software`].
+const USED_TIME: &str = "time=";
+const RESTORED: &str = "restored=";
 
 impl Hello {
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.software.split(';').skip(1).find_map(|parameter| parameter.strip_prefix(name))
+    }
+
+    /// The restore that has founded the sender's cluster (A10).
+    pub(crate) fn restore(&self) -> Option<Restore> {
+        let (at, by) = self.parameter(RESTORED)?.split_once(',')?;
+        Some(Restore { at: Wall::from_millis(at.parse().ok()?), cluster: self.cluster?, by: NodeId::new(by).ok()? })
+    }
+
+    /// States that restore.
+    pub(crate) fn with_restore(mut self, restore: Option<&Restore>) -> Self {
+        if let Some(restore) = restore.filter(|restore| Some(restore.cluster) == self.cluster) {
+            self.software += &format!(";{RESTORED}{},{}", restore.at.as_millis(), restore.by);
+        }
+        self
+    }
+
     /// The later time that the sender uses because it knows `wall` to be behind (T11).
     pub(crate) fn used_time(&self) -> Option<Wall> {
-        self.software.rsplit_once(USED_TIME_PARAMETER)?.1.parse().ok().map(Wall::from_millis)
+        self.parameter(USED_TIME)?.parse().ok().map(Wall::from_millis)
     }
 
     /// States the time that the sender uses, if that is later than `wall`.
     pub(crate) fn with_used_time(mut self, used: Wall) -> Self {
         if used > self.wall {
-            self.software += &format!("{USED_TIME_PARAMETER}{}", used.as_millis());
+            self.software += &format!(";{USED_TIME}{}", used.as_millis());
         }
         self
     }

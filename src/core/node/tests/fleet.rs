@@ -4,8 +4,14 @@ use super::top::{names, region};
 use super::*;
 use crate::alarm::judge::State;
 use crate::alarm::rule::Rule;
+use crate::hard_state::{HardState, Recovered, StoreIdentity};
+use crate::id::{GroupId, StoreId, Voter};
+use crate::keeping::MemoryHistory;
+use crate::ledger::document::Document;
 use crate::message::AgreementMessage;
-use crate::roster::Setting;
+use crate::roster::{Restore, Roster, Setting};
+use crate::state::entry::Scope;
+use std::collections::BTreeSet;
 
 const HOURS_3: Duration = Duration::from_secs(3 * 3600);
 
@@ -151,6 +157,107 @@ fn a_region_that_only_the_roster_knows_is_absent_until_one_of_its_gateways_is_he
     assert_eq!(world.nodes["hub1"].absent_regions(), BTreeMap::from([(region("a"), names("a", 1))]));
     start(&mut world, "a1", 2);
     world.run_until(SECONDS(10), |w| w.nodes["hub1"].absent_regions().is_empty());
+}
+
+/// Starts `hub1` on a store of a new cluster, as `restore` makes it from this roster and checkpoint.
+fn restore(world: &mut World, mut roster: Roster, from: &Document, store: u128) -> Hash {
+    let voters = BTreeMap::from([(region("hub"), vec![Voter { node: name("hub1"), store: StoreId(store) }])]);
+    let genesis = Document::recovered_genesis("lab", voters, from).unwrap();
+    let cluster = genesis.hash();
+    roster.merge([Restore { at: world.now.wall, cluster, by: name("hub1") }.note(true)]);
+    let recovered = Recovered {
+        cluster: Some(cluster),
+        hard: vec![(GroupId::Region(region("hub")), HardState::new(cluster))],
+        documents: vec![genesis],
+        roster,
+        ..Recovered::default()
+    };
+    world.kill("hub1");
+    let mut params = params_of("hub1", "hub");
+    params.initial_voters = BTreeMap::from([(region("hub"), vec![name("hub1")])]);
+    let identity = StoreIdentity { id: StoreId(store), fresh: false };
+    world.nodes.insert("hub1".to_owned(), Node::recover(params, identity, recovered, store as u64, world.now));
+    world.queue.push_back(("hub1".to_owned(), Event::Wake));
+    world.drain();
+    cluster
+}
+
+/// Starts a superseded node on an empty store with its roster, as its driver does.
+fn follow(world: &mut World, node: &str, store: u128) {
+    world.roster = world.nodes[node].roster().clone();
+    world.kill(node);
+    world.disks.remove(node);
+    start(world, node, store);
+}
+
+#[test]
+fn sites_follow_each_restore_of_the_hub_and_bring_later_removals() {
+    let mut world = fleet(&[("a", 2), ("b", 1)]);
+    let roster = world.nodes["hub1"].roster().clone();
+    let checkpoint = world.nodes["hub1"].group().unwrap().committed().unwrap().clone();
+    world.kill("b1");
+    world.insist("hub1", &Command::Revoke { about: vec![key_of("b1")] });
+    // The second restore is from the same backup.
+    for store in [100, 200] {
+        let cluster = restore(&mut world, roster.clone(), &checkpoint, store);
+        assert!(world.nodes["hub1"].roster().gateway(&key_of("b1")).is_some());
+        world.run_until(SECONDS(90), |w| ["a1", "a2"].iter().all(|node| w.nodes[*node].is_superseded()));
+        follow(&mut world, "a1", store + 1);
+        follow(&mut world, "a2", store + 2);
+        world.run_until(SECONDS(60), |w| {
+            w.nodes.values().all(|node| node.cluster() == Some(cluster) && !node.is_superseded())
+                && w.nodes["hub1"].roster().gateway(&key_of("b1")).is_none()
+        });
+    }
+}
+
+#[test]
+fn a_cluster_with_a_leader_does_not_follow_a_gateway_that_was_restored_beside_it() {
+    let mut world = World::closed(&THREE);
+    world.run_until(SECONDS(20), |w| THREE.iter().all(|node| w.committed(node) >= Some(Index(1))));
+    let restore = Restore { at: world.now.wall, cluster: Hash::of(b"restored"), by: name("gw-3") };
+    let recovered = Recovered {
+        cluster: Some(restore.cluster),
+        roster: world.roster.clone().into_lines().chain([restore.note(true)]).collect(),
+        ..Recovered::default()
+    };
+    world.kill("gw-3");
+    world.pass(SECONDS(5));
+    let mut params = params_of("gw-3", "main");
+    params.bootstrap = vec!["gw-1".into(), "gw-2".into()];
+    let identity = StoreIdentity { id: StoreId(100), fresh: false };
+    world.nodes.insert("gw-3".to_owned(), Node::recover(params, identity, recovered, 100, world.now));
+    world.queue.push_back(("gw-3".to_owned(), Event::Wake));
+    world.pass(SECONDS(60));
+    assert!(!world.nodes["gw-1"].sessions.refusals(world.now.mono).is_empty() && !world.nodes["gw-1"].is_superseded());
+    world.kill("gw-2");
+    world.run_until(SECONDS(60), |w| w.nodes["gw-1"].is_superseded());
+}
+
+#[test]
+fn the_hub_keeps_the_history_of_a_site_of_one_gateway_while_the_roster_says_so() {
+    let mut world = World::empty();
+    world.pasts = ["hub1", "a1", "b1"].map(|node| (node.to_owned(), MemoryHistory::default())).into();
+    world.configure = Box::new(|params| {
+        if params.node.as_str() == "b1" {
+            params.scope = Scope::Region;
+        }
+    });
+    let mut world = fleet_in(world, &[("a", 1), ("b", 1)]);
+    let measure = |world: &mut World| {
+        for node in ["a1", "b1"] {
+            let readings = vec![(Channel::new("temp").unwrap(), Reading::new(4.0, world.now.wall))];
+            world.ask(node, Command::Put { readings, ack: Ack::Memory });
+        }
+        world.pass(SECONDS(3700));
+        let chains = world.pasts["hub1"].blocks.keys().map(|(chain, _)| chain.node.to_string());
+        chains.filter(|node| node != "hub1").collect::<BTreeSet<_>>()
+    };
+    assert_eq!(measure(&mut world), BTreeSet::new());
+    for site in ["a", "b"] {
+        set(&mut world, Setting::CopyAtHub(&region(site)), true);
+    }
+    assert_eq!(measure(&mut world), BTreeSet::from(["a1".to_owned()]), "b keeps its readings");
 }
 
 fn fleet(sites: &[(&str, usize)]) -> World {

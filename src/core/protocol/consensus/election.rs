@@ -277,7 +277,12 @@ impl Group {
     }
 
     /// Fetches the rules or the readings that a document names, and returns true, if one of them is missing.
-    pub(super) fn fetch_missing_body(&mut self, documents: &impl Documents, document: &Document, from: &NodeId) -> bool {
+    pub(super) fn fetch_missing_body(
+        &mut self,
+        documents: &impl Documents,
+        document: &Document,
+        from: &NodeId,
+    ) -> bool {
         if let Some(hash) = document.rules_body().filter(|hash| !documents.has_rules(hash)) {
             self.facts.push(Fact::FetchRules { hash, from: from.clone() });
         } else if let Some(hash) = document.header().body.filter(|hash| !documents.has_body(hash)) {

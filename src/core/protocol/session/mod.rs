@@ -20,6 +20,7 @@ use crate::message::SessionMessage;
 use crate::message::session::{ErrorCode, ErrorMessage, Hello};
 use crate::notice::Notice;
 use crate::params::Params;
+use crate::roster::Restore;
 use crate::system::Addr;
 use crate::time::Mono;
 use crate::vec_map::VecMap;
@@ -107,6 +108,8 @@ pub struct Sessions {
     cluster: Option<ClusterId>,
     /// True if the cluster has committed something.
     committed: bool,
+    /// The restore that has founded the cluster.
+    pub(crate) restore: Option<Restore>,
     links: VecMap<LinkId, Link>,
     /// Links that are neither in use nor closing, ordered by their earliest possible deadline.
     deadlines: BTreeSet<(Mono, LinkId)>,
@@ -168,6 +171,7 @@ impl Sessions {
             incarnation,
             cluster,
             committed: false,
+            restore: None,
             links: VecMap::new(),
             deadlines: BTreeSet::new(),
             trials: BTreeSet::new(),
@@ -344,7 +348,7 @@ impl Sessions {
             software: self.params.software.clone(),
             wall: cx.raw_wall,
         };
-        cx.send(link, SessionMessage::Hello(hello.with_used_time(cx.now.wall)));
+        cx.send(link, SessionMessage::Hello(hello.with_restore(self.restore.as_ref()).with_used_time(cx.now.wall)));
     }
 
     /// A connection is gone.
@@ -493,8 +497,9 @@ impl Sessions {
                 ErrorCode::Cluster,
                 format!(
                     "{me} belongs to cluster {:?} with id {ours}, {other} to {:?} with id {theirs}: correct the \
-                     bootstrap addresses. If one of the two clusters was restored, keep all data: let the gateways of the other one \
-                     join again with a token and --rejoin, or in an open cluster move their store.redb aside",
+                     bootstrap addresses. If one of the two clusters was restored, keep all data: the gateways of the other one follow \
+                     once it has no leader. If they do not, let them join again with a token and --rejoin, or in an open cluster \
+                     move their store.redb aside",
                     self.params.cluster, hello.name
                 ),
             )),

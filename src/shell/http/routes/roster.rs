@@ -1,8 +1,11 @@
 //! `GET /v1/roster`: the gateways of a closed cluster, with their keys, and the roster for backups.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::api::fleet::RosterBackup;
 use crate::api::model::{GatewayKey, GatewayKeys};
@@ -36,9 +39,25 @@ pub(super) async fn roster(State(api): State<Api>) -> Result<Json<GatewayKeys>, 
     Ok(Json(GatewayKeys { schema: "sensorctl/roster/v1".into(), closed: roster.is_closed(), gateways }))
 }
 
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct BackupQuery {
+    /// Include the gateway's private key, if it belongs to the hub of a fleet whose API is closed.
+    #[serde(default)]
+    key: bool,
+}
+
 /// The whole roster. It has the hashes of tokens, and no token itself.
-pub(super) async fn backup(State(api): State<Api>) -> Json<RosterBackup> {
-    backup_of(&api, |_| true)
+pub(super) async fn backup(
+    State(api): State<Api>,
+    query: Result<Query<BackupQuery>, QueryRejection>,
+) -> Result<Json<RosterBackup>, Failure> {
+    let Query(query) = query.map_err(|error| Failure::bad_request(error.body_text()))?;
+    let (params, roster) = (api.node.params(), api.keyring.roster());
+    let has_sites = roster.members().values().flatten().any(|region| **region != params.region);
+    let is_hub = has_sites && params.initial_voters.contains_key(&params.region);
+    // With an open API, every client is an administrator.
+    let key = (query.key && is_hub && roster.closed().api).then(|| api.keyring.identity().pem());
+    Ok(Json(RosterBackup { key, ..backup_of(&api, |_| true).0 }))
 }
 
 /// Enough of the roster to keep a restored cluster closed.
@@ -55,5 +74,6 @@ fn backup_of(api: &Api, is_wanted: fn(&Line) -> bool) -> Json<RosterBackup> {
         node: params.node.to_string(),
         addr: params.addr.to_string(),
         lines,
+        key: None,
     })
 }
