@@ -40,7 +40,7 @@ fn escape_matching(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
 }
 
 /// Whether a terminal interprets the character: control characters, line separators and bidirectional controls.
-fn is_terminal_control(c: char) -> bool {
+pub(super) fn is_terminal_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 use crate::error::CliError;
 pub use crate::print::escape::printable;
@@ -39,7 +39,7 @@ impl Format {
 pub struct Column<T: ?Sized> {
     name: &'static str,
     wide: bool,
-    align: CellAlignment,
+    is_right_aligned: bool,
     cell: fn(&T) -> String,
 }
 
@@ -54,12 +54,12 @@ impl<T: ?Sized> Copy for Column<T> {}
 
 /// A text column.
 pub const fn text<T: ?Sized>(name: &'static str, cell: fn(&T) -> String) -> Column<T> {
-    Column { name, wide: false, align: CellAlignment::Left, cell }
+    Column { name, wide: false, is_right_aligned: false, cell }
 }
 
 /// A column of numbers.
 pub const fn number<T: ?Sized>(name: &'static str, cell: fn(&T) -> String) -> Column<T> {
-    Column { name, wide: false, align: CellAlignment::Right, cell }
+    Column { name, wide: false, is_right_aligned: true, cell }
 }
 
 /// The same column, shown only with `-o wide`.
@@ -76,26 +76,41 @@ impl<T: ?Sized> Column<T> {
 
     /// The cell text for a row.
     pub fn text(&self, row: &T) -> String {
-        printable(&(self.cell)(row))
+        let text = (self.cell)(row);
+        if text.contains(escape::is_terminal_control) { printable(&text) } else { text }
     }
 }
+
+const COLUMN_GAP: usize = 2;
 
 /// Rows as a table, `wide` or not; without a line break at its end.
 pub fn table<'a, T: 'a>(columns: &[Column<T>], rows: impl IntoIterator<Item = &'a T>, wide: bool) -> String {
     let listed: Vec<&Column<T>> = columns.iter().filter(|column| wide || !column.wide).collect();
-    let cell = |column: &Column<T>, content: &str| comfy_table::Cell::new(content).set_alignment(column.align);
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING);
-    table.set_header(listed.iter().map(|column| cell(column, &column.name.to_uppercase())));
-    for row in rows {
-        table.add_row(listed.iter().map(|column| cell(column, &column.text(row))));
+    let mut cells: Vec<String> = listed.iter().map(|column| column.name.to_uppercase()).collect();
+    cells.extend(rows.into_iter().flat_map(|row| listed.iter().map(move |column| column.text(row))));
+    let cell_widths: Vec<usize> =
+        cells.iter().map(|cell| if cell.is_ascii() { cell.len() } else { cell.width() }).collect();
+    let width_of = |column| cell_widths.iter().skip(column).step_by(listed.len()).copied().max().unwrap_or(0).max(1);
+    let widths: Vec<usize> = (0..listed.len()).map(width_of).collect();
+    let mut table = String::new();
+    // Spaces are written only before text, so that no line ends with them.
+    let mut spaces = 0;
+    for (i, (cell, cell_width)) in cells.iter().zip(&cell_widths).enumerate() {
+        let column = i % listed.len();
+        if column == 0 && i > 0 {
+            table.push('\n');
+        }
+        spaces = if column == 0 { 0 } else { spaces + COLUMN_GAP };
+        let padding = widths[column] - cell_width;
+        let (before, after) = if listed[column].is_right_aligned { (padding, 0) } else { (0, padding) };
+        spaces += before;
+        if !cell.is_empty() {
+            table.extend(std::iter::repeat_n(' ', std::mem::take(&mut spaces)));
+            table.push_str(cell);
+        }
+        spaces += after;
     }
-    // Two spaces between columns, and no left margin.
-    for (i, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((if i == 0 { 0 } else { 1 }, 1));
-    }
-    let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
-    lines.join("\n")
+    table
 }
 
 /// Prints a result: `document` as JSON, `items` as its rows in NDJSON and CSV and as a table.
@@ -310,6 +325,13 @@ mod tests {
         let narrow = "NODE   ENTRIES\ngw-1         7\ngw-22    12345\ngw-3         -";
         assert_eq!(table(COLUMNS, &rows, false), narrow);
         assert!(table(COLUMNS, &rows, true).contains("127.0.0.1:7401"));
+    }
+
+    #[test]
+    fn columns_are_as_wide_as_their_text_on_a_terminal() {
+        const NOTES: &[Column<(&str, &str)>] = &[text("a", |row| row.0.to_owned()), text("b", |row| row.1.to_owned())];
+        let rows = [("温室", "x"), ("°C", ""), ("", "y")];
+        assert_eq!(table(NOTES, &rows, false), "A     B\n温室  x\n°C\n      y");
     }
 
     #[test]
