@@ -13,6 +13,7 @@ use crate::error::{CliError, Kind};
 use crate::print::output::{Column, Format, number, or_dash, print_note, text, value_text, wide};
 use crate::print::time::Since;
 use crate::print::{output, time};
+use crate::verbs::get::json_document::JsonDocument;
 use crate::verbs::selection::{Selection, suggestions};
 use sensorctl_core::spelling::encode;
 use sensorctl_shell::api::history_csv;
@@ -117,7 +118,7 @@ pub(super) async fn run(
         pages.question.push_str("&struck=true");
     }
     let mut struck = 0;
-    let mut merged: Option<HistoryPage> = None;
+    let mut json = JsonDocument::default();
     let mut any = false;
     let mut has_rows = false;
     let mut columns = Vec::new();
@@ -136,10 +137,7 @@ pub(super) async fn run(
                 let rows = if any { table.split_once('\n').map(|(_, rows)| rows) } else { Some(&*table) };
                 rows.map_or(Ok(()), |rows| writeln!(out, "{rows}"))?;
             }
-            Format::Json => match &mut merged {
-                Some(merged) => merged.rows.extend(page.rows),
-                None => merged = Some(page),
-            },
+            Format::Json => out.write_all(json.add(page).as_bytes())?,
             Format::Ndjson => {
                 let lines: String =
                     page.rows.iter().map(|row| output::json_line("sensorctl/history/v1", row) + "\n").collect();
@@ -153,14 +151,8 @@ pub(super) async fn run(
         }
         any = true;
     }
-    if let Some(page) = merged {
-        let page = HistoryPage {
-            next: None,
-            silent: pages.silent.clone(),
-            missing_since: pages.missing_since.clone(),
-            ..page
-        };
-        output::print(cx.format, &page, &page.rows, COLUMNS)?;
+    if let Some(end) = json.end(&pages.silent, &pages.missing_since, &pages.notes) {
+        writeln!(std::io::stdout(), "{end}")?;
     }
     if cx.format.is_for_people() && !has_struck_values {
         note_struck(struck);

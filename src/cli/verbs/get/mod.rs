@@ -1,6 +1,7 @@
 //! `sensorctl get`: the latest readings, those of a committed checkpoint, or those of a past period.
 
 pub mod history;
+mod json_document;
 mod pivot;
 
 use std::time::Duration;
