@@ -17,6 +17,8 @@ use sensorctl_runtime::history::SeriesFilter;
 
 /// Channels that the first part is assumed to have.
 const CHANNELS_ASSUMED: usize = 500;
+/// Spans of at least this length are read by the hour, also where they begin within an hour.
+const MOSTLY_WHOLE_HOURS: u64 = 6 * HOUR;
 /// Spans without samples have rows for this long after the last sample, at most. A switch that is silent for longer
 /// may be gone.
 const HELD_MAX: u64 = 31 * DAY;
@@ -77,22 +79,69 @@ struct Full;
 
 impl Page<'_> {
     fn fill(&mut self) -> Result<(), Full> {
-        let HistoryRequest { since, until, limit, .. } = *self.request;
-        let mut lengths = [(Kind::Hour, HOUR), (Kind::Minute, MINUTE)].into_iter();
-        let (kind, row) =
-            lengths.find(|(_, row)| self.spans.begin_at_multiples_of(*row, since, until)).unwrap_or((Kind::Raw, 1));
+        let HistoryRequest { since, until, .. } = *self.request;
+        let fits = |row| self.spans.begin_at_multiples_of(row, since, until);
+        let kind = match (fits(HOUR), fits(MINUTE)) {
+            (true, _) => Kind::Hour,
+            (false, true) if self.spans.millis() >= MOSTLY_WHOLE_HOURS => Kind::Hour,
+            (false, true) => Kind::Minute,
+            (false, false) => Kind::Raw,
+        };
         self.open_held();
-        let mut at = since;
-        let mut channels = CHANNELS_ASSUMED;
-        while let Some(from) = self.reader.next(at, until, kind) {
+        self.read(kind, since..until, CHANNELS_ASSUMED)?;
+        self.advance(Wall::from_millis(u64::MAX))
+    }
+
+    /// Adds the records of a time range, which has about this many channels.
+    fn read(&mut self, kind: Kind, time: Range<Wall>, mut channels: usize) -> Result<(), Full> {
+        let row_ms = match kind {
+            Kind::Hour => HOUR,
+            Kind::Minute => MINUTE,
+            Kind::Raw => 1,
+        };
+        let mut at = time.start;
+        while let Some(from) = self.reader.next(at, time.end, kind) {
             self.advance(from)?;
-            let lacking = limit.saturating_sub(self.rows.len());
-            let needed = ((lacking / channels) as u64 + 1).saturating_mul(self.spans.millis() / row);
-            let part;
-            (part, at) = self.reader.coarsest(kind, from, until, needed.min((PART_RECORDS / channels) as u64));
+            let lacking = self.request.limit.saturating_sub(self.rows.len());
+            let needed = ((lacking / channels) as u64 + 1).saturating_mul(self.spans.millis() / row_ms);
+            let mut part;
+            (part, at) = self.reader.coarsest(kind, from, time.end, needed.min((PART_RECORDS / channels) as u64));
+            if let [(hours, Kind::Hour)] = part.rows.as_mut_slice() {
+                self.add_until_last_split_hour(hours, from..at)?;
+            }
             channels = self.add(part)?.max(channels / 8).max(1);
         }
-        self.advance(Wall::from_millis(u64::MAX))
+        Ok(())
+    }
+
+    /// Reads by the minute each of these hours in which a span begins, and adds the whole hours before it. The hours
+    /// after the last such hour remain in the table.
+    fn add_until_last_split_hour(&mut self, hours: &mut Table, time: Range<Wall>) -> Result<(), Full> {
+        let spans = self.spans;
+        let starts = std::iter::successors(Some(spans.around(time.start).1), |start| Some(spans.around(*start).1));
+        for start in starts.take_while(|start| *start < time.end) {
+            let split = Span::Hour.start(start);
+            if split == start {
+                continue;
+            }
+            let mut before = Table::new();
+            let mut has_rows = false;
+            for (source, rows) in hours.iter_mut() {
+                let count = rows.partition_point(|row| row.from < split);
+                if count > 0 {
+                    before.insert(source.clone(), rows.drain(..count).collect());
+                }
+                if rows.first().is_some_and(|row| row.from == split) {
+                    rows.remove(0);
+                    has_rows = true;
+                }
+            }
+            self.add(Part { rows: vec![(before, Kind::Hour)], ..Part::default() })?;
+            if has_rows {
+                self.read(Kind::Minute, split..later(split, HOUR), hours.len())?;
+            }
+        }
+        Ok(())
     }
 
     /// Finds each channel's last value before the page, and opens those whose value still holds.

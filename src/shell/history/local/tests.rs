@@ -20,6 +20,7 @@ struct Past {
     since: Wall,
     now: Wall,
     has_struck_values: bool,
+    zone: Option<&'static str>,
 }
 
 fn samples(channel: &str, unit: &str, values: impl Iterator<Item = (u64, f64)>) -> Series {
@@ -51,6 +52,7 @@ impl Past {
             since: Wall::default(),
             now: Wall::from_millis(START + 100 * DAY),
             has_struck_values: false,
+            zone: None,
         }
     }
 
@@ -80,7 +82,7 @@ impl Past {
         let (mut all, mut next) = (Vec::new(), Some(self.since));
         while let Some(since) = next {
             let (pattern, every) =
-                (Pattern::parse("**").unwrap(), every.map(|every| Spans::parse(every, None).unwrap()));
+                (Pattern::parse("**").unwrap(), every.map(|every| Spans::parse(every, self.zone).unwrap()));
             let request = HistoryRequest {
                 pattern,
                 since,
@@ -131,6 +133,32 @@ fn summaries_are_the_same_in_pages_of_any_size_from_samples_and_from_stored_rows
             assert_eq!(past.values("30m", limit), past.values("1h", limit));
         }
         past.sum_up();
+    }
+}
+
+#[test]
+fn days_that_begin_within_an_hour_have_their_own_readings() {
+    for (zone, offset_minutes) in [("+05:30", 330), ("+05:45", 345)] {
+        let mut past = Past { zone: Some(zone), ..Past::new() };
+        // Every five minutes for twenty days, the number of the local day.
+        let day_at = |minute: u64| (minute * MINUTE, ((minute + offset_minutes) / 1440) as f64);
+        for day in 0..20 {
+            past.seal(&samples("temp", "degC", (day * 1440..(day + 1) * 1440).step_by(5).map(day_at)));
+        }
+        for (is_summed_up, limit) in [(false, 1000), (true, 1000), (true, 3)] {
+            if is_summed_up {
+                past.sum_up();
+            }
+            let rows = past.query(Some("1d"), limit);
+            let found: Vec<_> = rows.iter().map(|row| (row.min, row.max, row.count)).collect();
+            let count = |day| match day {
+                0 => 288 - offset_minutes / 5,
+                20 => offset_minutes / 5,
+                _ => 288,
+            };
+            let expected: Vec<_> = (0..=20).map(|day| (Some(day as f64), Some(day as f64), Some(count(day)))).collect();
+            assert_eq!(found, expected, "{zone}, pages of {limit}");
+        }
     }
 }
 
