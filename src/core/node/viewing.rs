@@ -68,6 +68,12 @@ impl Node {
         self.replication.liveness_of(node)
     }
 
+    /// Whether new entries travel on the region's shared tree (P16).
+    #[doc(hidden)]
+    pub fn uses_shared_tree(&self, now: Now) -> bool {
+        self.replication.shared_tree(now.mono).is_used
+    }
+
     /// Number of keys that wait to be sent, on all links.
     pub fn waiting(&self) -> usize {
         self.replication.waiting()

@@ -210,6 +210,7 @@ impl Bench {
         repetition.cpu_us = Some(repetition.cpu_us.unwrap_or(0) + shares.iter().map(|share| share.cpu_us).sum::<u64>());
         repetition.rss_kib = shares.iter().map(|share| share.rss_kib).sum();
         repetition.missed += shares.iter().map(|share| share.missed).sum::<u64>();
+        repetition.used_shared_tree |= shares.iter().any(|share| share.used_shared_tree);
         let behind: usize = shares.iter().map(|share| share.behind.len()).sum();
         let notes: Vec<_> = shares.into_iter().flat_map(|share| share.notes).collect();
         repetition.times.add(&Times::of(schedule, &notes, regions).map_err(|(update, index)| {

@@ -28,6 +28,9 @@ pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {
             let _ = write!(html, "<p class=\"bad\">{}</p>", escape(&format!("Failed: {}: {why}", run.as_run())));
         }
     }
+    for note in report.runs.iter().filter_map(|run| run.overload(report.host.cores)) {
+        let _ = write!(html, "<p class=\"sub\">{}</p>", escape(&note));
+    }
     html.push_str(&tiles(report));
     html.push_str("<div class=\"charts\">");
     let curves = curves(&report.runs, report.sweep);

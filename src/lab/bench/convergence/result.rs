@@ -79,6 +79,9 @@ pub(super) struct Run {
     pub traffic: BTreeMap<String, PerNodeUpdate>,
     /// Processor time per gateway and update, in µs.
     pub cpu_us_per_node_update: Option<f64>,
+    /// True if gateways used the shared tree, as they do when their machine is overloaded.
+    #[serde(default)]
+    pub shared_tree: bool,
     /// Memory per gateway, in KiB.
     pub rss_per_node_kib: Option<u64>,
     /// Plain TCP for comparison: one writer sends to the same number of receivers.
@@ -190,7 +193,12 @@ pub(super) struct Repetition {
     pub cpu_us: Option<u64>,
     /// Memory in KiB, if it is known.
     pub rss_kib: Option<u64>,
+    /// Whether gateways used the shared tree.
+    pub used_shared_tree: bool,
 }
+
+/// Above this utilization, updates wait noticeably for a processor.
+const SATURATED: f64 = 0.7;
 
 /// The figures of a run.
 pub(crate) const FIGURES: &[Figure<Run>] = &[
@@ -276,6 +284,7 @@ impl Run {
             bytes_per_node_update: median(repetitions.iter().map(|r| r.received.bytes() as f64 / per).collect()),
             traffic: traffic(repetitions, per),
             cpu_us_per_node_update: cpu.filter(|cpu| !cpu.is_empty()).map(median),
+            shared_tree: repetitions.iter().any(|r| r.used_shared_tree),
             rss_per_node_kib: repetitions.iter().filter_map(|r| r.rss_kib).max().map(|kib| kib / setting.nodes as u64),
             raw_tcp: raw,
             raw_missed_sends: repetitions.iter().map(|r| r.raw_missed).sum(),
@@ -312,6 +321,26 @@ impl Run {
             self.missed_sends
         );
         (!self.kept_schedule && self.lowered_rate.is_none()).then_some(why)
+    }
+
+    /// Says how sharing one machine with this many processors has shaped the figures; `None` if it had room.
+    pub(crate) fn overload(&self, cores: usize) -> Option<String> {
+        let setting = self.as_run();
+        let busy_us = self.cpu_us_per_node_update? * setting.rate * setting.nodes as f64;
+        let utilization = (busy_us / 1e6 / cores.max(1) as f64).min(1.0);
+        let saturated = format!("the processors were saturated ({:.0}% busy)", utilization * 100.0);
+        let tree = "the gateways used the shared tree, which a fleet on separate machines does not".to_owned();
+        let causes = [(utilization >= SATURATED).then_some(saturated), self.shared_tree.then_some(tree)];
+        let causes: Vec<String> = causes.into_iter().flatten().collect();
+        (!causes.is_empty()).then(|| {
+            format!(
+                "{setting}: {}; `sensorctl bench convergence --transport sim --nodes {} --regions {}` simulates \
+                 separate machines",
+                causes.join(", and "),
+                setting.nodes,
+                setting.regions
+            )
+        })
     }
 
     /// Why the figures are invalid for the requested setting; `None` if they are valid.

@@ -124,6 +124,7 @@ pub(super) fn notes(report: &Report) -> Vec<String> {
         }
     }
     notes.extend(report.runs.iter().filter_map(|run| Some(format!("{}: {}", run.setting, run.caveat()?))));
+    notes.extend(report.runs.iter().filter_map(|run| run.overload(report.host.cores)));
     notes
 }
 
@@ -160,6 +161,17 @@ mod tests {
         let table = runs(&[run()], false);
         assert!(table.lines().all(|line| line.chars().count() <= WIDTH), "{table}");
         assert_eq!(cells(&table)[6..], ["300 µs", "200 µs", "1.50", "1.00"], "{table}");
+    }
+
+    #[test]
+    fn a_saturated_machine_and_the_shared_tree_are_named() {
+        let setting = Setting { nodes: 1000, regions: 10, rate: 100.0, ..Setting::default() };
+        let busy = Run { setting, cpu_us_per_node_update: Some(17.0), ..run() };
+        assert_eq!(busy.overload(8), None);
+        let note = busy.overload(2).unwrap();
+        assert!(note.contains("85% busy") && note.contains("--transport sim --nodes 1000 --regions 10"), "{note}");
+        let note = Run { shared_tree: true, ..busy }.overload(8).unwrap();
+        assert!(note.contains("shared tree") && !note.contains("saturated"), "{note}");
     }
 
     #[test]

@@ -40,6 +40,12 @@ impl Nodes {
         traffic
     }
 
+    /// Whether any of the gateways uses its region's shared tree.
+    pub(crate) async fn uses_shared_tree(&self) -> bool {
+        let answers = self.nodes.iter().map(|(_, node)| node.inspect(|node, now| node.uses_shared_tree(now)));
+        futures_util::future::join_all(answers).await.into_iter().any(|answer| answer.unwrap_or(false))
+    }
+
     /// The gateway with this number; `None` if it belongs to another worker.
     pub(crate) fn node_at(&self, index: usize) -> Option<NodeHandle> {
         self.nodes.iter().find(|(at, _)| *at == index).map(|(_, node)| node.clone())

@@ -96,6 +96,8 @@ pub(crate) struct Share {
     pub missed: u64,
     /// For each gateway of the worker, the updates that arrived.
     pub notes: Vec<ArrivalLog>,
+    /// Whether a gateway of the worker used the shared tree at the end.
+    pub used_shared_tree: bool,
     /// Numbers of the gateways that did not receive all updates in time.
     pub behind: Vec<usize>,
     /// Traffic that the gateways of the worker received meanwhile.

@@ -315,6 +315,7 @@ impl Worker {
             received: self.own.traffic().since(&before),
             cpu_us: cpu_us() - cpu_before,
             rss_kib: resident_kib(),
+            used_shared_tree: self.own.uses_shared_tree().await,
         })
     }
 
