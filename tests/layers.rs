@@ -1,5 +1,5 @@
-//! Imports point down only (see `src/docs/architecture.md`). Cargo enforces the order of the crates, and these tests the
-//! order of the modules within them.
+//! Imports point down only (see `src/docs/developers/architecture.md`). Cargo enforces the order of the crates, and
+//! these tests the order of the modules within them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,56 +1,64 @@
-//! The manual.
+//! The manual. Begin with the [`tutorial`]; [`concepts`] explains how sensorctl works.
 //!
-//! Links between pages are reference links: `[Scale][scale]`, with `[scale]: scale.md` at the foot of the page.
+//! Links between pages are reference links: `[Rules][rules]`, with `[rules]: rules.md` at the foot of the page.
 //! On a repository page that definition counts. In `cargo doc` the definitions below stand first, and the first counts.
 
+/// Makes a module of each page, whatever its folder. The module's name is also the label of links to the page.
 macro_rules! pages {
-    ($($page:ident)*) => {$(
-        #[doc = concat!(
-            "[access]: crate::docs::access\n",
-            "[alarms]: crate::docs::alarms\n",
-            "[architecture]: crate::docs::architecture\n",
-            "[backup]: crate::docs::backup\n",
-            "[calibration]: crate::docs::calibration\n",
-            "[concepts]: crate::docs::concepts\n",
-            "[connect]: crate::docs::connect\n",
-            "[decisions]: crate::docs::decisions\n",
-            "[devices]: crate::docs::devices\n",
-            "[fusion]: crate::docs::fusion\n",
-            "[glossary]: crate::docs::glossary\n",
-            "[guide]: crate::docs::guide\n",
-            "[guarantees]: crate::docs::guarantees\n",
-            "[history]: crate::docs::history\n",
-            "[http]: crate::docs::http\n",
-            "[import]: crate::docs::import\n",
-            "[install]: crate::docs::install\n",
-            "[measuring]: crate::docs::measuring\n",
-            "[profiles]: crate::docs::profiles\n",
-            "[page]: crate::docs::page\n",
-            "[protocol]: crate::docs::protocol\n",
-            "[recovery]: crate::docs::recovery\n",
-            "[regions]: crate::docs::regions\n",
-            "[rules]: crate::docs::rules\n",
-            "[scale]: crate::docs::scale\n",
-            "[sensors]: crate::docs::sensors\n",
-            "[sites]: crate::docs::sites\n",
-            "[troubleshooting]: crate::docs::troubleshooting\n",
-            "[tutorial]: crate::docs::tutorial\n",
-            "[upgrading]: crate::docs::upgrading\n",
-            "[verification]: crate::docs::verification\n",
-            "[wire]: crate::docs::wire\n",
-            "[core]: sensorctl_core\n",
-            "[core::fusion]: sensorctl_core::fusion\n",
-            "[Fact]: sensorctl_core::gossip::Fact\n",
-            "[Group]: sensorctl_core::consensus::Group\n",
-            "[Hierarchy]: sensorctl_core::hierarchy::Hierarchy\n",
-            "[sim]: sensorctl_sim\n\n",
-            include_str!(concat!(stringify!($page), ".md")),
-        )]
-        pub mod $page {}
-    )*};
+    ($($page:ident $file:literal)*) => {
+        macro_rules! link_definitions {
+            () => {
+                concat!(
+                    $("[", stringify!($page), "]: crate::docs::", stringify!($page), "\n",)*
+                    "[core]: sensorctl_core\n",
+                    "[core::fusion]: sensorctl_core::fusion\n",
+                    "[Fact]: sensorctl_core::gossip::Fact\n",
+                    "[Group]: sensorctl_core::consensus::Group\n",
+                    "[Hierarchy]: sensorctl_core::hierarchy::Hierarchy\n",
+                    "[sim]: sensorctl_sim\n\n",
+                )
+            };
+        }
+        $(
+            #[doc = concat!(link_definitions!(), include_str!($file))]
+            pub mod $page {}
+        )*
+    };
 }
 
 pages! {
-    tutorial concepts guide page install upgrading sensors history import regions sites alarms rules backup recovery troubleshooting connect devices profiles http access
-    guarantees glossary architecture protocol wire decisions fusion calibration scale measuring verification
+    access "access.md"
+    alarms "alarms.md"
+    backup "backup.md"
+    calibration "calibration.md"
+    concepts "concepts.md"
+    connect "connect.md"
+    devices "devices.md"
+    fusion "fusion.md"
+    guarantees "guarantees.md"
+    guide "guide.md"
+    history "history.md"
+    import "import.md"
+    install "install.md"
+    page "page.md"
+    recovery "recovery.md"
+    regions "regions.md"
+    rules "rules.md"
+    sensors "sensors.md"
+    sites "sites.md"
+    troubleshooting "troubleshooting.md"
+    tutorial "tutorial.md"
+    upgrading "upgrading.md"
+
+    glossary "reference/glossary.md"
+    http "reference/http.md"
+    profiles "reference/profiles.md"
+
+    architecture "developers/architecture.md"
+    decisions "developers/decisions.md"
+    measuring "developers/measuring.md"
+    protocol "developers/protocol.md"
+    scale "developers/scale.md"
+    verification "developers/verification.md"
+    wire "developers/wire.md"
 }

@@ -17,7 +17,7 @@ use tracing::{debug, error, info, trace, warn};
 use sensorctl_core::notice::{Notice, StepDown};
 use sensorctl_core::state::entry::EntryRefusal;
 
-/// Writes a notice to the log at its level (see the table in `docs/architecture.md`) and counts it.
+/// Writes a notice to the log at its level (see the table in `docs/developers/architecture.md`) and counts it.
 pub fn log_notice(notice: &Notice, metrics: &Metrics) {
     metrics.count_notice(notice);
     match notice {

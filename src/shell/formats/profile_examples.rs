@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_profiles_of_the_manual_read_their_examples() {
-        for block in include_str!("../../docs/profiles.md").split("```toml\n# ").skip(1) {
+        for block in include_str!("../../docs/reference/profiles.md").split("```toml\n# ").skip(1) {
             let (name, text) = block.split("```").next().unwrap().split_once('\n').unwrap();
             assert_eq!(Profiles::default().add(name, text).map_err(|error| error.to_string()), Ok(()), "{name}");
         }

@@ -138,7 +138,7 @@ mod tests {
         let silent: Vec<_> = operations.iter().filter(|(_, operation)| operation["summary"].is_null()).collect();
         assert!(
             silent.is_empty(),
-            "the table in src/docs/http.md lacks {:?}",
+            "the table in src/docs/reference/http.md lacks {:?}",
             silent.iter().map(|one| one.0).collect::<Vec<_>>()
         );
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();

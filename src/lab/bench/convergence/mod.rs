@@ -63,7 +63,7 @@ const OF_STARTED_CLUSTERS: [&str; 16] = [
 #[command(
     after_help = "Comma-separated lists of values are swept in every combination. Latency counts from when a write \
     was due, not from when it was sent; a run that cannot keep its schedule lowers its rate, and says so. What is \
-    measured and what is not: src/docs/measuring.md."
+    measured and what is not: src/docs/developers/measuring.md."
 )]
 pub(super) struct ConvergenceArgs {
     /// Measure the running cluster instead of starting one. The gateway that is asked writes probes; in a closed cluster
