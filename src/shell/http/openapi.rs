@@ -1,6 +1,6 @@
 //! `GET /v1/openapi.json`: the API as OpenAPI 3.1, for client generators.
 //!
-//! Request and response schemas come from each handler's types, and summaries from the table in `http.md`.
+//! Request and response schemas come from each handler's types, and summaries from the list of routes.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,6 @@ use crate::http::signature::Operation;
 use sensorctl_core::roster::Role;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The table of all paths.
-const MANUAL: &str = include_str!("../http.md");
 /// Where schemas stand in the description.
 const SCHEMAS: &str = "/components/schemas";
 
@@ -23,6 +21,7 @@ pub(super) struct Route {
     pub method: Method,
     pub path: &'static str,
     pub role: Option<Role>,
+    pub summary: &'static str,
     pub describe: fn(&mut Operation<'_>),
 }
 
@@ -32,7 +31,6 @@ pub(super) fn describe(routes: &[Route]) -> Value {
     let mut request_schemas = SchemaGenerator::new(settings().for_deserialize());
     let mut response_schemas = SchemaGenerator::new(settings().for_serialize());
     let error = response_schemas.subschema_for::<ApiErrorBody>();
-    let descriptions = summaries(MANUAL);
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     for route in routes {
         let mut operation = Operation {
@@ -51,6 +49,7 @@ pub(super) fn describe(routes: &[Route]) -> Value {
         let error = influx_error(route.path).unwrap_or_else(|| json!(error));
         let mut operation = json!({
             "operationId": name(&route.method, &path),
+            "summary": route.summary,
             "parameters": of_path.chain(query).collect::<Vec<_>>(),
             "responses": {
                 "2XX": answer.unwrap_or_else(|| json!({ "description": "done" })),
@@ -61,8 +60,8 @@ pub(super) fn describe(routes: &[Route]) -> Value {
             },
             "security": route.role.map_or_else(|| json!([{}]), |_| json!([{}, { "token": [] }])),
         });
-        if let Some(summary) = descriptions.get(&(route.method.to_string(), path.clone())) {
-            operation["summary"] = json!(summary);
+        if let Some(role) = route.role {
+            operation["description"] = json!(format!("Needs the role {}.", json!(role)));
         }
         if route.method != Method::GET
             && let Some(body) = body
@@ -103,27 +102,6 @@ fn name(method: &Method, path: &str) -> String {
     [method.as_str().to_lowercase()].iter().map(String::as_str).chain(words).collect::<Vec<_>>().join("_")
 }
 
-/// The summary of each method and path, from the table in `http.md`. In its first column, a path without a method
-/// inherits the previous one.
-fn summaries(text: &str) -> BTreeMap<(String, String), String> {
-    let mut found = BTreeMap::new();
-    let rows = text.lines().filter_map(|line| line.strip_prefix("| `")?.strip_suffix(" |")?.split_once(" | "));
-    for (first, descriptions) in rows {
-        let mut method = "";
-        let mut path = "";
-        for call in first.split('`').filter(|call| !call.trim_matches([',', ' ']).is_empty()) {
-            (method, path) = match call.split_once(' ') {
-                Some(both) => both,
-                None if call.starts_with('/') => (method, call),
-                None => (call, path),
-            };
-            path = path.split('?').next().unwrap_or_default();
-            found.insert((method.to_owned(), path.to_owned()), descriptions.to_owned());
-        }
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,12 +113,9 @@ mod tests {
             of_path.as_object().unwrap().iter().map(move |(method, operation)| (format!("{method} {path}"), operation))
         });
         let operations: BTreeMap<String, &Value> = operations.collect();
-        let silent: Vec<_> = operations.iter().filter(|(_, operation)| operation["summary"].is_null()).collect();
-        assert!(
-            silent.is_empty(),
-            "the table in src/docs/reference/http.md lacks {:?}",
-            silent.iter().map(|one| one.0).collect::<Vec<_>>()
-        );
+        for (name, operation) in &operations {
+            assert_ne!(operation["summary"], "", "{name} has no summary");
+        }
         let ids: Vec<_> = operations.values().map(|operation| operation["operationId"].as_str().unwrap()).collect();
         assert_eq!(ids.iter().collect::<std::collections::BTreeSet<_>>().len(), ids.len(), "{ids:?}");
         let text = described.to_string();
@@ -162,14 +137,5 @@ mod tests {
         let written = &operations["post /v1/readings"]["requestBody"]["content"]["application/json"]["schema"];
         assert_eq!(written["$ref"], "#/components/schemas/Written");
         assert!(described["components"]["schemas"]["Written"].to_string().contains("PushReading"));
-    }
-
-    #[test]
-    fn a_row_may_describe_several_methods_and_paths() {
-        let found =
-            summaries("| `POST /a/{b}?c=`, `DELETE` | adds |\n| `GET /x`, `/y` | reads | more |\n| path | does |");
-        let found: Vec<_> =
-            found.iter().map(|((method, path), descriptions)| format!("{method} {path}: {descriptions}")).collect();
-        assert_eq!(found, ["DELETE /a/{b}: adds", "GET /x: reads | more", "GET /y: reads | more", "POST /a/{b}: adds"]);
     }
 }

@@ -101,7 +101,15 @@ impl Routes {
         handler: H,
     ) -> Self {
         let filter = MethodFilter::try_from(method.clone()).expect("a method that axum routes");
-        self.0.push((Route { method, path, role, describe: H::describe }, streaming, on(filter, handler)));
+        let route = Route { method, path, role, summary: "", describe: H::describe };
+        self.0.push((route, streaming, on(filter, handler)));
+        self
+    }
+
+    /// Describes the route that was added last, for OpenAPI and the manual's reference.
+    pub(super) fn summary(mut self, summary: &'static str) -> Self {
+        let (route, ..) = self.0.last_mut().expect("a summary follows its route");
+        route.summary = summary;
         self
     }
 
