@@ -6,18 +6,18 @@ use std::fmt::Write as _;
 use sensorctl_runtime::storage::OpenError;
 pub use sensorctl_shell::text::chain;
 
-/// What kind of failure: the exit code.
+/// What kind of failure: the exit code. The manual's reference is generated from the comments of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The reader of the output has closed it, as `head` does. That is no failure.
+    /// No failure, even if the reader of the output has closed it, as `head` does.
     BrokenPipe = 0,
     /// General failure.
     Failed = 1,
     /// Invalid usage.
     Usage = 2,
-    /// The cluster is not healthy.
+    /// Something needs attention: the cluster is not healthy, an alarm rings, or an estimate is inconsistent.
     Unhealthy = 3,
-    /// No gateway responded in time.
+    /// No gateway responded in time, or the answer is incomplete.
     Unreachable = 4,
     /// A threshold was missed.
     Threshold = 5,

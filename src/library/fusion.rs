@@ -46,7 +46,7 @@ pub enum Status {
 /// Fuses measurements as gateways do with their default settings: one estimate for each channel.
 ///
 /// Each measurement counts as a sensor of its own. Units are converted; a channel whose units cannot be converted to each
-/// other gets an estimate for each kind of unit. [`docs::fusion`](crate::docs::fusion) explains the method.
+/// other gets an estimate for each kind of unit. [The manual](crate::docs::fusion_method) explains the method.
 ///
 /// ```
 /// use sensorctl::{Measurement, Status, fuse};

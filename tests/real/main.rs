@@ -25,6 +25,8 @@ mod library;
 mod life;
 mod pages;
 mod readme;
+#[cfg(feature = "lab")]
+mod reference;
 mod regions;
 mod reload;
 mod restarts;

@@ -62,49 +62,74 @@ impl Context<'_> {
     }
 }
 
-/// Fields are added and never taken away.
+/// Fields are added and never taken away. The manual's reference is generated from their comments.
 #[derive(Serialize)]
 struct Fields<'a> {
+    /// `sensorctl/alarm/v1`.
     schema: &'static str,
-    /// The id that commands use. An alarm that is in no checkpoint document has no id and no number.
+    /// The identifier to pass to `sensorctl alarms acknowledge`: the alarm's number, or `REGION:NUMBER` if there are
+    /// several regions. Null for an alarm that is in no checkpoint.
     id: Option<&'a str>,
+    /// The alarm's number in its region. Null if `id` is.
     number: Option<u64>,
-    /// Whether the region has no leader, so that other gateways may see it differently.
+    /// Present and true if the region has no leader, so that other gateways may see the alarm differently.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unconfirmed: bool,
     /// Sequence number within the alarm, from 1. A duplicate has the same number.
     message: u64,
+    /// The name of the rule.
     name: &'a str,
+    /// `ringing` or `over`; `test` for `sensorctl alarms test`.
     state: State,
+    /// As in the rule.
     severity: Severity,
-    /// Why the alarm ended, unless its condition cleared.
+    /// Why the alarm ended, present only if `over` is not an all-clear: `rule-removed`, `gone` (its subject was
+    /// removed), `replaced` (by an alarm with another cause), or `past` (the alarm is about the past).
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<Ending>,
+    /// The whole message as a sentence.
     text: &'a str,
+    /// Names the rule and its subject.
     title: &'a str,
+    /// The same in all messages about one rule and subject.
     key: &'a str,
+    /// The name of the cluster.
     cluster: &'a str,
+    /// The region that reports the alarm.
     region: &'a str,
-    /// The labels of the region and the group.
+    /// The display name of that region, if the gateway that sends has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     region_label: Option<&'a str>,
+    /// The display name of the group, if the gateway that sends has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     label: Option<String>,
+    /// The subject: `group` with `quantity`, `sensor`, `gateway`, or `other_region` for a lost region.
     #[serde(flatten)]
     about: &'a About,
+    /// `above`, `below`, `silent`, `disagree`, `lost`, `unhealthy`, `cannot-tell` or `overflow`.
     cause: Option<Cause>,
+    /// What was measured.
     value: Option<f64>,
+    /// The standard uncertainty of the value.
     sigma: Option<f64>,
+    /// The unit of the value.
     unit: Option<String>,
+    /// The limit that was crossed.
     limit: Option<f64>,
+    /// When the condition began.
     since: String,
+    /// When the alarm rang.
     rang: Option<String>,
+    /// When the alarm ended.
     over: Option<String>,
+    /// The address of the gateway's page.
     page: Option<&'a str>,
     /// When this message became due.
     time: String,
+    /// More about the cause, such as the problems of an unhealthy gateway.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
+    /// The signed link that acknowledges the alarm.
     #[serde(skip_serializing_if = "Option::is_none")]
     acknowledge: Option<&'a str>,
 }

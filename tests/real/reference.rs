@@ -1,0 +1,186 @@
+//! Generates the pages of the manual's reference from the program, and fails if a committed page differs.
+//!
+//! `UPDATE_REFERENCE=1 cargo test --test real reference` writes the pages.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::harness::Cluster;
+use crate::single_gateway::SingleGateway;
+
+const UPDATE: &str = "UPDATE_REFERENCE=1 cargo test --test real reference";
+
+#[test]
+fn the_page_of_commands_is_current() {
+    let c = Cluster::prepare();
+    let overview = help(&c, &["help", "--all"]);
+    let mut page =
+        format!("# Commands\n\nThe options in this overview apply to all commands.\n\n```text\n{overview}```\n");
+    let (verbs, _) = overview.split_once("\nOptions:").unwrap();
+    for verb in listed_commands(verbs) {
+        add_command(&c, &[verb], &mut page);
+    }
+    check("commands.md", &page);
+}
+
+#[test]
+fn the_page_of_settings_is_current() {
+    let example = Cluster::prepare().ok(&["config", "example", "node"]);
+    let mut page =
+        "# Settings\n\nThe settings of a gateway's file, as `sensorctl config example node` prints them.\n".to_owned();
+    for paragraph in example.trim_end().split("\n\n") {
+        let tables = tables_of(paragraph);
+        if !tables.is_empty() {
+            writeln!(page, "\n## {}", tables.join(", ")).unwrap();
+        }
+        writeln!(page, "\n```toml\n{paragraph}\n```").unwrap();
+    }
+    check("settings.md", &page);
+}
+
+#[test]
+fn the_page_of_the_api_is_current() {
+    let gateway = SingleGateway::start("");
+    let (status, body) = gateway.ask("GET", "/v1/openapi.json", &[("Host", &gateway.api)], "");
+    assert_eq!(status, 200, "{body}");
+    let described: Value = serde_json::from_str(&body).unwrap();
+    let mut page = "# API operations\n\n\
+        `GET /v1/openapi.json` has the schemas of all requests and answers. [HTTP API][http] has the conventions and limits.\n\n\
+        | operation | query parameters | role | does |\n|---|---|---|---|\n"
+        .to_owned();
+    for (path, operations) in described["paths"].as_object().unwrap() {
+        for (method, operation) in operations.as_object().unwrap() {
+            let query =
+                operation["parameters"].as_array().unwrap().iter().filter(|parameter| parameter["in"] == "query");
+            let query: Vec<_> = query.map(|parameter| format!("`{}`", parameter["name"].as_str().unwrap())).collect();
+            let role = operation["description"].as_str().map_or("none", |text| text.split('"').nth(1).unwrap());
+            let (method, summary) = (method.to_uppercase(), operation["summary"].as_str().unwrap());
+            writeln!(page, "| `{method} {path}` | {} | {role} | {summary} |", query.join(", ")).unwrap();
+        }
+    }
+    check("api.md", &(page + "\n[http]: http.md\n"));
+}
+
+#[test]
+fn the_page_of_exit_codes_is_current() {
+    let mut page = "# Exit codes\n\n| code | means |\n|---|---|\n".to_owned();
+    for member in members(include_str!("../../src/cli/error.rs"), "pub enum Kind") {
+        let (_, code) = member.declaration.split_once(" = ").unwrap();
+        writeln!(page, "| {code} | {} |", member.comment).unwrap();
+    }
+    check("exit-codes.md", &page);
+}
+
+#[test]
+fn the_page_of_messages_is_current() {
+    let mut page = "# Fields of messages\n\n## Notifications\n\n\
+        A plain webhook or a command gets these fields as one JSON object, and a `body` can use them: see [Receivers][receivers].\n\n\
+        | field | holds |\n|---|---|\n"
+        .to_owned();
+    for member in members(include_str!("../../src/shell/alarms/message.rs"), "struct Fields") {
+        let (name, _) = member.declaration.split_once(':').unwrap();
+        let name = if member.is_flattened { "several".to_owned() } else { format!("`{name}`") };
+        writeln!(page, "| {name} | {} |", member.comment).unwrap();
+    }
+
+    page += "\n## Messages between gateways\n\n\
+        These are the fields of the examples in `tests/wire.jsonl`. [Wire format][wire] explains them, and names further optional ones.\n\n\
+        | `type` | fields |\n|---|---|\n";
+    let mut types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for line in include_str!("../wire.jsonl").lines() {
+        let mut fields: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
+        if let Some(Value::String(name)) = fields.remove("type") {
+            types.entry(name).or_default().extend(fields.keys().map(|field| format!("`{field}`")));
+        }
+    }
+    for (name, fields) in types {
+        writeln!(page, "| `{name}` | {} |", Vec::from_iter(fields).join(", ")).unwrap();
+    }
+    check("messages.md", &(page + "\n[receivers]: receivers.md\n[wire]: ../developers/wire.md\n"));
+}
+
+/// Compares a page with its file, or writes the file if `UPDATE_REFERENCE` is set.
+fn check(file: &str, page: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/docs/reference").join(file);
+    let page = format!("<!-- Generated by `{UPDATE}`. Do not edit. -->\n\n{page}");
+    if std::env::var_os("UPDATE_REFERENCE").is_some() {
+        fs::write(&path, &page).unwrap();
+    }
+    let committed = fs::read_to_string(&path).unwrap();
+    let difference = committed.lines().zip(page.lines()).find(|(old, new)| old != new);
+    assert!(committed == page, "{file} is out of date: run `{UPDATE}`. The first difference: {difference:#?}");
+}
+
+/// A help text, whatever the terminal and the environment of the test are.
+fn help(c: &Cluster, arguments: &[&str]) -> String {
+    let output = c.command(arguments).env_clear().output().unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap().lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
+}
+
+/// The names in a list of commands, without those that only repeat another.
+fn listed_commands(list: &str) -> impl Iterator<Item = &str> {
+    let entries = list.lines().filter(|line| !line.contains("The same as without a subcommand"));
+    let names = entries.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| !matches!(*name, "" | "help"))
+}
+
+/// Appends the help of a command and its subcommands, without the options that all commands have.
+fn add_command(c: &Cluster, words: &[&str], page: &mut String) {
+    let text = help(c, &[words, &["--help"]].concat());
+    let (own, rest) = text.split_once("Options of all commands:\n").unwrap();
+    let after: Vec<_> = rest.lines().skip_while(|line| line.is_empty() || line.starts_with(' ')).collect();
+    let shown = own.to_owned() + &after.join("\n");
+    let level = "#".repeat(words.len() + 1);
+    writeln!(page, "\n{level} {}\n\n```text\n{}\n```", words.join(" "), shown.trim_end()).unwrap();
+    if let Some((_, list)) = own.split_once("\nCommands:\n") {
+        for name in listed_commands(list.split("\n\n").next().unwrap()) {
+            add_command(c, &[words, &[name]].concat(), page);
+        }
+    }
+}
+
+/// The TOML tables that begin in a paragraph, even if they are commented out. A source is named with its kind.
+fn tables_of(paragraph: &str) -> Vec<String> {
+    let mut lines = paragraph.lines().map(|line| line.trim_start_matches(['#', ' ']));
+    let mut tables = Vec::new();
+    while let Some(table) = lines.find(|line| line.starts_with('[') && line.ends_with(']') && !line.contains(' ')) {
+        tables.push(match table {
+            "[[sources]]" => format!("`{table}` with `{}`", lines.next().unwrap()),
+            _ => format!("`{table}`"),
+        });
+    }
+    tables.dedup();
+    tables
+}
+
+/// A field of a struct, or a variant of an enum.
+#[derive(Default)]
+struct Member<'a> {
+    declaration: &'a str,
+    comment: String,
+    is_flattened: bool,
+}
+
+/// The members of the item that begins with these words. Each must have a doc comment.
+fn members<'a>(source: &'a str, item: &str) -> Vec<Member<'a>> {
+    let (_, rest) = source.split_once(item).expect("the file has the item");
+    let (mut found, mut member) = (Vec::new(), Member::default());
+    for line in rest.lines().skip(1).take_while(|line| *line != "}").map(str::trim) {
+        if let Some(text) = line.strip_prefix("///") {
+            member.comment += if member.comment.is_empty() { text.trim_start() } else { text };
+        } else if line.starts_with("#[") {
+            assert!(!line.contains("rename"), "the reference would show the wrong name: {line}");
+            member.is_flattened |= line.contains("flatten");
+        } else {
+            assert!(!member.comment.is_empty(), "the reference needs a doc comment on `{line}`");
+            member.declaration = line.trim_end_matches(',');
+            found.push(std::mem::take(&mut member));
+        }
+    }
+    found
+}
