@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use crate::harness::Cluster;
 use crate::single_gateway::{SingleGateway, ask};
 
-/// A webhook server that records notifications until the test ends.
-fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
+/// A webhook server that records notifications until the test ends. A body of plain text becomes a JSON string.
+pub(crate) fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/ring", listener.local_addr().unwrap());
     let received: Arc<Mutex<Vec<Value>>> = Arc::default();
@@ -28,7 +28,8 @@ fn webhook() -> (String, Arc<Mutex<Vec<Value>>>) {
             }
             let mut body = vec![0; length];
             stream.read_exact(&mut body).unwrap();
-            stored.lock().unwrap().push(serde_json::from_slice(&body).unwrap_or_default());
+            let text = (length > 0).then(|| String::from_utf8_lossy(&body));
+            stored.lock().unwrap().push(serde_json::from_slice(&body).unwrap_or_else(|_| json!(text)));
             let answer = b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n";
             stream.get_mut().write_all(answer).unwrap();
         }

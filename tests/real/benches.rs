@@ -47,13 +47,6 @@ fn a_sweep_in_one_process_leaves_a_page_a_baseline_and_a_verdict() {
     let output = c.fails(5, &[&again[..], &against].concat());
     assert!(output.contains("p99<0ms") && output.contains("P99 WAS"), "{output}");
     assert!(output.contains("no effect here; add --transport sim"), "{output}");
-    let printed = crate::readme::wording(&output);
-    for line in crate::readme::wording(crate::readme::output_of("bench convergence")) {
-        assert!(
-            printed.iter().any(|other| other.starts_with(line.trim_end_matches(" …"))),
-            "README has {line}: {output}"
-        );
-    }
     let output = c.fails(2, &["bench", "convergence", "--threshold", "p98<1ms"]);
     assert!(output.contains("no figure \"p98\""), "{output}");
 }

@@ -1,9 +1,11 @@
 //! What a new user tries first: the demo, the tutorial, and the example configuration.
 
 use std::fs;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::alarms::webhook;
 use crate::harness::{Cluster, free_row};
 use crate::readme;
 use crate::single_gateway::SingleGateway;
@@ -42,10 +44,10 @@ fn the_demo_has_a_day_of_history_and_prints_what_the_readme_shows() {
     assert!(c.ok(&["fuse", "-o", "wide"]).contains("office/desk/temp"));
 
     prints_as_in_the_readme(&c, "fuse greenhouse");
-    c.ok(&["cluster", "kill", "gw-2"]);
     prints_as_in_the_readme(&c, "status");
 
-    // The tutorial begins where the README ends.
+    // Starting a demo that runs already brings back the gateways that were killed.
+    c.ok(&["cluster", "kill", "gw-2"]);
     let first = c.json(&["status"])["nodes"][0]["addr"].take();
     let port = first.as_str().unwrap().rsplit(':').next().unwrap().parse::<u16>().unwrap() - 1;
     let again = c.ok(&["cluster", "start", "--demo", "--detach", "--name", "test", "--base-port", &port.to_string()]);
@@ -68,26 +70,48 @@ fn prints_as_in_the_readme(c: &Cluster, command: &str) {
 }
 
 #[test]
-fn the_tutorial_leads_to_a_room_and_an_alarm() {
+fn the_tutorial_leads_to_a_notification() {
     let (c, _) = demo();
-    let blocks: Vec<&str> = TUTORIAL.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
-    let (file, rules) = (c.dir("gw-1").join("node.toml"), c.dir("gw-1").join("rules.toml"));
-    fs::write(&file, fs::read_to_string(&file).unwrap() + "\n" + blocks[0]).unwrap();
-    fs::write(&rules, blocks[1..].concat()).unwrap();
-    let lines = TUTORIAL.lines().filter_map(|line| line.strip_prefix("$ sensorctl "));
-    let word = |word| if word == "rules.toml" { rules.to_str().unwrap() } else { word };
-    let commands: Vec<Vec<&str>> = lines.map(|line| line.split(' ').map(word).collect()).collect();
-    let (last, others) = commands.split_last().unwrap();
-    others.iter().take_while(|words| words[0] != "fuse").for_each(|words| drop(c.ok(words)));
-    let cellar = c.until("three sensors are fused", || temperature(&c, "cellar").filter(|estimate| estimate["n"] == 3));
+    let (url, received) = webhook();
+    let tutorial = TUTORIAL.replace("https://ntfy.sh/MY-TOPIC", &url);
+    let blocks: Vec<&str> = tutorial.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    let [start, sensor, phone, alarm, one_wrong, two_high] = blocks[..] else { panic!("other steps: {blocks:#?}") };
+    assert_eq!(start, "sensorctl cluster start --demo --detach\n");
+    let was_notified = |text: &str| received.lock().unwrap().iter().any(|message| message.to_string().contains(text));
+
+    run_script(&c, sensor);
+    assert!(!phone.contains("ntfy.sh"), "{phone}");
+    run_script(&c, phone);
+    assert!(was_notified("can send alarms"));
+    run_script(&c, alarm);
+
+    let explained = run_script(&c, one_wrong);
+    assert!(explained.contains("used 2 of 3"), "{explained}");
+    let cellar = c.json(&["fuse", "cellar"])["estimates"][0].take();
     assert!((cellar["value"].as_f64().unwrap() - 12.2).abs() < 0.1, "{cellar}");
     assert_eq!(cellar["rejected"][0]["channel"], "cellar/boiler/temp");
-    assert!(c.ok(others.last().unwrap()).contains("used 2 of 3"));
-    c.ok(last);
-    c.until("the alarm rings", || {
-        let alarms = String::from_utf8(c.run(&["alarms"]).stdout).unwrap();
-        alarms.lines().any(|line| line.contains("ringing") && line.contains("cellar too warm")).then_some(())
-    });
+    assert!(!was_notified("cellar too warm"));
+
+    run_script(&c, two_high);
+    c.until("the phone gets the alarm", || was_notified("cellar too warm").then_some(()));
+    assert!(c.fails(3, &["alarms"]).contains("cellar too warm"));
+}
+
+/// Runs commands in a shell that finds `sensorctl` and this cluster, and returns their output. All must succeed.
+fn run_script(c: &Cluster, script: &str) -> String {
+    let sensorctl = c.command(&[]);
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("sensorctl() {{ \"$0\" \"$@\"; }}\n{script}")]).arg(sensorctl.get_program());
+    for (name, value) in sensorctl.get_envs() {
+        match value {
+            Some(value) => shell.env(name, value),
+            None => shell.env_remove(name),
+        };
+    }
+    let output = shell.current_dir(c.home.path()).output().unwrap();
+    let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(output.status.success(), "{script}{printed}");
+    printed
 }
 
 #[test]

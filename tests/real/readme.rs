@@ -2,7 +2,44 @@
 
 use std::collections::BTreeSet;
 
+use crate::harness::{Cluster, free_row};
+
 const README: &str = include_str!("../../README.md");
+
+#[test]
+fn regions_and_load_print_what_the_readme_shows() {
+    let c = Cluster::at(tempfile::tempdir().unwrap(), Vec::new(), Vec::new());
+    assert!(README.contains("$ sensorctl cluster start --regions 3 --detach\n"));
+    let port = free_row(110).to_string();
+    c.ok(&["cluster", "start", "--regions", "3", "--detach", "--name", "test", "--base-port", &port]);
+    let expected = wording(output_of("regions"));
+    c.until(&format!("`regions` prints {expected:#?}"), || (wording(&c.ok(&["regions"])) == expected).then_some(()));
+    if cfg!(feature = "lab") {
+        prints_the_lines_of("load", &c, &["load", "--rate", "10", "--duration", "1s"]);
+    }
+}
+
+#[test]
+#[cfg(feature = "lab")]
+fn bench_convergence_prints_what_the_readme_shows() {
+    let line = README.lines().find(|line| line.starts_with("$ sensorctl bench convergence")).unwrap();
+    // Fewer gateways keep the test short.
+    let words = line.split(' ').skip(2).map(|word| if word.contains(',') { "5,10,20" } else { word });
+    prints_the_lines_of("bench convergence", &Cluster::prepare(), &words.collect::<Vec<_>>());
+}
+
+/// Asserts that a run prints each line that the README shows for a command. There, `…` stands for omitted text.
+fn prints_the_lines_of(command: &str, c: &Cluster, arguments: &[&str]) {
+    let output = c.run(arguments);
+    assert!(output.status.success(), "{output:?}");
+    let output = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let printed = wording(&output);
+    // The points of a chart follow the figures, so only its axis is compared.
+    for line in wording(output_of(command)).iter().filter(|line| !line.contains(['│', '┤'])) {
+        let start = line.trim_end_matches(['…', ' ']);
+        assert!(printed.iter().any(|other| other.starts_with(start)), "the README has {line:?}:\n{output}");
+    }
+}
 
 /// What the README shows below the command that begins with these words.
 pub(crate) fn output_of(command: &str) -> &'static str {
