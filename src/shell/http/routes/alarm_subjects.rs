@@ -61,7 +61,10 @@ impl Subjects {
                 if let Some(meant) = meant {
                     notes.push(format!("in the alarm {alarm:?}, {key} = {text:?} is saved as {meant:?}"));
                     *value = meant.into();
-                } else if let Some(room) = names.room(text).filter(|_| key == "sensor" && !names.is_literal(text)) {
+                } else if key == "sensor"
+                    && !names.is_literal(text)
+                    && let Some(room) = names.room(text)
+                {
                     notes.push(format!(
                         "in the alarm {alarm:?}, sensor = {text:?} matches nothing, since no one pattern has just the \
                          sensors of that room; write group = {room:?}"
