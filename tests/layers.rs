@@ -66,7 +66,7 @@ const HTTP: Layers = &[
     &["auth", "body", "signature"],
     &["openapi", "stream_limit", "tls"],
     &["state"],
-    &["admission", "page", "remote"],
+    &["admission", "page", "remote", "removals"],
     &["history", "relay"],
     &["router"],
     &["routes"],

@@ -20,6 +20,7 @@ mod openapi;
 mod relay;
 mod history;
 mod remote;
+mod removals;
 mod responder;
 mod router;
 mod routes;

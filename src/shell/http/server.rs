@@ -50,6 +50,7 @@ pub async fn serve(listener: TcpListener, api: Api, stop: CancellationToken) {
     let shutdown = api.door.clone();
     task::spawn(stop.clone().run_until_cancelled_owned(api.clone().keep_records()).map(drop));
     task::spawn(stop.clone().run_until_cancelled_owned(super::history::withdraw_own_losses(api.clone())).map(drop));
+    task::spawn(stop.clone().run_until_cancelled_owned(super::removals::complete_removals(api.clone())).map(drop));
     let tls = api.tls.clone();
     let node = api.node.clone();
     let api_service = Arc::new(ApiService::new(api));
