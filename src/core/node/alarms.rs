@@ -172,7 +172,7 @@ impl Node {
             rule_set,
             agreed_rules: &agreed_rules,
             fusion: self.rule_state.fusion(),
-            has_other_regions: topology.count_regions() > 1,
+            has_other_regions: topology.count_regions() > 1 || self.access.roster().awaits_sites(&self.params.region),
         };
         let result = call(&mut self.alerting, cx, &inputs);
         self.route_alerting_facts(cx);

@@ -3,7 +3,7 @@
 //! A restore founds a cluster with a new id, so no ledger can fork. A [note](super::notes) about each id says when that
 //! was. The cluster with the latest note supersedes the others.
 
-use crate::id::{ClusterId, NodeId};
+use crate::id::{ClusterId, NodeId, RegionId};
 use crate::roster::notes::grant;
 use crate::roster::{Change, Line, Roster};
 use crate::time::Wall;
@@ -36,6 +36,13 @@ impl Roster {
     pub fn restore_of(&self, cluster: ClusterId) -> Option<Restore> {
         let line = self.lines.get(&cluster).filter(|line| matches!(line.note(), Some(ON_NEW_DISK | RECOVERED)))?;
         Some(Restore { at: line.at, cluster, by: line.by.clone() })
+    }
+
+    /// Whether the cluster was restored from a fleet. It has only this region until the sites are back.
+    pub(crate) fn awaits_sites(&self, hub: &RegionId) -> bool {
+        let mut regions =
+            self.lines.values().filter(|line| line.holds()).filter_map(|line| line.place()?.region.as_ref());
+        regions.any(|region| region != hub) && self.last_restore().is_some()
     }
 
     /// The latest restore.

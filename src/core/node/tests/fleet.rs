@@ -175,6 +175,7 @@ fn restore(world: &mut World, mut roster: Roster, from: &Document, store: u128) 
     world.kill("hub1");
     let mut params = params_of("hub1", "hub");
     params.initial_voters = BTreeMap::from([(region("hub"), vec![name("hub1")])]);
+    (world.configure)(&mut params);
     let identity = StoreIdentity { id: StoreId(store), fresh: false };
     world.nodes.insert("hub1".to_owned(), Node::recover(params, identity, recovered, store as u64, world.now));
     world.queue.push_back(("hub1".to_owned(), Event::Wake));
@@ -208,6 +209,25 @@ fn sites_follow_each_restore_of_the_hub_and_bring_later_removals() {
             w.nodes.values().all(|node| node.cluster() == Some(cluster) && !node.is_superseded())
                 && w.nodes["hub1"].roster().gateway(&key_of("b1")).is_none()
         });
+    }
+}
+
+#[test]
+fn a_restored_hub_does_not_miss_the_rooms_of_its_sites() {
+    for (has_site, alarms) in [(true, 0), (false, 1)] {
+        let mut world = fleet(&[]);
+        let mut roster = world.nodes["hub1"].roster().clone();
+        let grant = Grant::Gateway(Assignment { node: name("a1"), region: Some(region("a")) });
+        roster.merge(has_site.then(|| (key_of("a1"), Line::new(grant, &name("hub1"), Wall::default()))));
+        let checkpoint = world.nodes["hub1"].group().unwrap().committed().unwrap().clone();
+        world.configure = Box::new(|params| {
+            params.alarms.rules =
+                vec![Rule { name: "warm".into(), group: Some("cellar".into()), above: Some(5.0), ..Rule::default() }];
+            params.alarms.sends = ["duty".to_owned()].into();
+        });
+        restore(&mut world, roster, &checkpoint, 100);
+        world.pass(SECONDS(120));
+        assert_eq!(world.told.len(), alarms);
     }
 }
 
