@@ -20,6 +20,20 @@ fn with(rules: &str) -> Cluster {
 }
 
 #[test]
+fn a_checkpoint_answers_for_the_rooms_that_its_document_omits() {
+    let c = with("[[defaults.fusion.group]]\nname = \"rooms\"\nchannels = [\"{room}/heat\"]\n");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let line = |room: u32| format!("{}\n", json!({"channel": format!("r{room}/heat"), "value": room, "unit": "°C"}));
+    std::fs::write(&file, (100..400).map(line).collect::<String>()).unwrap();
+    let put = c.command(&["put", "--lines", "--ack", "checkpoint"]).stdin(file.reopen().unwrap()).output().unwrap();
+    assert!(put.status.success(), "{put:?}");
+    let index = c.json(&["checkpoint", "latest"])["checkpoint"]["index"].to_string();
+    let agreed = c.json(&["fuse", "heat", "--at", &index]);
+    assert_eq!(agreed["estimates"].as_array().unwrap().len(), 300);
+    assert_eq!(estimate_of(&agreed, "heat", "rooms/r399").unwrap()["value"], 399.0);
+}
+
+#[test]
 fn one_answer_from_all_gateways_stands_in_checkpoints_that_anybody_can_recompute() {
     let c = with("[[defaults.fusion.group]]\nname = \"rooms\"\nchannels = [\"{room}/*/heat\"]\n");
     for (i, (node, value)) in

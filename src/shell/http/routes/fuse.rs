@@ -131,7 +131,8 @@ fn across_regions(api: &Api, newest: Option<&Document>, wanted: &EstimateFilter,
     spanning.map(|estimate| labelled(api, plain(estimate), now)).collect()
 }
 
-/// The estimates in a checkpoint's document. To explain them, its readings are fused again.
+/// The estimates in a checkpoint's document. Its readings are fused again to explain them, and for the estimates that
+/// did not fit into it.
 fn at_checkpoint(
     api: &Api,
     name: &str,
@@ -146,25 +147,51 @@ fn at_checkpoint(
     let plain =
         |estimate: &Estimate| EstimateView { estimate: estimate.clone(), contributions: Vec::new(), smoothed: None };
     let selected = fused.estimates.iter().filter(|estimate| wanted.takes(&estimate.subject));
-    let GroupId::Region(region) = &header.group else {
-        return Ok((index.get(), taken_at, selected.map(plain).collect()));
+    let region = match &header.group {
+        GroupId::Region(region) if explain || fused.omitted > 0 => Some(region),
+        _ => None,
     };
-    if !explain {
-        return Ok((index.get(), taken_at, selected.map(plain).collect()));
-    }
-    let body = checkpoints::body(api, index, &document)?.ok_or_else(none)?;
+    let body = region.map(|_| checkpoints::body(api, index, &document)).transpose();
+    let body = if explain { body? } else { body.unwrap_or_default() };
+    let Some((region, body)) = region.zip(body.flatten()) else {
+        let views: Vec<EstimateView> = selected.map(plain).collect();
+        return match (explain && region.is_some(), views.is_empty() && fused.omitted > 0) {
+            (true, _) => Err(none()),
+            (false, true) => Err(Failure::not_found(format!(
+                "checkpoint {} lists {} estimates and omits {}; none of those listed matches",
+                index.get(),
+                fused.estimates.len(),
+                fused.omitted
+            ))
+            .hint("`sensorctl fuse --since 1d` computes past estimates from the history")),
+            (false, false) => Ok((index.get(), taken_at, views)),
+        };
+    };
     let entries = body.entries().map_err(|error| checkpoints::corrupt(&error))?;
     let entries: Vec<_> = entries.into_iter().map(sensorctl_core::state::entry::KeyedEntry::into_parts).collect();
     let gone = || Failure::gone(format!("the rules of checkpoint {} are not kept here", index.get()));
     let rules = api.node.storage().fusion_rules(&document, &entries)?.ok_or_else(gone)?;
     let groups = groups_of(entries.iter().map(|(key, entry)| (key.borrowed(), entry)), region, &rules);
     let subjects = groups.subjects();
-    let views = selected.map(|estimate| {
-        let of = subjects.iter().find(|(key, of)| key.is_of(of.as_ref(), &estimate.subject));
+    let listed = selected.map(|estimate| {
+        let of = subjects.iter().find(|(key, of)| explain && key.is_of(of.as_ref(), &estimate.subject));
         let parts = of.map(|(key, of)| groups.explain(key, of.as_ref(), taken_at).1);
         EstimateView { contributions: parts.unwrap_or_default(), ..plain(estimate) }
     });
-    Ok((index.get(), taken_at, views.collect()))
+    let omitted = subjects.iter().filter(|_| fused.omitted > 0).filter_map(|(key, of)| {
+        if fused.estimates.iter().any(|estimate| key.is_of(of.as_ref(), &estimate.subject)) {
+            return None;
+        }
+        let (estimate, parts) = groups.explain(key, of.as_ref(), taken_at);
+        // Documents have no estimate of a single sensor that is in no group.
+        let is_wanted = (key.rule.is_some() || parts.len() > 1) && wanted.takes(&estimate.subject);
+        is_wanted.then(|| EstimateView {
+            contributions: if explain { parts } else { Vec::new() },
+            estimate,
+            smoothed: None,
+        })
+    });
+    Ok((index.get(), taken_at, listed.chain(omitted).collect()))
 }
 
 /// The row of an estimate, with its group's current label.
