@@ -93,7 +93,10 @@ pub async fn run(cx: &Context, args: JoinArgs) -> Result<(), CliError> {
         print_location(&own);
     }
     if !args.rejoin && !lost::periods(&own.dir.join("data")).is_empty() {
-        print_note("no other gateway of this region has its earlier history: `sensorctl restore FILE --history-only`");
+        print_note(
+            "no other gateway of this region has its earlier history. Unless the hub has a copy, which comes back by \
+             itself: `sensorctl restore FILE --history-only`",
+        );
     }
     Ok(())
 }

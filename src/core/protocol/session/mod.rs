@@ -496,10 +496,10 @@ impl Sessions {
             (Some(ours), Some(theirs)) if ours != theirs => Some((
                 ErrorCode::Cluster,
                 format!(
-                    "{me} belongs to cluster {:?} with id {ours}, {other} to {:?} with id {theirs}: correct the \
-                     bootstrap addresses. If one of the two clusters was restored, keep all data: the gateways of the other one follow \
-                     once it has no leader. If they do not, let them join again with a token and --rejoin, or in an open cluster \
-                     move their store.redb aside",
+                    "{me} belongs to cluster {:?} with id {ours}, {other} to {:?} with id {theirs}. If one of the two was \
+                     restored, keep all data and wait: the gateways of the other follow once it has no leader. If they \
+                     do not, let them join again with a token and --rejoin, or in an open cluster move their \
+                     store.redb aside. If none was restored, correct the bootstrap addresses",
                     self.params.cluster, hello.name
                 ),
             )),
