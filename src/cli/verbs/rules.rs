@@ -226,7 +226,10 @@ async fn print_watched(client: &Client, applied: &RulesApplied) {
             notes.push(format!("the alarm {name:?} watches {}{more}", first.join(", ")));
         }
     }
-    notes.iter().take(LISTED_MAX).chain(&warnings).for_each(|note| print_note(note));
+    notes.iter().take(LISTED_MAX).chain(warnings.iter().take(LISTED_MAX)).for_each(|note| print_note(note));
+    if warnings.len() > LISTED_MAX {
+        print_note(&format!("warning: {} more alarms watch nothing now", warnings.len() - LISTED_MAX));
+    }
 }
 
 fn parse(agreed: &AgreedRules) -> Result<Vec<Table>, CliError> {
