@@ -142,6 +142,7 @@ pub struct Node {
     last_event: Option<Mono>,
     /// When this process resumed after each of its stalls, the newest first.
     pub(crate) resumed_at: Vec<Wall>,
+    estimated_times: reading_times::EstimatedTimes,
     rule_state: RuleState,
     restart_leases: RestartLeases,
     shared_tree: SharedTree,
@@ -198,6 +199,7 @@ impl Node {
             alerting: Alerting::default(),
             last_event: None,
             resumed_at: Vec::new(),
+            estimated_times: reading_times::EstimatedTimes::new(),
             rule_state: RuleState::new(&params),
             restart_leases: RestartLeases::new(&params),
             shared_tree: SharedTree::new(&params),

@@ -1,6 +1,8 @@
 //! The times of new readings while this machine's wall clock is not used (T10, T11).
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::Channel;
@@ -10,28 +12,45 @@ use crate::time::{FAST_MAX, Wall};
 
 const ESTIMATED: &str = "time estimated: the gateway's clock was not set";
 
+/// The times of recent readings that were estimated. An estimate may be a few seconds ahead, so the true time may pass
+/// them again.
+pub(super) type EstimatedTimes = BTreeSet<(Wall, Channel)>;
+
 impl Node {
     /// Gives the gateway's time to readings that a program on this machine has just dated by the wrong clock, and adds
     /// a note if that time is only an estimate.
     #[inline]
-    pub(super) fn adjust_times(&self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
-        if cx.now.wall == cx.raw_wall || !self.replication.has_other_time_source() {
+    pub(super) fn adjust_times(&mut self, cx: &Cx<'_>, readings: &mut [(Channel, Reading)]) {
+        let is_corrected = cx.now.wall != cx.raw_wall && self.replication.has_other_time_source();
+        if !is_corrected && self.estimated_times.is_empty() {
             return;
         }
-        let just_before = |now: Wall| -> RangeInclusive<Wall> { now - self.params.clock_skew_max / 2..=now + FAST_MAX };
+        let window = self.params.clock_skew_max / 2;
+        let just_before = |now: Wall| -> RangeInclusive<Wall> { now - window..=now + FAST_MAX };
         let is_current = |reading: &Reading| just_before(cx.now.wall).contains(&reading.time);
         // Correct only if all readings are this recent: in a recorded series, single readings may fall into the range by
         // chance.
-        if readings.iter().all(|(_, reading)| just_before(cx.raw_wall).contains(&reading.time) && !is_current(reading))
-        {
+        let has_wrong_time =
+            |reading: &Reading| just_before(cx.raw_wall).contains(&reading.time) && !is_current(reading);
+        if is_corrected && readings.iter().all(|(_, reading)| has_wrong_time(reading)) {
             let correction = cx.now.wall.millis_after(cx.raw_wall);
             for (_, reading) in &mut *readings {
                 reading.time = Wall::from_millis(reading.time.as_millis().saturating_add_signed(correction));
             }
         }
-        if self.replication.is_time_estimated() {
-            for (_, reading) in readings.iter_mut().filter(|(_, reading)| is_current(reading)) {
+        while self.estimated_times.first().is_some_and(|(time, _)| *time < cx.now.wall - window) {
+            self.estimated_times.pop_first();
+        }
+        let is_estimated = is_corrected && self.replication.is_time_estimated();
+        for (channel, reading) in readings.iter_mut().filter(|(_, reading)| is_current(reading)) {
+            if is_estimated {
                 add_note(reading);
+                self.estimated_times.insert((reading.time, channel.clone()));
+                continue;
+            }
+            // The history keeps one reading of a channel per millisecond.
+            while self.estimated_times.contains(&(reading.time, channel.clone())) {
+                reading.time = reading.time + Duration::from_millis(1);
             }
         }
     }

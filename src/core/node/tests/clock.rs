@@ -159,6 +159,18 @@ fn a_clock_that_starts_behind_is_not_believed_until_it_is_set() {
 }
 
 #[test]
+fn a_reading_never_replaces_one_whose_time_was_estimated() {
+    let mut world = after_power_cut(&["gw-1"], &["gw-1"], TO_1970);
+    let estimated = put_by_own_clock(&mut world);
+    // The clock is set, and has just passed the millisecond that the estimate had a moment ago.
+    let behind_ms = world.now.wall.millis_after(estimated.time) as u64 - 5;
+    world.behind.insert("gw-1".to_owned(), Duration::from_millis(behind_ms));
+    world.nodes.get_mut("gw-1").unwrap().on_clock_synchronized();
+    let next = put_at(&mut world, estimated.time);
+    assert_eq!((next.time.millis_after(estimated.time), next.note), (1, None));
+}
+
+#[test]
 fn a_synchronized_clock_is_believed_although_it_starts_behind() {
     let mut world = after_power_cut(&["gw-1"], &["gw-1"], SECONDS(3600));
     world.nodes.get_mut("gw-1").unwrap().on_clock_synchronized();
@@ -211,8 +223,12 @@ fn error_s(world: &World, node: &str) -> i64 {
 
 /// Writes a reading that is dated by the machine of gw-1, and returns it as it is stored.
 fn put_by_own_clock(world: &mut World) -> Reading {
+    put_at(world, world.clocks_of("gw-1").wall)
+}
+
+fn put_at(world: &mut World, time: Wall) -> Reading {
     let key = Key::new(name("gw-1"), Channel::new("t").unwrap());
-    let readings = vec![(key.channel.clone(), Reading::new(1.0, world.clocks_of("gw-1").wall))];
+    let readings = vec![(key.channel.clone(), Reading::new(1.0, time))];
     world.ask("gw-1", Command::Put { readings, ack: Ack::Memory });
     world.nodes["gw-1"].replica().get(&key).unwrap().value.reading().unwrap()
 }
