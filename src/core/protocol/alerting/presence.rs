@@ -67,8 +67,8 @@ pub(super) struct Presence {
     regions: BTreeMap<RegionId, (Status, Reporter)>,
     /// The health of this region's gateways, as far as it is known.
     health: BTreeMap<NodeId, Finding>,
-    /// The receivers that are not due alarms about other regions.
-    withheld: BTreeSet<String>,
+    /// The receivers whose senders are all in other regions, and whether one of those is within reach.
+    delegated: BTreeMap<String, bool>,
     timers: BTreeMap<Timer, Mono>,
 }
 
@@ -152,7 +152,9 @@ impl Presence {
         let about = &alarm.about;
         let is_remote =
             || about.other_region.is_some() || gateway_of(about).is_some_and(|it| inputs.cluster.is_remote(&it));
-        !(self.withheld.contains(receiver) && is_remote())
+        // After the link is back, an alarm about the other side rings on until its subject has shown that it runs.
+        let is_lost = || self.status_of(about).is_none_or(|(status, _)| status != Status::Unknown);
+        self.delegated.get(receiver).is_none_or(|is_reachable| !is_remote() || (*is_reachable && is_lost()))
     }
 
     /// Whether a subject is a site that is closed for a season, or one of its gateways.
@@ -323,24 +325,22 @@ impl Survey<'_> {
         }
     }
 
-    /// Finds the receivers whose senders are all in other regions, and out of reach. To a site that is cut off, all
+    /// Finds the receivers whose senders are all in other regions, and may be out of reach. To a site that is cut off, all
     /// others seem lost, and that must not be sent once the link is back. The only hub is never the side that is cut off.
     fn receivers(&mut self, alarms: &Alarms, regions: &BTreeMap<RegionId, RegionState>) {
         let inputs = self.inputs;
         if regions.iter().all(|(region, state)| state.is_hub == (*region == inputs.params.region)) {
             return;
         }
-        let mut reachable = BTreeSet::new();
-        for (node, config) in alarms.said.iter().filter(|(_, config)| !config.sends.is_empty()) {
+        let senders = alarms.said.iter().filter(|(_, config)| !config.sends.is_empty());
+        let (remote, local): (Vec<_>, Vec<_>) = senders.partition(|(node, _)| inputs.cluster.is_remote(node));
+        for (node, config) in remote {
             // Alarms about the other side end within this time after the link is back.
-            if !inputs.cluster.is_remote(node)
-                || inputs.is_alive(node) && self.has_lasted(Timer::Connected(node.clone()), CONNECT_WITHIN)
-            {
-                reachable.extend(&config.sends);
+            let is_reachable = inputs.is_alive(node) && self.has_lasted(Timer::Connected(node.clone()), CONNECT_WITHIN);
+            for name in config.sends.iter().filter(|name| !local.iter().any(|(_, it)| it.sends.contains(*name))) {
+                *self.result.delegated.entry(name.clone()).or_default() |= is_reachable;
             }
         }
-        let all = alarms.said.values().flat_map(|config| &config.sends);
-        self.result.withheld = all.filter(|name| !reachable.contains(name)).cloned().collect();
     }
 
     /// Whether this region reports the others. The first running hub does. If that runs an older version or lacks the rule,
