@@ -104,13 +104,12 @@ impl Node {
 
     /// Checks own readings against the rules' limits.
     pub(super) fn check_limits(&mut self, cx: &mut Cx<'_>, readings: &[(Channel, Reading)]) {
-        self.alerting.on_own_readings(cx.now, readings);
+        self.alerting.on_own_readings(cx.now, &self.params.node, topology!(self).replica(), readings);
         if self.replication.is_leaving() {
             // The process may end before the next tick.
             self.flush_alarms(cx);
-        } else if self.alerting.has_excess() {
-            self.with_alerting(cx, |alerting, cx, inputs| alerting.evaluate_excess(cx.now, inputs));
         }
+        self.route_alerting_facts(cx);
     }
 
     /// Stores the excursions that no document has yet, before an orderly stop.
@@ -127,8 +126,16 @@ impl Node {
         self.route_alerting_facts(cx);
     }
 
-    /// Acknowledges a firing alarm. The next document records that.
+    /// Acknowledges a firing alarm. The next document records that, and without a leader this gateway's disk does.
     pub(super) fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
+        if self.are_alarms_unconfirmed()
+            && !self.topology().is_outpost(&self.me.node)
+            && let Some(listed) = self
+                .with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge_unconfirmed(inputs, number, cx.now.wall))
+        {
+            let write = listed.map(|()| self.replication.write_own(cx));
+            return self.clients.await_disk_or_refuse(cx, request, write);
+        }
         if index_or_redirect(cx, self.topology(), request).is_none() {
             return;
         }
@@ -164,9 +171,8 @@ impl Node {
             roster: self.access.roster(),
             cluster: &ClusterState { topology, outline: self.quiet.outline() },
             leadership: leadership(topology),
-            term: self.region.term(),
-            is_voter: self.region.part().votes,
             index,
+            taken_at: committed.map(|document| document.header().taken_at.time.wall()),
             committed: committed.and_then(alarms_of).unwrap_or(&none),
             accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
             rule_set,
@@ -182,12 +188,8 @@ impl Node {
     fn route_alerting_facts(&mut self, cx: &mut Cx<'_>) {
         for fact in self.alerting.take_facts() {
             match (fact, self.region.group_mut()) {
-                (Fact::Publish { channel, value }, _) => {
-                    self.replication.publish(cx, system::channel(channel), value);
-                    if channel == system::MISSED || channel == system::INCIDENTS {
-                        self.replication.write_own(cx);
-                    }
-                }
+                (Fact::Publish { channel, value }, _) => self.replication.publish(cx, system::channel(channel), value),
+                (Fact::Store, _) => drop(self.replication.write_own(cx)),
                 (Fact::ShareCheckpoint, _) => self.region.share_checkpoint(cx, &mut self.replication),
                 (Fact::Challenge(node), _) => self.replication.suspect(cx.now.mono, &node),
                 (Fact::CheckpointNow, Some(group)) => {

@@ -147,14 +147,6 @@ impl Region {
         group.leader().or_else(|| if group.is_voter() { None } else { claimed })
     }
 
-    /// The term of [`Region::leader`].
-    pub(super) fn term(&self) -> Option<Term> {
-        match &self.group {
-            Some(group) if group.leader().is_some() => Some(group.hard().term),
-            _ => self.claims.get(&self.params.region).map(|(term, _)| *term),
-        }
-    }
-
     /// A node has published that it leads a region. Observers rely on that; voters know their leader from the group.
     pub(super) fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
         let newest = self.claims.entry(claim.region).or_insert((claim.term, origin.clone()));

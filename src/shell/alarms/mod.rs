@@ -297,15 +297,16 @@ impl Notifier {
         }
     }
 
-    /// The link for a firing alarm that is in a checkpoint document.
+    /// The link for a firing alarm.
     fn acknowledgement_link(&self, notification: &Notification) -> Option<String> {
         let (url, signer) = self.0.public.as_ref()?;
         let alarm = &notification.alarm;
-        if alarm.state != State::Ringing || notification.id.is_empty() {
+        if alarm.state != State::Ringing {
             return None;
         }
         let region = notification.region.clone().or_else(|| RegionId::new(self.0.names.own_region()).ok())?;
-        Some(signer.link(url, &notification.by, &LinkedAlarm { region, number: alarm.number?, fired: alarm.rang? }))
+        let number = if notification.id.is_empty() { alarm.handle() } else { alarm.number? };
+        Some(signer.link(url, &notification.by, &LinkedAlarm { region, number, fired: alarm.rang? }))
     }
 
     fn mail_receivers(&self) -> impl Iterator<Item = &Receiver> {

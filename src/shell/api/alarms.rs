@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::rules::SilenceRow;
 use sensorctl_core::alarm::about::{About, Sight};
-use sensorctl_core::alarm::judge::{Ending, State as Ring};
+use sensorctl_core::alarm::judge::{Ending, HANDLE_BIT, State as Ring};
 use sensorctl_core::alarm::rule::Severity;
 
 /// `GET /v1/alarms`.
@@ -30,10 +30,25 @@ pub struct AlarmList {
     pub silences: Vec<SilenceRow>,
 }
 
+/// An alarm's number as text, or the code of an unconfirmed alarm: `u` and eight hexadecimal digits.
+pub(crate) fn id_of(number: u64) -> String {
+    if number & HANDLE_BIT == 0 { number.to_string() } else { format!("u{:08x}", number ^ HANDLE_BIT) }
+}
+
+/// The number or handle that an id without its region stands for.
+#[doc(hidden)]
+pub fn number_of(id: &str) -> Option<u64> {
+    match id.strip_prefix('u').filter(|digits| digits.len() == 8) {
+        Some(digits) => u64::from_str_radix(digits, 16).ok().map(|hash| hash | HANDLE_BIT),
+        None => id.parse().ok(),
+    }
+}
+
 /// One alarm.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AlarmRow {
-    /// The id for commands: the number, prefixed by the region if there are several. Null until the alarm fires.
+    /// The id for commands: the number, prefixed by the region if there are several. An unconfirmed alarm has a code in
+    /// place of its number. Null until the alarm fires.
     pub id: Option<String>,
     /// Its number in its region.
     pub number: Option<u64>,

@@ -14,7 +14,7 @@ use crate::print::{output, time};
 use sensorctl_core::alarm::about::Cause;
 use sensorctl_core::alarm::judge::{Ending, State};
 use sensorctl_core::spelling::encode;
-use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow};
+use sensorctl_shell::api::alarms::{AlarmList, AlarmRow, ToldRow, number_of};
 use sensorctl_shell::api::rules::SilenceRow;
 use sensorctl_shell::config::did_you_mean;
 
@@ -96,9 +96,9 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Whether the text has the form `17` or `hamburg:17`.
+/// Whether the text has the form `17`, `hamburg:17` or `u3fa2b1c9`.
 pub(super) fn is_number(text: &str) -> bool {
-    text.rsplit(':').next().is_some_and(|number| number.parse::<u64>().is_ok())
+    text.rsplit(':').next().is_some_and(|number| number_of(number).is_some())
 }
 
 async fn acknowledge(client: &Client, id: &str) -> Result<(), CliError> {

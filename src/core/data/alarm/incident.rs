@@ -52,7 +52,10 @@ impl Alarms {
             if has_ended && firing.silenced && !firing.told.contains_key(&receiver) {
                 return;
             }
-            let delivery = firing.told.entry(receiver).or_default();
+            // An alarm that was acknowledged without a majority is not sent once more.
+            let is_seen = !has_ended && firing.seen >= incident.alarm.rang && firing.seen.is_some();
+            let news = if is_seen { firing.news } else { 0 };
+            let delivery = firing.told.entry(receiver).or_insert(Delivery { news, ..Delivery::default() });
             if !has_ended {
                 delivery.at = delivery.at.or(delivered_at);
                 // While cut off, a minority of the region resolved this alarm and fired a new one. The earlier
@@ -63,6 +66,10 @@ impl Alarms {
                     firing.notify(now);
                 }
             } else if firing.rang == incident.alarm.rang {
+                if firing.episode > incident.alarm.episode && firing.news > incident.alarm.news {
+                    // It has been sent again for the next episode.
+                    return;
+                }
                 // A minority resolved this alarm, so it now stands for a new excursion. Receivers drop a message whose
                 // revision they have.
                 firing.seen.take_if(|seen| incident.alarm.evidence.is_none_or(|resolved| *seen < resolved));

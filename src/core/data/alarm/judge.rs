@@ -14,6 +14,7 @@ use crate::alarm::look::{Finding, Findings, Verdict};
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Rule, Severity};
 use crate::id::{ClusterId, NodeId};
+use crate::state::entry::Value;
 use crate::time::Wall;
 
 /// Maximum number of pending or firing alarms. Beyond it, each rule gets a few reserved alarms, and one overflow alarm
@@ -25,6 +26,11 @@ const RESERVED_PER_RULE: usize = 4;
 /// receivers there is no limit.
 pub const KEPT: Duration = Duration::from_secs(2 * 3600);
 
+/// The owner waits this much longer than `for` until it fires an alarm that the sensor's gateway should have listed.
+const FINDER_GRACE: Duration = Duration::from_secs(10);
+/// Set in each [`Alarm::handle`], and in no number.
+#[doc(hidden)]
+pub const HANDLE_BIT: u64 = 1 << 63;
 /// Maximum number of kinds of problems that an alarm remembers.
 const PROBLEMS_MAX: usize = 32;
 /// Minimum retention of an alarm that ended without a good value, so that every gateway's events show how it ended.
@@ -57,7 +63,7 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     #[doc(hidden)]
     pub members: BTreeSet<NodeId>,
-    /// The id of the last missed excursion that was taken over from each gateway.
+    /// The id of the last record that was adopted from each gateway's list of episodes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub backfilled: BTreeMap<NodeId, u64>,
@@ -71,7 +77,7 @@ pub struct Alarms {
     pub resumed: BTreeMap<NodeId, u64>,
 }
 
-fn is_zero(value: &u64) -> bool {
+pub(super) fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
@@ -141,6 +147,10 @@ pub struct Alarm {
     /// When it escalates unless it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates: Option<Wall>,
+    /// The id under which a gateway has listed its episode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub episode: Option<u64>,
 }
 
 /// Why an alarm has ended without a good value.
@@ -228,6 +238,18 @@ impl Alarm {
         matches!(self.state, State::Waiting | State::Ringing)
     }
 
+    /// What stands for its number while no document has one. It is the same on all gateways.
+    #[doc(hidden)]
+    pub fn handle(&self) -> u64 {
+        let identity = Value::of(&(&self.rule, &self.about, self.violation().cause));
+        HANDLE_BIT | u64::from(xxhash_rust::xxh3::xxh3_64(identity.as_str().as_bytes()) as u32)
+    }
+
+    /// Whether it fires under this number or handle.
+    pub(crate) fn fires_as(&self, number: u64) -> bool {
+        self.state == State::Ringing && (self.number == Some(number) || self.handle() == number)
+    }
+
     /// The last observation that violated its rule.
     #[doc(hidden)]
     pub fn violation(&self) -> &Sight {
@@ -271,6 +293,12 @@ impl Alarm {
     /// Whether the alarm has ended, and a receiver knows only that it fired.
     fn owes_end(&self) -> bool {
         !self.is_on() && self.told.values().any(|delivery| delivery.is_known() && delivery.news < self.news)
+    }
+
+    /// Whether all its receivers know its condition, whether or not they have its end.
+    pub(crate) fn is_delivered(&self) -> bool {
+        let needed = self.news.saturating_sub(u64::from(self.last_wrong.is_some())).max(1);
+        !self.told.is_empty() && self.told.values().all(|delivery| delivery.news >= needed)
     }
 
     pub(crate) fn notify(&mut self, now: Wall) {
@@ -397,6 +425,12 @@ impl Alarms {
         omitted
     }
 
+    /// Whether a rule can have no further alarm.
+    pub(super) fn is_full_for(&self, rule: &str) -> bool {
+        let active = || self.alarms.iter().filter(|alarm| alarm.is_on() && !alarm.is_overflow());
+        active().count() >= ALARMS_MAX && active().filter(|alarm| alarm.rule == rule).count() >= RESERVED_PER_RULE
+    }
+
     /// Maintains one overflow alarm for each rule with omitted violations. The overflow alarm becomes pending and fires
     /// like any other alarm of the rule.
     fn count_omitted(&mut self, rules: &[Checked], omitted: &[u64], now: Wall) {
@@ -484,12 +518,23 @@ impl Alarms {
 
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub fn see(&mut self, number: u64, now: Wall) -> bool {
-        let ringing = self.alarms.iter_mut().find(|alarm| alarm.number == Some(number) && alarm.is_on());
+        let ringing = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number));
         let Some(alarm) = ringing else { return false };
         if alarm.seen.is_none() || alarm.missing.is_some() {
             alarm.seen = Some(now);
         }
         true
+    }
+}
+
+/// The state that follows a verdict: the only place where `for` and `until` take effect. `due` is when the condition
+/// will have lasted long enough. `None` if it lapses before that.
+pub(super) fn next_state(state: State, verdict: Verdict, due: Wall, now: Wall) -> Option<State> {
+    match (state, verdict) {
+        (State::Waiting, Verdict::Right | Verdict::Between) => None,
+        (State::Waiting, Verdict::Wrong) if due <= now => Some(State::Ringing),
+        (State::Ringing, Verdict::Right) => Some(State::Over),
+        _ => Some(state),
     }
 }
 
@@ -507,16 +552,15 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
         Verdict::Between if lacked_value && finding.sight.value.is_some() => Verdict::Right,
         verdict => verdict,
     };
+    let grace = if finding.has_finder { FINDER_GRACE } else { Duration::ZERO };
+    let due = due(alarm.since, rule, finding.contradiction.as_ref(), now) + grace;
+    let Some(next) = next_state(alarm.state, verdict, due, now) else { return false };
     match verdict {
-        Verdict::Unknown if !is_ringing => return true,
         Verdict::Unknown => {}
         Verdict::Right => {
-            let is_kept = end(alarm, None, now);
-            alarm.sight = Sight { limit: alarm.sight.limit, ..finding.sight };
-            alarm.evidence = finding.evidence.map(|time| time.min(now));
-            return is_kept;
+            resolve(alarm, finding.sight, finding.evidence, now);
+            return true;
         }
-        Verdict::Between if !is_ringing => return false,
         Verdict::Between => {
             // It still fires for the earlier cause.
             let cause = alarm.sight.cause;
@@ -543,7 +587,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
         }
     }
-    if !is_ringing && has_lasted(alarm.since, rule, finding.contradiction.as_ref(), now) {
+    if !is_ringing && next == State::Ringing {
         fire(alarm, now, last);
     }
     if let Some(valid) = rule.rule().seen_for_ms.map(Duration::from_millis)
@@ -560,12 +604,13 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     true
 }
 
-/// Whether a condition has lasted for the rule's delay and, if it is a contradiction, for more than one reading.
-fn has_lasted(since: Wall, rule: &Checked, contradiction: Option<&Contradiction>, now: Wall) -> bool {
-    since + rule.delay() <= now && !contradiction.is_some_and(|contradiction| contradiction.may_be_spike(since, now))
+/// When a condition will have lasted for the rule's delay. Never, while it is a contradiction that one reading explains.
+fn due(since: Wall, rule: &Checked, contradiction: Option<&Contradiction>, now: Wall) -> Wall {
+    let may_be_spike = contradiction.is_some_and(|contradiction| contradiction.may_be_spike(since, now));
+    if may_be_spike { Wall::from_millis(u64::MAX) } else { since + rule.delay() }
 }
 
-fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
+pub(super) fn fire(alarm: &mut Alarm, now: Wall, last: &mut u64) {
     *last += 1;
     alarm.state = State::Ringing;
     alarm.number = Some(*last);
@@ -579,7 +624,7 @@ fn note_lost_value(alarm: &mut Alarm, rule: &Checked, contradiction: Option<&Con
     let Some(cause) = alarm.sight.cause else { return };
     let (_, since) = *alarm.unsure.get_or_insert((cause, now));
     alarm.sight.detail = Some(NO_VALUE.to_owned());
-    if !alarm.has_reported_gap && has_lasted(since, rule, contradiction, now) {
+    if !alarm.has_reported_gap && due(since, rule, contradiction, now) <= now {
         alarm.has_reported_gap = true;
         alarm.notify(now);
     }
@@ -595,8 +640,15 @@ fn note_problems(alarm: &mut Alarm, problems: BTreeSet<u32>, now: Wall) {
     }
 }
 
+/// Ends a firing alarm with an all-clear.
+pub(super) fn resolve(alarm: &mut Alarm, observation: Sight, evidence: Option<Wall>, now: Wall) {
+    end(alarm, None, now);
+    alarm.sight = Sight { limit: alarm.sight.limit, ..observation };
+    alarm.evidence = evidence.map(|time| time.min(now));
+}
+
 /// Ends an alarm. One that never fired is dropped.
-fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
+pub(super) fn end(alarm: &mut Alarm, ending: Option<Ending>, now: Wall) -> bool {
     if alarm.state == State::Waiting {
         return false;
     }

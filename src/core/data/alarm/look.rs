@@ -72,6 +72,8 @@ pub struct Finding {
     pub(crate) aliases: Vec<About>,
     /// Hashes of the kinds of problems that an unhealthy gateway has.
     pub(crate) problems: BTreeSet<u32>,
+    /// Whether the sensor's own gateway decides if the excursion has lasted.
+    pub(crate) has_finder: bool,
 }
 
 impl Finding {
@@ -86,6 +88,7 @@ impl Finding {
             contradiction: None,
             aliases: Vec::new(),
             problems: BTreeSet::new(),
+            has_finder: false,
         }
     }
 
@@ -410,6 +413,15 @@ fn of_sensor(rule: &Checked, key: &Key, reading: &Reading, scene: &Scene<'_>) ->
         _ => measured(rule, observation),
     };
     finding.measured_at(reading.time, rule.wrong == Wrong::Silent)
+}
+
+/// Whether a value is beyond a limit in the rule's unit too. Its finder may not have known which unit the region chose.
+pub(super) fn is_still_beyond(rule: &Checked, about: &About, observation: &Sight) -> bool {
+    let is_difference = about.sensor_key().is_some_and(|key| units::names_difference(key.channel.as_str()));
+    about.sensor.is_none()
+        || !observation.is_beyond_limit()
+        || observation.unit.as_ref().is_none_or(|unit| rule.units.is_empty() || rule.units.contains(unit))
+        || measured(rule, Sight { cause: None, ..observation.clone() }, is_difference).sight.cause == observation.cause
 }
 
 /// Compares a value with the limits. Without a value the cause is `CannotTell`.

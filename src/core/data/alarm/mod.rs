@@ -6,6 +6,8 @@
 //! - [`rule`]: rules and their validation.
 //! - [`look`]: evaluates the rules at one instant.
 //! - [`judge`]: the state machine of pending, firing and resolved alarms.
+//! - `episode`: cuts a series of readings into excursions.
+//! - `adoption`: makes alarms of them.
 //! - [`post`]: notifications, their senders and receipts.
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `backlog`: what a receiver that is behind gets next.
@@ -21,6 +23,8 @@ pub mod rule;
 pub mod look;
 pub(crate) mod incident;
 pub mod judge;
+pub(crate) mod episode;
+pub(crate) mod adoption;
 pub mod post;
 mod routing;
 mod backlog;

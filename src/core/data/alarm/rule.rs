@@ -138,13 +138,11 @@ pub struct Checked {
     pub(super) is_expected: bool,
     /// The units of the limits if the rule states none: one per dimension.
     pub(crate) units: Vec<String>,
-    /// How long an alarm stays pending. It is doubled without a leader, but a sensor is still silent after `for`.
-    delay: Duration,
 }
 
 impl PartialEq for Checked {
     fn eq(&self, other: &Self) -> bool {
-        self.rule == other.rule && self.units == other.units && self.delay == other.delay
+        self.rule == other.rule && self.units == other.units
     }
 }
 
@@ -232,8 +230,7 @@ impl Rule {
             return Err(refuse("unit", "is empty; write the unit of the limit, or leave it out"));
         }
         self.check_escalation()?;
-        let delay = Duration::from_millis(self.for_ms);
-        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new(), delay })
+        Ok(Checked { rule: self, of, wrong, is_expected: true, units: Vec::new() })
     }
 
     fn check_escalation(&self) -> Result<(), RuleError> {
@@ -341,7 +338,7 @@ impl Checked {
 
     /// How long the condition must last before the alarm fires.
     pub fn delay(&self) -> Duration {
-        self.delay
+        Duration::from_millis(self.rule.for_ms)
     }
 
     /// The rule's subject if it names exactly one, which may not exist.
@@ -367,11 +364,6 @@ impl Checked {
     pub fn among_regions(self, is_here: impl Fn(&str) -> bool) -> Self {
         let is_expected = matches!(&self.of, Of::Sensors(pattern) if pattern.only_node().is_some_and(is_here));
         Self { is_expected, ..self }
-    }
-
-    pub(crate) fn with_double_delay(mut self) -> Self {
-        self.delay = Duration::from_millis(self.rule.for_ms.saturating_mul(2));
-        self
     }
 
     /// Whether a single reading beyond a limit makes it fire.

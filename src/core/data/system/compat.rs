@@ -37,6 +37,8 @@ pub enum Feature {
     RulesByHash,
     /// Keeps the history of a site's only gateway that is not metered.
     HostsAnySite,
+    /// Checks the limits of its own sensors, and lists their episodes (W11).
+    Episodes,
 }
 
 impl NodeInfo {
@@ -49,7 +51,7 @@ impl NodeInfo {
             Feature::SharedTree => (1, self.shares_tree),
             Feature::Uplinks => (1, self.cross_ms.is_some()),
             Feature::Epochs | Feature::CompressedStore => (1, false),
-            Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite => (2, false),
+            Feature::FifthEdition | Feature::RulesByHash | Feature::HostsAnySite | Feature::Episodes => (2, false),
         };
         self.level >= level || is_announced
     }

@@ -338,8 +338,10 @@ pub const ALARMS: &str = "@alarms";
 pub const TOLD: &str = "@told";
 /// Channel of [`Letters`].
 pub const TELL: &str = "@tell";
-/// Channel of the excursions that the writer has found and no leader has seen.
+/// Channel of the episodes that the writer has found.
 pub(crate) const MISSED: &str = "@missed";
+/// Channel of the acknowledgements that the writer has taken without a leader.
+pub(crate) const SEEN: &str = "@seen";
 /// Channel of the alarms that the writer has notified as firing but not yet as ended.
 pub(crate) const INCIDENTS: &str = "@incidents";
 /// The history channel that records each correction. No replica entry uses it.

@@ -370,9 +370,88 @@ fn an_excursion_counts_from_its_first_reading_in_a_batch() {
 fn an_excursion_in_a_batch_is_notified_although_the_value_is_not_back_at_until() {
     let mut fleet = Fleet::new(SINGLE, Rule { until: Some(3.0), ..warm() });
     fleet.put_batch("gw-1", &[(4.0, 0), (9.0, 3)]);
-    assert_eq!(fleet.states(10), [State::Over]);
+    assert_eq!(fleet.states(10), [State::Ringing]);
     fleet.put("gw-1", 1.0);
-    assert_eq!(fleet.states(10), []);
+    assert_eq!(fleet.states(10), [State::Over]);
+}
+
+#[test]
+fn good_readings_within_batches_restart_the_delay() {
+    let batch = [(1.0, 4), (1.0, 3), (1.0, 2), (1.0, 1), (9.0, 0)];
+    let mut requests: Vec<Request<'_>> = vec![(5, &batch); 10];
+    requests.push((1, &[(1.0, 0)]));
+    assert_eq!(alarms_of_requests(10, &requests), [0.0; 0]);
+}
+
+#[test]
+fn readings_that_take_longer_than_the_delay_to_arrive_do_not_shorten_it() {
+    let warm_for = |count| {
+        let mut requests: Vec<Request<'_>> = vec![(5, &[(9.0, 40)]); count];
+        requests.push((5, &[(1.0, 40)]));
+        alarms_of_requests(20, &requests)
+    };
+    assert_eq!([warm_for(3), warm_for(6)], [vec![], vec![9.0]]);
+}
+
+#[test]
+fn a_restart_between_two_uploads_does_not_restart_the_delay() {
+    for has_newer_reading in [false, true] {
+        let mut fleet = Fleet::with(SINGLE, Rule { for_ms: 1_800_000, ..warm() }, |it| it.retain = SECONDS(7200));
+        if has_newer_reading {
+            fleet.put("gw-1", 1.0);
+        }
+        let warm = |minutes: std::ops::Range<u64>| minutes.map(|age| (9.0, 60 * age)).collect::<Vec<_>>();
+        fleet.put_batch("gw-1", &warm(30..50));
+        assert_eq!(fleet.states(10), []);
+        fleet.restart("gw-1");
+        fleet.put_batch("gw-1", &warm(10..30));
+        assert_eq!(fleet.causes(20)[..1], [(Some(Cause::Above), Some(Ending::Past))], "{has_newer_reading}");
+    }
+}
+
+#[test]
+fn an_upload_that_is_repeated_is_notified_once() {
+    let mut fleet = Fleet::new(SINGLE, warm());
+    for (age, expected) in [(900, &[State::Over][..]), (920, &[])] {
+        fleet.put_batch("gw-1", &[(9.0, age), (1.0, age - 60), (1.0, 0)]);
+        assert_eq!(fleet.states(20), expected);
+    }
+}
+
+#[test]
+fn the_leader_raises_the_alarm_of_a_gateway_that_dies_before_the_delay_is_over() {
+    let mut fleet = Fleet::new(&[("main", &["gw-1"])], Rule { for_ms: 20_000, ..warm() });
+    fleet.world.start_in("gw-2", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(10));
+    fleet.put("gw-2", 9.0);
+    fleet.world.pass(SECONDS(2));
+    fleet.world.kill("gw-2");
+    assert_eq!(fleet.causes(30), [(Some(Cause::Above), None)]);
+}
+
+#[test]
+fn a_step_of_the_clock_does_not_shorten_the_delay() {
+    let mut fleet = Fleet::with(SINGLE, Rule { for_ms: 60_000, ..warm() }, |it| it.retain = SECONDS(3600));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(10));
+    fleet.world.ahead.insert("gw-1".to_owned(), SECONDS(120));
+    assert_eq!(fleet.states(40), []);
+    assert_eq!(fleet.states(15), [State::Ringing]);
+}
+
+#[test]
+fn the_excursions_that_an_older_version_has_stored_are_notified() {
+    let mut fleet = Fleet::new(SINGLE, warm());
+    fleet.world.kill("gw-1");
+    let episode = r#"{"rule":"warm","about":{"sensor":"gw-1:temp"},"since":SINCE,"until":SINCE,
+        "peak":{"value":9.0,"cause":"above","limit":5.0},"follows":3}"#;
+    let [listed, open] = ["1700000001000", "1700000009000"].map(|since| episode.replace("SINCE", since));
+    let missed: serde_json::Value =
+        serde_json::from_str(&format!(r#"{{"episodes":[[7,{listed}]],"open":[{open}]}}"#)).unwrap();
+    fleet.restart("gw-1");
+    let node = fleet.world.nodes.get_mut("gw-1").unwrap();
+    node.alerting.recall(&system::channel(system::MISSED), &crate::state::entry::Value::of(&missed));
+    assert_eq!(fleet.causes(20), [(Some(Cause::Above), Some(Ending::Past)); 2]);
 }
 
 #[test]
@@ -700,7 +779,8 @@ fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
 
 #[test]
 fn an_excursion_is_notified_amid_more_readings_than_can_wait() {
-    for (age_s, batches_before, batches_after) in [(7200, 21, 0), (3, 0, 3)] {
+    let both = [State::Ringing, State::Over];
+    for (age_s, batches_before, batches_after, expected) in [(7200, 21, 0, &both[1..]), (3, 0, 3, &both[..])] {
         let mut fleet = Fleet::new(SINGLE, warm());
         let other = (Channel::new("other").unwrap(), Reading::new(1.0, fleet.world.now.wall - SECONDS(age_s)));
         let flood = |fleet: &mut Fleet, batches| {
@@ -711,7 +791,7 @@ fn an_excursion_is_notified_amid_more_readings_than_can_wait() {
         flood(&mut fleet, batches_before);
         fleet.put_batch("gw-1", &[(1.0, 0), (9.0, age_s), (1.0, age_s - 1)]);
         flood(&mut fleet, batches_after);
-        assert_eq!(fleet.states(15), [State::Over], "{age_s} s old");
+        assert_eq!(fleet.states(15), expected, "{age_s} s old");
     }
 }
 
@@ -761,12 +841,13 @@ fn a_pending_alarm_that_fires_for_the_next_excursion_does_not_hide_the_first() {
         fleet.put("gw-1", value);
     }
     fleet.restart("gw-2");
-    assert_eq!(fleet.states(5), [State::Ringing]);
+    fleet.world.pass(SECONDS(3));
     fleet.world.tamper = losing_entries(|_| false);
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
-    let past = fleet.world.told.iter().filter(|(_, it)| it.alarm.ended == Some(Ending::Past));
-    assert_eq!(past.map(|(_, it)| it.alarm.sight.value).collect::<Vec<_>>(), [Some(20.0)]);
+    let sent: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.value).collect();
+    assert!(sent.contains(&Some(20.0)) && sent.contains(&Some(9.0)), "{sent:?}");
+    assert_eq!(fleet.world.told.last().unwrap().1.alarm.state, State::Ringing);
 }
 
 #[test]
@@ -797,7 +878,7 @@ fn an_excursion_is_notified_although_the_same_leader_is_elected_again() {
     fleet.world.tamper = losing_entries(|entry| !entry.channel.is_system());
     for value in [9.0, 1.0] {
         fleet.put("gw-1", value);
-        assert_eq!(fleet.states(2), []);
+        fleet.world.pass(SECONDS(2));
     }
     fleet.world.tamper = losing_entries(|_| false);
     fleet.restart("gw-2");

@@ -6,15 +6,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::alarm::carried;
+use crate::alarm::episode::Episode;
 use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::alarm::look::Verdict;
 use crate::alarm::post::{Mark, Marks};
 use crate::alarm::rule::{Checked, When};
-use crate::alerting::backfill::Backfill;
+use crate::alerting::branch::HANDOVER;
+use crate::alerting::intake::Intake;
 use crate::alerting::presence::Presence;
+use crate::alerting::replay::Recent;
 use crate::alerting::shared_backlog::SharedBacklog;
-use crate::alerting::{Fact, Inputs, Leadership};
+use crate::alerting::{Fact, Inputs, Leadership, acknowledgements};
 use crate::cx::Cx;
 use crate::effect::Effect;
 use crate::id::NodeId;
@@ -36,6 +39,8 @@ const RESUME_AFTER: Duration = Duration::from_secs(10);
 /// Expired readings are kept until the region has had a leader for this long. By then, documents record the alarms
 /// about them.
 const EXPIRED_RETAINED: Duration = Duration::from_secs(60);
+/// Maximum number of delivered episodes that are remembered.
+const DELIVERED_MAX: usize = 256;
 /// How long a rule may match nothing before that is a problem. Its sensors may be yet to come.
 const UNMATCHED_GRACE: Duration = Duration::from_secs(60);
 
@@ -49,6 +54,10 @@ pub(super) struct Evaluator {
     unconfirmed: Option<Unconfirmed>,
     leaderless_since: Option<Mono>,
     resumable_since: Option<Mono>,
+    /// Since when this gateway has evaluated its table, and the episodes that it has found in the readings before.
+    owns_since: Option<Mono>,
+    replayed: (Vec<Episode>, Vec<Episode>),
+    pub recent: Recent,
     next: Mono,
     /// Whether an evaluation is being computed, and whether the leader has changed since it began.
     is_running: bool,
@@ -76,6 +85,8 @@ pub(super) struct Unconfirmed {
     last_agreed: u64,
     /// What this gateway has sent since the last evaluation.
     sent: Vec<Mark>,
+    /// The ids of the listed episodes that have reached all their receivers, each with its gateway.
+    pub delivered: BTreeSet<(u64, NodeId)>,
     shared_backlog: SharedBacklog,
     /// The receivers that its alarms cannot reach, if there are any.
     flaws: Option<RuleWarnings>,
@@ -102,7 +113,9 @@ impl Unconfirmed {
             if let Some(number) = firing.get(&(&alarm.rule, &alarm.about)) {
                 // The leader continues an alarm that was resolved here, and assumes that its receivers were notified.
                 let is_sent = alarm.number.is_some() && alarm.told.values().all(|delivery| delivery.news > 0);
-                return *number <= last_agreed && alarm.is_on() && !is_sent;
+                // It learns of a sensor's next excursion from that sensor's gateway.
+                let is_listed = alarm.about.sensor.is_some() && alarm.sight.is_beyond_limit();
+                return *number <= last_agreed && alarm.is_on() && !is_sent && !is_listed;
             }
             alarm.told.retain(|_, delivery| delivery.news > 0);
             !alarm.told.is_empty()
@@ -121,6 +134,14 @@ impl Unconfirmed {
         let reaches_others = !self.alarms.has_unheard(now);
         self.flaws =
             (!undelivered.is_empty()).then(|| RuleWarnings { undelivered, reaches_others, ..RuleWarnings::default() });
+    }
+
+    fn note_delivered(&mut self) {
+        let delivered = self.alarms.alarms.iter().filter(|alarm| alarm.is_delivered());
+        self.delivered.extend(delivered.filter_map(|it| Some((it.episode?, it.about.sensor_key()?.origin))));
+        while self.delivered.len() > DELIVERED_MAX {
+            self.delivered.pop_first();
+        }
     }
 
     /// A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
@@ -162,6 +183,7 @@ impl Evaluator {
         self.unmatched_since.clear();
         self.next = Mono::ZERO;
         self.resumable_since = None;
+        self.owns_since = None;
         self.is_outdated = true;
         self.pause();
     }
@@ -175,7 +197,8 @@ impl Evaluator {
 
     /// A value that recovers before the next evaluation may still have to fire an alarm.
     #[inline]
-    pub(super) fn on_reading(&mut self, key: &Key, entry: &Entry) {
+    pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
+        self.recent.on_reading(now, key, entry);
         if let Some(changes) = self.changes.as_mut().filter(|changes| changes.len() < CHANGES_MAX) {
             changes.push((key.clone(), entry.clone()));
         }
@@ -202,8 +225,14 @@ impl Evaluator {
             return;
         }
         let Some(alarms) = self.leading.as_mut().or(self.unconfirmed.as_mut().map(|it| &mut it.alarms)) else {
+            self.recent.expire(cx.now.mono);
             return self.pause();
         };
+        if self.owns_since.is_none() {
+            self.owns_since = Some(cx.now.mono);
+            self.replayed = self.recent.replay(cx.now, inputs, alarms);
+        }
+        self.recent.expire(cx.now.mono);
         inputs.update_configs(alarms);
         take_over_carried(inputs, alarms, cx.now.wall);
         resume_incidents(alarms, inputs, &self.presence, cx.now, self.resumable_since.get_or_insert(cx.now.mono));
@@ -262,9 +291,11 @@ impl Evaluator {
                 shown: visible,
                 requests_remote,
                 sent: Vec::new(),
+                delivered: BTreeSet::new(),
                 shared_backlog: SharedBacklog::new(inputs.committed),
                 flaws: None,
             });
+            self.owns_since = None;
             self.is_outdated = true;
         }
     }
@@ -308,7 +339,6 @@ impl Evaluator {
         now: Now,
         inputs: &Inputs<'_>,
         mut evaluation: Looked,
-        backfill: &Backfill,
         facts: &mut Vec<Fact>,
     ) {
         self.is_running = false;
@@ -318,17 +348,25 @@ impl Evaluator {
         // Ticks are one interval apart: leave slack, so that the next tick does not just miss the deadline.
         self.next = now.mono + (INTERVAL / 2 + INTERVAL * (inputs.replica.len() / READINGS_PER_INTERVAL) as u32);
         self.presence.apply(inputs, &evaluation.rules, &mut evaluation.found);
+        let intake = Intake::new(inputs, &mut evaluation);
         if let Some(unconfirmed) = &mut self.unconfirmed {
+            let mut replayed = Default::default();
+            if unconfirmed.shown.is_some() {
+                replayed = std::mem::take(&mut self.replayed);
+                // The branch passes on what these readings show.
+                self.recent.clear();
+            }
             unconfirmed.shared_backlog.repeat_newer_alarms(&mut unconfirmed.alarms, now);
-            step_unconfirmed(unconfirmed, inputs, &self.presence, backfill, evaluation.clone());
+            step_unconfirmed(unconfirmed, inputs, &self.presence, &intake, replayed, evaluation.clone());
         }
         let Some(alarms) = &mut self.leading else { return };
         let mut warnings = warnings(inputs, alarms, &evaluation);
         let rules = evaluation.rules.clone();
         warnings.overdue = overdue(&mut self.unmatched_since, &warnings, &rules, now.mono);
         alarms.mark_all(&receipts(inputs).marks);
+        intake.prepare(alarms, &mut evaluation, self.owns_since.is_some_and(|since| now.mono < since + HANDOVER));
         step(alarms, inputs, &self.presence, evaluation);
-        backfill.adopt(now.wall, inputs, &rules, alarms);
+        intake.adopt(alarms, &rules, std::mem::take(&mut self.replayed), now.wall);
         route(alarms, inputs, &self.presence, now.wall);
         warnings.undelivered = listed(alarms.undelivered(now.wall));
         warnings.reaches_others = !warnings.undelivered.is_empty() && !alarms.has_unheard(now.wall);
@@ -391,15 +429,8 @@ fn resume_incidents(
 /// The rules as this gateway applies them.
 fn rules_here(inputs: &Inputs<'_>, alarms: &Alarms) -> Vec<Checked> {
     let is_here = |name: &str| inputs.local_members().any(|node| node.as_str() == name);
-    let adapted = |mut rule: Checked| {
-        if inputs.leadership == Leadership::None {
-            // Wait longer: a leader that returns soon has more data than a minority.
-            rule = rule.with_double_delay();
-        }
-        if inputs.has_other_regions && !inputs.is_for_this_region(&rule) {
-            rule = rule.among_regions(is_here);
-        }
-        rule
+    let adapted = |rule: Checked| {
+        if inputs.has_other_regions && !inputs.is_for_this_region(&rule) { rule.among_regions(is_here) } else { rule }
     };
     alarms.rules().into_iter().map(adapted).collect()
 }
@@ -408,7 +439,8 @@ fn step_unconfirmed(
     unconfirmed: &mut Unconfirmed,
     inputs: &Inputs<'_>,
     presence: &Presence,
-    backfill: &Backfill,
+    intake: &Intake<'_>,
+    replayed: (Vec<Episode>, Vec<Episode>),
     mut evaluation: Looked,
 ) {
     unconfirmed.distrust_partial(&mut evaluation);
@@ -424,11 +456,13 @@ fn step_unconfirmed(
     marks.extend(remote);
     marks.append(&mut unconfirmed.sent);
     unconfirmed.alarms.mark_all(&marks);
+    unconfirmed.note_delivered();
+    intake.prepare(&mut unconfirmed.alarms, &mut evaluation, false);
     let now = evaluation.at;
     let rules = evaluation.rules.clone();
     step(&mut unconfirmed.alarms, inputs, presence, evaluation);
     if unconfirmed.shown.is_some() {
-        backfill.adopt(now, inputs, &rules, &mut unconfirmed.alarms);
+        intake.adopt(&mut unconfirmed.alarms, &rules, replayed, now);
     }
     route(&mut unconfirmed.alarms, inputs, presence, now);
     if unconfirmed.shown.is_none() {
@@ -459,6 +493,7 @@ fn listed(undelivered: BTreeMap<&String, &String>) -> BTreeMap<String, String> {
 
 fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluation: Looked) {
     let Looked { rules, at, mut found, excursions } = evaluation;
+    acknowledgements::apply(inputs, alarms, at);
     let region = &inputs.params.region;
     let fixed = rules.iter().filter(|rule| !rule.units.is_empty() && rule.rule().unit.is_none());
     alarms.units = fixed.map(|rule| (rule.rule().name.clone(), rule.units.clone())).collect();
@@ -481,10 +516,6 @@ fn step(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, evaluatio
         (presence.is_removed(inputs, &alarm.about) || is_sensor_removed(inputs, alarm)).then_some(Ending::Gone)
     });
     alarms.judge(&rules, found, at);
-    alarms.silence(&inputs.rule_set.silences, region, at);
-    if inputs.roster.is_region_closed(region) {
-        alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()).for_each(|alarm| alarm.silenced = true);
-    }
 }
 
 /// Whether the alarm is about a sensor that an operator has had forgotten, or whose gateway has left the region.
@@ -498,6 +529,13 @@ fn is_sensor_removed(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
 fn route(alarms: &mut Alarms, inputs: &Inputs<'_>, presence: &Presence, now: Wall) {
     if alarms.alarms.is_empty() {
         return;
+    }
+    // An alarm that has just fired may have been acknowledged in another table.
+    acknowledgements::apply(inputs, alarms, now);
+    let region = &inputs.params.region;
+    alarms.silence(&inputs.rule_set.silences, region, now);
+    if inputs.roster.is_region_closed(region) {
+        alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()).for_each(|alarm| alarm.silenced = true);
     }
     let senders = senders(inputs, alarms);
     let reports = senders.iter().filter_map(|node| Some((node.clone(), inputs.replica.system(node)?)));

@@ -12,6 +12,7 @@ use crate::alarm::about::About;
 use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Ending, State};
 use crate::alarm::post::Notification;
+use crate::alerting::listing::Room;
 use crate::alerting::{Fact, Inputs};
 use crate::id::RegionId;
 use crate::ledger::epoch::ALARM_SPAN;
@@ -173,7 +174,7 @@ impl Incidents {
         let regions = requested.chunk_by(|a, b| a.region == b.region);
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
-        fitting(ranked.into_iter().map(|(_, it)| *it), REQUEST_BYTES_MAX)
+        Room(REQUEST_BYTES_MAX).fill(ranked.into_iter().map(|(_, it)| *it))
     }
 
     fn store(&mut self, facts: &mut Vec<Fact>) {
@@ -182,8 +183,9 @@ impl Incidents {
         newest.sort_by_key(|it| Reverse((it.epoch.is_none(), it.alarm.rang)));
         let excess: Vec<IncidentKey> = newest.iter().skip(INCIDENTS_MAX).map(|it| key_of(it)).collect();
         // Of two incidents with the same key, `recall` keeps the first.
-        let value = Value::of(&fitting(self.in_flight.values().chain(newest), VALUE_BYTES_MAX));
+        let value = Value::of(&Room(VALUE_BYTES_MAX - "[]".len()).fill(self.in_flight.values().chain(newest)));
         facts.push(Fact::Publish { channel: system::INCIDENTS, value });
+        facts.push(Fact::Store);
         for key in excess {
             self.all.remove(&key);
         }
@@ -191,14 +193,27 @@ impl Incidents {
 }
 
 fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
-    let Alarm { rule, about, state, since, sight, rang, severity, evidence, news, number, .. } =
+    let Alarm { rule, about, state, since, sight, rang, severity, evidence, news, number, episode, .. } =
         notification.alarm.clone();
     // Repeats of a firing alarm are the same incident.
     let news = if state == State::Ringing { 0 } else { news };
     Incident {
         region: notification.region.as_ref().unwrap_or(home).clone(),
         receiver: notification.to.clone(),
-        alarm: Alarm { rule, about, state, since, sight, rang, severity, evidence, news, number, ..Alarm::default() },
+        alarm: Alarm {
+            rule,
+            about,
+            state,
+            since,
+            sight,
+            rang,
+            severity,
+            evidence,
+            news,
+            number,
+            episode,
+            ..Alarm::default()
+        },
         epoch: None,
         may_be_overtaken: false,
         is_unanswered: false,
@@ -209,16 +224,6 @@ fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
 fn key_of(incident: &Incident) -> IncidentKey {
     let Incident { region, receiver, alarm, .. } = incident;
     (region.clone(), alarm.rule.clone(), alarm.about.clone(), receiver.clone())
-}
-
-/// The first incidents that fit into a JSON array of this size.
-fn fitting<'a>(incidents: impl Iterator<Item = &'a Incident>, bytes_max: usize) -> Vec<Incident> {
-    let mut bytes = "[]".len();
-    let fits = |incident: &&Incident| {
-        bytes += Value::of(*incident).as_str().len() + 1;
-        bytes <= bytes_max
-    };
-    incidents.take_while(fits).cloned().collect()
 }
 
 /// The last request of this gateway that a committed document of a region has.

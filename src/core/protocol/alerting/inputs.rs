@@ -8,7 +8,7 @@ use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Rule};
 use crate::alerting::Fact;
 use crate::fusion::params::Rules;
-use crate::id::{Index, NodeId, RegionId, Term, Voter};
+use crate::id::{Index, NodeId, RegionId, Voter};
 use crate::ledger::rules::{ALARM, RuleSet};
 use crate::params::Params;
 use crate::replica::Replica;
@@ -29,11 +29,9 @@ pub(crate) struct Inputs<'a> {
     pub roster: &'a Roster,
     pub cluster: &'a dyn Cluster,
     pub leadership: Leadership<'a>,
-    /// The term of the region's leader.
-    pub term: Option<Term>,
-    pub is_voter: bool,
-    /// The index of the region's newest committed document.
+    /// The index of the region's newest committed document, and when it was made.
     pub index: Option<Index>,
+    pub taken_at: Option<Wall>,
     /// The alarms of that document, and of the newest accepted one.
     pub committed: &'a Alarms,
     pub accepted: &'a Alarms,

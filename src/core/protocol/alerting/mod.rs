@@ -1,29 +1,32 @@
-//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W14).
+//! Alerting: evaluates the alarm rules of a region, and notifies receivers (W1 to W15).
 //!
 //! It reads [`Inputs`] and returns [`Fact`]s. The rules and the states of an alarm are in `crate::alarm`.
 //!
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
-//! - [`backfill`], [`skipped`], [`conditions`], [`episodes`] and [`fired`]: excursions that no leader has seen.
+//! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
+//! - [`replay`] and [`branch`]: what a new owner has to know of the time before it.
+//! - [`acknowledgements`]: those that were given without a leader.
 //! - [`dispatcher`], [`receivers`] and [`flapping`]: send notifications, and try again.
 //! - [`incidents`]: what receivers know, in case a region loses it.
 //! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
-mod backfill;
-mod conditions;
+mod acknowledgements;
+mod branch;
 mod dispatcher;
-mod episodes;
 mod evaluator;
-mod fired;
+mod finder;
 mod flapping;
 mod incidents;
 mod inputs;
+mod intake;
+mod listing;
 mod presence;
 mod receivers;
+mod replay;
 mod shared_backlog;
-mod skipped;
 
 use std::collections::BTreeSet;
 
@@ -31,18 +34,23 @@ use crate::alarm::incident::Incident;
 use crate::alarm::judge::Alarms;
 use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
 use crate::cx::Cx;
+use crate::event::RefusedCommand;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::ledger::rules_report::RuleWarnings;
 use crate::reading::Reading;
+use crate::replica::Replica;
 use crate::state::entry::{Entry, Key, Value};
 use crate::system;
 use crate::time::{Mono, Now, Wall};
 use crate::work::Looked;
 
-use backfill::Backfill;
+use acknowledgements::Acknowledgements;
+use branch::Branch;
 use dispatcher::Dispatcher;
 use evaluator::Evaluator;
+use finder::Finder;
 use incidents::Incidents;
+use listing::Listing;
 
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
 
@@ -51,6 +59,8 @@ pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
 pub(crate) enum Fact {
     /// Write this entry under our own name.
     Publish { channel: &'static str, value: Value },
+    /// Write our entries to disk now.
+    Store,
     /// A notification is due or was sent: the next document is due immediately.
     CheckpointNow,
     /// A new leader should know what has changed.
@@ -65,7 +75,10 @@ pub(crate) enum Fact {
 #[derive(Debug, Default)]
 pub(crate) struct Alerting {
     evaluator: Evaluator,
-    backfill: Backfill,
+    finder: Finder,
+    listing: Listing,
+    branch: Branch,
+    acknowledgements: Acknowledgements,
     dispatcher: Dispatcher,
     incidents: Incidents,
     facts: Vec<Fact>,
@@ -82,9 +95,12 @@ impl Alerting {
         self.publish_config(inputs);
         // Only while there is no leader: afterwards, unconfirmed alarms list only the receivers that were notified.
         if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
-            self.backfill.note_unconfirmed(unconfirmed, inputs.started, cx.now);
+            self.branch.observe(cx.now, inputs, unconfirmed);
         }
-        self.backfill.tick(cx.now, inputs, &mut self.facts);
+        self.list_episodes(cx.now, inputs, false);
+        self.evaluator.recent.follow(self.finder.limits.as_ref());
+        let unconfirmed = self.evaluator.unconfirmed().and_then(|it| it.shown.as_ref());
+        self.acknowledgements.tick(cx.now, inputs, unconfirmed, &mut self.facts);
         self.incidents.tick(cx.now, inputs, &mut self.facts);
         self.evaluator.tick(cx, inputs, &mut self.facts);
         self.dispatch(cx, inputs);
@@ -93,12 +109,19 @@ impl Alerting {
     /// This gateway is about to stop.
     pub(crate) fn flush(&mut self, now: Now, inputs: &Inputs<'_>) {
         self.dispatcher.is_stopping = true;
-        self.backfill.flush(now, inputs, &mut self.facts);
+        self.list_episodes(now, inputs, true);
+    }
+
+    fn list_episodes(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
+        self.finder.tick(now, inputs, is_final);
+        self.listing.tick(now, inputs, &mut self.finder, &mut self.branch);
+        let entry = self.listing.entry(&self.finder, &self.branch);
+        self.listing.refresh(now.mono, inputs, entry, &mut self.facts);
     }
 
     /// The rules were evaluated.
     pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
-        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &self.backfill, &mut self.facts);
+        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &mut self.facts);
         if inputs.leadership == Leadership::None {
             self.dispatch(cx, inputs);
         }
@@ -135,34 +158,29 @@ impl Alerting {
     /// The leader has changed, or this node was re-elected.
     pub(crate) fn on_leadership_changed(&mut self) {
         self.evaluator.on_leadership_changed();
-        self.backfill.on_leadership_changed();
     }
 
     /// An entry has changed.
     #[inline]
     pub(crate) fn on_changed(&mut self, now: Mono, key: &Key, entry: &Entry) {
         if !key.channel.is_system() {
-            self.evaluator.on_reading(key, entry);
-            self.backfill.on_reading(now, key, entry);
+            self.evaluator.on_reading(now, key, entry);
         } else if key.channel.as_str() == system::ALARMS {
-            self.backfill.on_config_published();
+            self.finder.has_uncommitted_config = true;
         }
     }
 
     /// This gateway has taken readings. Late ones may never become entries.
     #[inline]
-    pub(crate) fn on_own_readings(&mut self, now: Now, readings: &[(Channel, Reading)]) {
-        self.backfill.on_own_readings(now, readings);
-    }
-
-    /// Whether more own readings are queued than one tick can evaluate.
-    pub(crate) fn has_excess(&self) -> bool {
-        self.backfill.has_excess()
-    }
-
-    /// Evaluates the excess readings immediately, which applies backpressure to their writer.
-    pub(crate) fn evaluate_excess(&mut self, now: Now, inputs: &Inputs<'_>) {
-        self.backfill.evaluate_excess(now, inputs);
+    pub(crate) fn on_own_readings(
+        &mut self,
+        now: Now,
+        me: &NodeId,
+        replica: &Replica,
+        readings: &[(Channel, Reading)],
+    ) {
+        self.finder.check(now, me, replica, readings);
+        self.listing.on_checked(now.mono, &mut self.finder, &self.branch, &mut self.facts);
     }
 
     /// These readings have expired from the replica.
@@ -175,7 +193,8 @@ impl Alerting {
         match channel.as_str() {
             system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
-            system::MISSED => self.backfill.recall(value.read().unwrap_or_default()),
+            system::SEEN => self.acknowledgements.recall(value.read().unwrap_or_default()),
+            system::MISSED => self.listing.recall(value.read().unwrap_or_default(), &mut self.finder),
             _ => {}
         }
     }
@@ -187,6 +206,20 @@ impl Alerting {
             self.facts.push(Fact::CheckpointNow);
         }
         is_firing
+    }
+
+    /// Without a leader, lists the acknowledgement of an alarm. The caller has to store it.
+    pub(crate) fn acknowledge_unconfirmed(
+        &mut self,
+        inputs: &Inputs<'_>,
+        number: u64,
+        now: Wall,
+    ) -> Result<(), RefusedCommand> {
+        let shown = self.evaluator.unconfirmed().and_then(|it| it.shown.as_ref());
+        // A leader that this gateway cannot reach may know the number.
+        let alarm = shown.unwrap_or(inputs.committed).alarms.iter().find(|alarm| alarm.fires_as(number));
+        let is_listed = alarm.is_some_and(|alarm| self.acknowledgements.add(alarm, now, &mut self.facts));
+        if is_listed { Ok(()) } else { Err(RefusedCommand::NoLeader) }
     }
 
     /// These receivers are outside their hours.

@@ -12,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::alarms::links::{LinkSigner, LinkedAlarm};
 use crate::alarms::{Names, sentence};
+use crate::api::alarms::{AlarmRow, id_of};
 use crate::api::rfc3339;
 use crate::formats::body_template::escaped;
 use crate::http::auth::access::Caller;
@@ -52,12 +53,17 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
         return forward_to_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
     }
     let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
-    let Some(rows) = alarms::of_region(api, &linked.region).await else { return unavailable() };
-    let row = rows.into_iter().find(|row| row.number == Some(linked.number) && row.rang == Some(rfc3339(linked.fired)));
-    let Some(row) = row.filter(|row| row.state == judge::State::Ringing) else {
+    let Some(list) = alarms::of_region(api, &linked.region).await else { return unavailable() };
+    let ringing = list.alarms.into_iter().filter(|row| row.state == judge::State::Ringing);
+    let mut ringing = ringing.map(|row| (alarm_of(&row), row));
+    let fired = rfc3339(linked.fired);
+    // An unconfirmed alarm fires at another time on each gateway, and again when it gets a number.
+    let Some((alarm, row)) = ringing.find(|(alarm, row)| {
+        (row.number == Some(linked.number) && row.rang.as_ref() == Some(&fired))
+            || (alarm.handle() == linked.number && row.since <= fired)
+    }) else {
         return page(StatusCode::GONE, "This alarm no longer rings", "There is nothing to acknowledge.", "");
     };
-    let alarm = Alarm { rule: row.name, about: row.about, sight: row.sight, state: row.state, ..Alarm::default() };
     let names = Names::of(api.node.params()).with_rules(api.node.rules().get());
     let text = sentence(&row.id.unwrap_or_default(), &row.region, &alarm, &names);
     if row.seen.is_none() {
@@ -71,8 +77,13 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
     page(StatusCode::OK, "Acknowledged", &text, "")
 }
 
+fn alarm_of(row: &AlarmRow) -> Alarm {
+    let AlarmRow { name, about, sight, state, .. } = row.clone();
+    Alarm { rule: name, about, sight, state, ..Alarm::default() }
+}
+
 async fn acknowledge(api: &Api, alarm: &LinkedAlarm) -> bool {
-    let id = format!("{}:{}", alarm.region, alarm.number);
+    let id = format!("{}:{}", alarm.region, id_of(alarm.number));
     let request = remote::Request {
         method: Method::POST,
         path: format!("/v1/alarms/{id}/seen"),

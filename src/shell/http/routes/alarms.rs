@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::api::alarms::{AlarmList, AlarmRow, ToldRow};
+use crate::api::alarms::{AlarmList, AlarmRow, ToldRow, id_of, number_of};
 use crate::api::rfc3339;
 use crate::api::rules::SilenceRow;
 use crate::http::error::Failure;
@@ -90,13 +90,19 @@ pub(super) async fn list(
     Ok(Json(list))
 }
 
-/// A region's alarms, from its leader. `None` if no leader responds.
-pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<Vec<AlarmRow>> {
-    let leader = leader_of(&api.node.view().await.ok()?, region)?;
-    if leader == api.node.params().node {
-        return Some(list(State(api.clone()), Ok(Query(AlarmsQuery { here: true }))).await.ok()?.0.alarms);
+/// A region's alarms, from its leader or else from any of its gateways. `None` if none responds.
+pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList> {
+    let me = &api.node.params();
+    if let Some(leader) = leader_of(&api.node.view().await.ok()?, region).filter(|leader| *leader != me.node)
+        && let Ok(list) = remote::json(api, &leader, HERE, TIMEOUT).await
+    {
+        return Some(list);
     }
-    Some(remote::json::<AlarmList>(api, &leader, HERE, TIMEOUT).await.ok()?.alarms)
+    if *region == me.region {
+        return Some(list(State(api.clone()), Ok(Query(AlarmsQuery { here: true }))).await.ok()?.0);
+    }
+    let other = regions::others(api).await.ok()?.into_iter().find(|other| other.id == *region)?;
+    Some(other.json(api, HERE, TIMEOUT).await.ok()?.1)
 }
 
 fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
@@ -104,7 +110,8 @@ fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
 }
 
 fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> AlarmRow {
-    let id = |number: u64| if is_alone { number.to_string() } else { format!("{region}:{number}") };
+    let number = alarm.number.or_else(|| (alarm.state == Ring::Ringing).then(|| alarm.handle()));
+    let id = |number: u64| if is_alone { id_of(number) } else { format!("{region}:{}", id_of(number)) };
     let delivery = |(to, delivery): (&String, &Delivery)| ToldRow {
         to: to.clone(),
         by: delivery.by.as_ref().map(ToString::to_string),
@@ -112,7 +119,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
         failed: delivery.failed.clone(),
     };
     AlarmRow {
-        id: alarm.number.map(id),
+        id: number.map(id),
         number: alarm.number,
         name: alarm.rule.clone(),
         state: alarm.state,
@@ -143,12 +150,13 @@ fn silence_row(silence: &Silence) -> SilenceRow {
 pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Result<Json<Value>, Failure> {
     let (region, number) = id.rsplit_once(':').map_or((None, id.as_str()), |(region, number)| (Some(region), number));
     let wrong = || Failure::bad_request(format!("{id:?} is not an alarm; write its number, as in `sensorctl alarms`"));
-    let number = number.parse().map_err(|_| wrong())?;
+    let number = number_of(number).ok_or_else(wrong)?;
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
-        let leader = leader_of(&api.node.view().await?, &region);
-        let leader = leader.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
-        return Err(redirect(&api, leader).await?);
+        let gateway = of_region(&api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
+        let gateway = gateway.or(leader_of(&api.node.view().await?, &region));
+        let gateway = gateway.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;
+        return Err(redirect(&api, gateway).await?);
     }
     commands::run(&api, Command::SeeAlarm { number }, TIMEOUT).await
 }

@@ -39,14 +39,13 @@ fn a_site_without_a_majority_notifies_through_the_hub() {
 
 #[test]
 fn an_unconfirmed_alarm_that_no_leader_takes_over_gets_its_end() {
-    let mut fleet = Fleet::new(FLAT, Rule { for_ms: 20_000, ..warm() });
+    let mut fleet = Fleet::new(FLAT, Rule { gateway: Some("gw-3".into()), for_ms: 30_000, ..gateways(When::Lost) });
     fleet.world.kill("gw-2");
     fleet.world.kill("gw-3");
-    fleet.put("gw-1", 9.0);
-    assert_eq!(fleet.states(60), [State::Ringing]);
+    assert_eq!(fleet.states(50), [State::Ringing]);
     fleet.restart("gw-2");
     assert_eq!(fleet.states(10), []);
-    fleet.put("gw-1", 1.0);
+    fleet.restart("gw-3");
     assert_eq!(fleet.states(10), [State::Over]);
 }
 
@@ -355,4 +354,88 @@ fn a_voter_does_not_rely_on_a_former_leader_that_still_runs() {
         fleet.put("gw-1", 1.0);
         assert_eq!(fleet.states(10), [State::Over], "loses disk: {loses_disk}");
     }
+}
+
+impl Fleet {
+    /// Acknowledges each alarm that fires on a gateway, as a client does.
+    fn acknowledge_at(&mut self, node: &str) {
+        let alarms = self.world.nodes[node].alarms().unwrap().alarms.clone();
+        for alarm in alarms.iter().filter(|alarm| alarm.state == State::Ringing) {
+            self.world.ask(node, Command::SeeAlarm { number: alarm.number.unwrap_or(alarm.handle()) });
+            assert_eq!(self.world.replies.last().unwrap().2, Reply::Done);
+        }
+    }
+
+    /// For each alarm that fires on a gateway, whether it is acknowledged.
+    fn seen_at(&self, node: &str) -> Vec<bool> {
+        let alarms = self.world.nodes[node].alarms().unwrap().alarms.iter();
+        alarms.filter(|alarm| alarm.state == State::Ringing).map(|alarm| alarm.seen.is_some()).collect()
+    }
+}
+
+#[test]
+fn an_acknowledgement_without_a_majority_outlasts_a_restart_and_the_next_leader() {
+    for (is_agreed, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
+        let mut fleet = Fleet::with(FLAT, Rule { repeat_ms: Some(60_000), ..warm() }, |it| it.retain = SECONDS(3600));
+        if !is_agreed {
+            fleet.lose_majority();
+        }
+        fleet.put("gw-1", 9.0);
+        assert_eq!(fleet.states(8), [State::Ringing]);
+        fleet.lose_majority();
+        fleet.acknowledge_at("gw-1");
+        if restarts {
+            fleet.restart("gw-1");
+        }
+        assert_eq!(fleet.states(100), [], "{is_agreed}, {restarts}");
+        fleet.restart("gw-2");
+        assert_eq!(fleet.states(100), [], "{is_agreed}, {restarts}");
+        assert_eq!(fleet.seen_at("gw-2"), [true]);
+        fleet.put("gw-1", 1.0);
+        assert_eq!(fleet.states(5), [State::Over]);
+    }
+}
+
+#[test]
+fn an_acknowledgement_reaches_the_gateway_that_sends() {
+    let rule = Rule { repeat_ms: Some(60_000), gateway: Some("gw-5".into()), ..gateways(When::Lost) };
+    let mut fleet = Fleet::new(&[("main", &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5"])], rule);
+    ["gw-3", "gw-4", "gw-5"].iter().for_each(|node| fleet.world.kill(node));
+    assert_eq!(fleet.states(30), [State::Ringing]);
+    fleet.acknowledge_at("gw-2");
+    assert_eq!(fleet.states(20), []);
+    assert_eq!(fleet.seen_at("gw-1"), [true]);
+    fleet.restart("gw-3");
+    assert_eq!(fleet.states(100), []);
+    assert_eq!(fleet.seen_at("gw-3"), [true]);
+}
+
+#[test]
+fn an_acknowledgement_without_a_majority_does_not_cover_the_next_excursion() {
+    let mut fleet = Fleet::with(FLAT, warm(), |params| params.retain = SECONDS(3600));
+    fleet.lose_majority();
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(3));
+    fleet.acknowledge_at("gw-1");
+    for value in [1.0, 9.0] {
+        fleet.put("gw-1", value);
+        fleet.world.pass(SECONDS(3));
+    }
+    assert_eq!(fleet.states(0), [State::Ringing, State::Over, State::Ringing]);
+    fleet.restart("gw-2");
+    fleet.world.pass(SECONDS(30));
+    assert_eq!(fleet.seen_at("gw-2"), [false]);
+}
+
+#[test]
+fn the_delay_of_a_group_goes_on_through_a_lost_majority_and_its_return() {
+    let rule = Rule { sensor: None, group: Some("main".into()), for_ms: 60_000, ..warm() };
+    let mut fleet = Fleet::with(FLAT, rule, |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 1.0);
+    fleet.lose_majority();
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(40), []);
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(18), []);
+    assert_eq!(fleet.states(6), [State::Ringing]);
 }

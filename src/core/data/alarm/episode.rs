@@ -1,0 +1,305 @@
+//! Episodes: the periods in which a condition holds, and how a series of readings is cut into them.
+//!
+//! Invariant: a missing value neither ends, restarts nor fires an episode.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::about::{About, SEVERAL_TIMES, Sight};
+use crate::alarm::judge::{Alarm, State, is_zero, next_state};
+use crate::alarm::look::{Finding, Findings, Scene, Verdict, of_groups_with, of_reading};
+use crate::alarm::rule::Checked;
+use crate::fusion::groups::Groups;
+use crate::fusion::params::Rules;
+use crate::id::{NodeId, RegionId};
+use crate::reading::Reading;
+use crate::state::entry::Key;
+use crate::time::Wall;
+
+/// A time in which a value was beyond a limit, or another alarm condition held.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Episode {
+    pub rule: String,
+    pub about: About,
+    pub since: Wall,
+    /// Its end. While it goes on, the time of its last reading beyond the limit.
+    pub until: Wall,
+    /// The value that was furthest beyond the limit.
+    pub peak: Sight,
+    /// The value that ended it, if that is an all-clear.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resolved: Option<Sight>,
+    /// The id under which its start was listed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<u64>,
+    /// While it goes on: when its last reading expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub valid: Option<Wall>,
+    /// The age of that reading when it arrived, in milliseconds. The next one may be under way for as long.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub lag_ms: u64,
+    /// Whether it has not lasted for its rule's delay yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_pending: bool,
+    /// Whether it was reported as past while it went on.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_reported: bool,
+    /// Whether it may be the rest of an episode that its gateway has forgotten.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub may_continue: bool,
+}
+
+impl Episode {
+    /// The episode of an alarm. One that is still on lasts until `now`.
+    pub(crate) fn of(alarm: &Alarm, now: Wall) -> Self {
+        Self {
+            rule: alarm.rule.clone(),
+            about: alarm.about.clone(),
+            since: alarm.since,
+            until: alarm.over.unwrap_or(now),
+            peak: alarm.violation().clone(),
+            is_pending: alarm.state == State::Waiting,
+            ..Self::default()
+        }
+    }
+
+    /// Whether both have the same rule, subject and cause.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.rule == other.rule && self.about == other.about && self.peak.cause == other.peak.cause
+    }
+
+    /// Whether it has fired, and nobody has been given it yet.
+    pub(crate) fn is_due(&self) -> bool {
+        !self.is_pending && !self.is_reported && self.start.is_none()
+    }
+
+    /// Adds an ended episode to a list. It joins the last one like it, unless the start of either was listed.
+    pub(crate) fn merge_into(self, episodes: &mut Vec<Self>) {
+        match episodes.iter_mut().rfind(|it| it.is_like(&self)).filter(|last| last.start.or(self.start).is_none()) {
+            Some(last) => {
+                last.since = last.since.min(self.since);
+                last.until = last.until.max(self.until);
+                last.resolved = None;
+                last.raise_peak(self.peak);
+                last.peak.detail = Some(SEVERAL_TIMES.to_owned());
+            }
+            None => episodes.push(self),
+        }
+    }
+
+    fn raise_peak(&mut self, other: Sight) {
+        if other.excess() > self.peak.excess() || other.limit != self.peak.limit {
+            self.peak = other;
+        }
+    }
+
+    /// Applies a verdict. Returns the next state, or `None` if the episode lapses.
+    fn advance(&mut self, rule: &Checked, verdict: Verdict, time: Wall) -> Option<State> {
+        let state = if self.is_pending { State::Waiting } else { State::Ringing };
+        let next = next_state(state, verdict, self.since + rule.delay(), time)?;
+        self.is_pending = next == State::Waiting;
+        Some(next)
+    }
+
+    /// Lets the last reading count until `time`, as far as it is valid. Returns the time up to which it has counted.
+    fn hold(&mut self, rule: &Checked, time: Wall) -> Wall {
+        let held = time.min(self.valid.unwrap_or_default()).max(self.until);
+        self.advance(rule, Verdict::Wrong, held);
+        held
+    }
+}
+
+/// The rules with limits, and what is needed to compare readings with them.
+#[derive(Debug)]
+pub(crate) struct Limits {
+    pub rules: Vec<Checked>,
+    pub region: RegionId,
+    pub fusion: Arc<Rules>,
+}
+
+impl Limits {
+    pub(crate) fn rule(&self, name: &str) -> Option<&Checked> {
+        self.rules.iter().find(|rule| rule.rule().name == name)
+    }
+
+    /// Whether a rule on groups, or else one on sensors, needs a sensor's readings.
+    pub(crate) fn watch(&self, key: &Key, as_group: bool) -> bool {
+        let mut rules = self.rules.iter().filter(|rule| rule.watches_groups() == as_group);
+        !key.channel.is_system() && rules.any(|rule| rule.watches_sensor(&self.region, key, &self.fusion))
+    }
+
+    /// The last time at which a reading is current.
+    pub(crate) fn expiry(&self, key: &Key, reading: &Reading) -> Wall {
+        let ttl_ms = self.fusion.ttl_of(&self.region, &key.origin, &key.channel, reading.interval_s);
+        reading.time + Duration::from_millis(ttl_ms.saturating_sub(1))
+    }
+
+    fn scene(&self, at: Wall) -> Scene<'_> {
+        static GATEWAYS: BTreeMap<NodeId, bool> = BTreeMap::new();
+        static REGIONS: BTreeMap<RegionId, bool> = BTreeMap::new();
+        Scene { at, region: &self.region, rules: &self.fusion, readings: &[], gateways: &GATEWAYS, regions: &REGIONS }
+    }
+}
+
+/// The episodes in a series of readings, by the times at which those were measured.
+#[derive(Debug, Default)]
+pub(crate) struct Series {
+    pub open: BTreeMap<(String, About), Episode>,
+    /// The episodes that have ended after their rule's delay, for the caller to take.
+    pub ended: Vec<Episode>,
+    /// Whether an episode has begun or ended since the caller reset this.
+    pub has_changed: bool,
+}
+
+impl Series {
+    /// Continues an episode, unless its rule and subject have one.
+    pub(crate) fn resume(&mut self, episode: Episode) {
+        self.open.entry((episode.rule.clone(), episode.about.clone())).or_insert(episode);
+    }
+
+    /// Compares a reading that arrives `now` with the limits on its sensor.
+    pub(crate) fn check_sensor(&mut self, limits: &Limits, key: &Key, reading: &Reading, now: Wall) {
+        let found = of_reading(&limits.rules, Checked::has_limit, key, reading, &limits.scene(reading.time));
+        self.apply(limits, found, key, reading, now.millis_after(reading.time).max(0) as u64);
+    }
+
+    /// Puts readings into `groups` in their order, and compares each estimate with the limits on its group.
+    pub(crate) fn check_groups(&mut self, limits: &Limits, groups: &mut Groups, readings: &[(Key, Reading)]) {
+        // Sensors that were read together change their group together.
+        for together in readings.chunk_by(|(a, first), (b, second)| a != b && first.time == second.time) {
+            together.iter().for_each(|(key, reading)| groups.put(&limits.region, &key.origin, &key.channel, reading));
+            for (key, reading) in together {
+                let found = of_groups_with(&limits.rules, Checked::has_limit, key, groups, &limits.scene(reading.time));
+                self.apply(limits, found, key, reading, 0);
+            }
+        }
+    }
+
+    /// Lets time pass for the episodes whose last reading is current.
+    pub(crate) fn tick(&mut self, limits: &Limits, now: Wall) {
+        for episode in self.open.values_mut().filter(|it| it.is_pending && Some(now) <= it.valid) {
+            if let Some(rule) = limits.rule(&episode.rule) {
+                episode.hold(rule, now - Duration::from_millis(episode.lag_ms));
+            }
+        }
+    }
+
+    /// Ends episodes without an all-clear.
+    pub(crate) fn give_up(&mut self, is_selected: impl Fn(&Episode) -> bool) {
+        let given_up: Vec<_> = self.open.extract_if(.., |_, episode| is_selected(episode)).collect();
+        given_up.into_iter().for_each(|(_, episode)| self.close(episode));
+    }
+
+    /// Reports the selected open episodes that are due, as if they had ended. None is reported twice.
+    pub(crate) fn report(&mut self, is_selected: impl Fn(&Episode) -> bool) {
+        for episode in self.open.values_mut().filter(|episode| episode.is_due() && is_selected(episode)) {
+            self.ended.push(Episode { valid: None, ..episode.clone() });
+            episode.is_reported = true;
+        }
+    }
+
+    fn apply(&mut self, limits: &Limits, found: Findings, key: &Key, reading: &Reading, lag_ms: u64) {
+        for ((at, about), finding) in found {
+            if finding.sight.is_beyond_limit() || !self.open.is_empty() {
+                self.step(&limits.rules[at], about, finding, reading.time, limits.expiry(key, reading), lag_ms);
+            }
+        }
+    }
+
+    fn step(&mut self, rule: &Checked, about: About, finding: Finding, time: Wall, expiry: Wall, lag_ms: u64) {
+        let subject = (rule.rule().name.clone(), about);
+        let Finding { verdict, sight, .. } = finding;
+        if self.open.get(&subject).is_some_and(|episode| time < episode.until) {
+            return;
+        }
+        if let Some(mut episode) = self.open.remove(&subject) {
+            // A source may repeat a reading until its device has the next one.
+            let lag_ms = if time == episode.until { episode.lag_ms } else { lag_ms };
+            let held = episode.hold(rule, time);
+            if sight.is_beyond_limit() && sight.cause != episode.peak.cause {
+                self.close(Episode { until: held, ..episode });
+            } else if verdict == Verdict::Wrong && !sight.is_beyond_limit() {
+                self.open.insert(subject, Episode { valid: Some(held), ..episode });
+                return;
+            } else {
+                if verdict == Verdict::Wrong {
+                    episode.until = time;
+                    episode.raise_peak(sight.clone());
+                }
+                match episode.advance(rule, verdict, time) {
+                    None => self.has_changed = true,
+                    Some(State::Over) => self.close(Episode { until: held, resolved: Some(sight), ..episode }),
+                    Some(_) => drop(self.open.insert(subject, Episode { valid: Some(expiry), lag_ms, ..episode })),
+                }
+                return;
+            }
+        }
+        if sight.is_beyond_limit() {
+            let (name, about) = subject;
+            let mut episode =
+                Episode { rule: name, about, since: time, until: time, peak: sight, ..Episode::default() };
+            episode.is_pending = true;
+            episode.advance(rule, verdict, time);
+            self.resume(Episode { valid: Some(expiry), lag_ms, ..episode });
+            self.has_changed = true;
+        }
+    }
+
+    fn close(&mut self, episode: Episode) {
+        self.has_changed = true;
+        if episode.is_due() || episode.start.is_some() {
+            self.ended.push(Episode { valid: None, ..episode });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::rule::Rule;
+    use crate::id::Channel;
+    use crate::reading::Quality;
+    use crate::state::entry::Value;
+
+    /// The start and end of each episode in readings a minute apart. `None` is a reading without a value.
+    fn episodes(values: &[Option<f64>], restart_after: usize) -> Vec<(u64, u64)> {
+        let sensor = Some("temp".into());
+        let rule = Rule { name: "n".into(), sensor, above: Some(5.0), until: Some(3.0), ..Rule::default() };
+        let rules = vec![Rule { for_ms: 120_000, ..rule }.check().unwrap()];
+        let limits = Limits { rules, region: RegionId::new("main").unwrap(), fusion: Arc::default() };
+        let key = Key::new(NodeId::new("gw-1").unwrap(), Channel::new("temp").unwrap());
+        let mut series = Series::default();
+        for (minute, value) in values.iter().enumerate() {
+            let reading = Reading::new(0.0, Wall::from_millis(minute as u64 * 60_000));
+            let quality = if value.is_some() { reading.quality } else { Quality::Bad };
+            series.check_sensor(&limits, &key, &Reading { value: *value, quality, ..reading }, Wall::default());
+            if minute == restart_after {
+                let stored: Vec<Episode> = std::mem::take(&mut series.open).into_values().collect();
+                Value::of(&stored).read::<Vec<Episode>>().unwrap().into_iter().for_each(|it| series.resume(it));
+            }
+        }
+        series.ended.iter().map(|it| (it.since.as_millis() / 60_000, it.until.as_millis() / 60_000)).collect()
+    }
+
+    #[test]
+    fn a_series_has_the_same_episodes_with_a_restart_after_any_reading() {
+        let [warm, between, good] = [9.0, 4.0, 1.0].map(Some);
+        let cases = [
+            (&[warm, good, warm, warm, good][..], &[(2, 4)][..]),
+            (&[warm, between, warm, good], &[]),
+            (&[warm, warm, between, between, good], &[(0, 4)]),
+            (&[warm, None, None, None, good], &[]),
+            (&[warm, None, warm, good], &[(0, 3)]),
+            (&[warm, warm, warm, None, None], &[]),
+        ];
+        for (values, expected) in cases {
+            for restart_after in 0..=values.len() {
+                assert_eq!(episodes(values, restart_after), expected, "{values:?}, {restart_after}");
+            }
+        }
+    }
+}

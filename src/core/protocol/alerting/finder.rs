@@ -1,0 +1,267 @@
+//! Checks this gateway's own readings against the limits, one by one (W11).
+//!
+//! A sensor's readings form one series, whatever their age. Those older than its newest reading, and late readings of
+//! groups, form a second series, which gives only alarms about the past.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::alarm::about::{About, Cause};
+use crate::alarm::episode::{Episode, Limits, Series};
+use crate::alarm::judge::Alarms;
+use crate::alarm::rule::Checked;
+use crate::alerting::Inputs;
+use crate::fusion::groups::Groups;
+use crate::id::{Channel, Index, NodeId};
+use crate::reading::Reading;
+use crate::replica::Replica;
+use crate::state::entry::Key;
+use crate::time::{Mono, Now, Wall};
+
+/// A reading is late if it is older than this when it arrives.
+const LATE_MIN: Duration = Duration::from_secs(10);
+/// Readings that are older than this are archives, and notify nobody.
+const LATE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Maximum number of readings that wait, and of those evaluated per tick.
+const WAITING_MAX: usize = 200_000;
+const READINGS_PER_TICK: usize = 2000;
+/// An upload is complete after this pause in its arrival, or once it has lasted for the limit below.
+const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
+const UPLOAD_MAX: Duration = Duration::from_secs(60);
+/// The wall clock has stepped if it differs by this much from the time that has passed.
+const STEP_MIN: Duration = Duration::from_secs(2);
+/// Maximum number of remembered alarms.
+const ALARMED_MAX: usize = 2048;
+
+/// A reading of the second series, and whether it counts for its sensor and for its groups.
+#[derive(Debug)]
+struct Late {
+    key: Key,
+    reading: Reading,
+    for_sensor: bool,
+    for_groups: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Finder {
+    /// `None` until the first tick. Until then, readings wait in `early`.
+    pub limits: Option<Arc<Limits>>,
+    early: Vec<(Channel, Reading)>,
+    index: Option<Option<Index>>,
+    /// Whether a gateway may have published rules that the document lacks. The leader applies those at once.
+    pub has_uncommitted_config: bool,
+    /// Whether episodes from before this start are missing: they did not fit on the disk, or the disk is new.
+    pub has_forgotten: bool,
+    started: Wall,
+    last: Option<Now>,
+    /// The time of the newest reading of each watched sensor.
+    newest: BTreeMap<Channel, Wall>,
+    pub live: Series,
+    pub late: Series,
+    /// When the first and the last reading of an upload arrived, and its readings for the second series.
+    upload: Option<(Mono, Mono)>,
+    uploaded: Vec<Late>,
+    /// The rest of the upload that is being evaluated, oldest first, and the groups that it forms.
+    sorted: VecDeque<Late>,
+    groups: Option<Groups>,
+    /// Ended episodes: those to be listed now, and those that wait for the end of their upload.
+    pub ended: Vec<Episode>,
+    pub past: Vec<Episode>,
+    /// The times of committed alarms, by their numbers. Late readings of those times are no news.
+    alarmed: BTreeMap<u64, (String, About, Option<Cause>, Wall, Wall)>,
+}
+
+impl Finder {
+    /// Checks readings that are about to be published.
+    pub(super) fn check(&mut self, now: Now, me: &NodeId, replica: &Replica, readings: &[(Channel, Reading)]) {
+        if self.limits.is_none() {
+            return self.early.extend(readings.iter().take(WAITING_MAX - self.early.len()).cloned());
+        }
+        if self.limits.as_ref().is_some_and(|limits| limits.rules.is_empty()) {
+            return;
+        }
+        self.follow_clock(now);
+        let mut sorted: Vec<_> = readings.iter().filter(|(_, it)| now.wall - LATE_MAX <= it.time).collect();
+        sorted.sort_by_key(|(channel, reading)| (channel, reading.time));
+        for of_channel in sorted.chunk_by(|(a, _), (b, _)| a == b) {
+            self.check_channel(now, replica, &Key::new(me.clone(), of_channel[0].0.clone()), of_channel);
+        }
+        // This slows down the writer.
+        while self.uploaded.len() + self.sorted.len() > WAITING_MAX {
+            self.follow_upload(now, true);
+        }
+    }
+
+    fn check_channel(&mut self, now: Now, replica: &Replica, key: &Key, readings: &[&(Channel, Reading)]) {
+        let Some(limits) = &self.limits else { return };
+        let is_late = |time: Wall| time + LATE_MIN < now.wall;
+        let has_limit = limits.watch(key, false);
+        let has_group = is_late(readings[0].1.time) && limits.watch(key, true);
+        if !has_limit && !has_group {
+            return;
+        }
+        let published = || Some(replica.get(key)?.value.reading()?.time);
+        // After the clock was set back, no reading would be newer.
+        let newest = self.newest.get(&key.channel).copied().or_else(published).filter(|time| *time <= now.wall);
+        for (_, reading) in readings.iter().filter(|(_, reading)| reading.check().is_ok()) {
+            let reading = Reading { time: reading.time.min(now.wall), ..reading.clone() };
+            let time = reading.time;
+            let is_older = Some(time) < newest;
+            if has_limit && !is_older {
+                self.live.check_sensor(limits, key, &reading, now.wall);
+                self.newest.insert(key.channel.clone(), time);
+                for episode in self.live.ended.drain(..) {
+                    if is_late(time) && episode.start.is_none() {
+                        Episode { resolved: None, ..episode }.merge_into(&mut self.past);
+                    } else {
+                        episode.merge_into(&mut self.ended);
+                    }
+                }
+            }
+            let (for_sensor, for_groups) = (has_limit && is_older, has_group && is_late(time));
+            if for_sensor || for_groups {
+                self.uploaded.push(Late { key: key.clone(), reading, for_sensor, for_groups });
+            }
+            if is_older || is_late(time) {
+                self.upload = Some((self.upload.map_or(now.mono, |(first, _)| first), now.mono));
+            }
+        }
+        if self.has_forgotten && newest < Some(self.started) && !self.live.open.is_empty() {
+            let about = About::of_sensor(key);
+            self.live.open.values_mut().filter(|it| it.about == about).for_each(|it| it.may_continue = true);
+        }
+    }
+
+    /// Fires the episodes that have lasted, and evaluates uploads. With `is_final`, nothing is left for later.
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
+        self.follow_clock(now);
+        let is_new_document = self.index.replace(inputs.index) != Some(inputs.index);
+        let has_other_fusion = self.limits.as_ref().is_some_and(|it| !Arc::ptr_eq(&it.fusion, inputs.fusion));
+        if is_new_document || has_other_fusion || self.has_uncommitted_config {
+            self.update_limits(now, inputs);
+        }
+        if is_new_document {
+            self.note_alarms(inputs.committed);
+        }
+        let Some(limits) = &self.limits else { return };
+        self.live.tick(limits, now.wall);
+        let is_gone = |key: Key| inputs.replica.get(&key).is_none();
+        self.live.give_up(|it| it.valid < Some(now.wall) && it.about.sensor_key().is_none_or(is_gone));
+        if self.newest.len() > inputs.replica.count_of(inputs.me()) {
+            self.newest.clear();
+        }
+        self.follow_upload(now, is_final);
+        while is_final && self.upload.is_some() {
+            self.follow_upload(now, true);
+        }
+        self.live.ended.drain(..).for_each(|episode| episode.merge_into(&mut self.ended));
+    }
+
+    /// Takes the rules as the leader applies them. If they have changed, the newest readings are checked again.
+    fn update_limits(&mut self, now: Now, inputs: &Inputs<'_>) {
+        let Alarms { said, units, .. } = inputs.committed;
+        let agreed = inputs.agreed_rules.to_vec();
+        let mut known = Alarms { said: said.clone(), units: units.clone(), agreed, ..Alarms::default() };
+        if self.has_uncommitted_config {
+            inputs.update_configs(&mut known);
+            self.has_uncommitted_config = known.said != *said;
+        }
+        known.said.entry(inputs.me().clone()).or_default().rules.clone_from(&inputs.params.alarms.rules);
+        let rules: Vec<Checked> = known.rules().into_iter().filter(Checked::has_limit).collect();
+        if self.limits.as_ref().is_some_and(|it| it.rules == rules && Arc::ptr_eq(&it.fusion, inputs.fusion)) {
+            return;
+        }
+        let limits = Arc::new(Limits { rules, region: inputs.params.region.clone(), fusion: inputs.fusion.clone() });
+        self.has_forgotten |= self.limits.replace(limits.clone()).is_none() && inputs.index.is_none();
+        self.started = inputs.started;
+        self.newest.clear();
+        let early = std::mem::take(&mut self.early);
+        self.check(now, inputs.me(), inputs.replica, &early);
+        let followed: BTreeSet<Key> = self.live.open.values().filter_map(|it| it.about.sensor_key()).collect();
+        for (key, entry) in inputs.replica.of_origin(inputs.me()).map(|(key, entry)| (key.to_key(), entry)) {
+            let reading = limits.watch(&key, false).then(|| entry.value.reading()).flatten();
+            // A peer may have returned an earlier reading whose alarm was sent. Otherwise the owner raises it.
+            let reading = reading.filter(|it| inputs.started <= it.time || followed.contains(&key));
+            if let Some(reading) = reading.filter(|it| it.time <= now.wall && now.wall < limits.expiry(&key, it)) {
+                self.live.check_sensor(&limits, &key, &reading, now.wall);
+            }
+        }
+        let is_watched =
+            |it: &Episode| limits.rule(&it.rule).is_some_and(|rule| rule.matches(&limits.region, &it.about));
+        self.live.open.retain(|_, episode| is_watched(episode));
+        self.late.open.retain(|_, episode| is_watched(episode));
+    }
+
+    /// Shifts the open episodes by a step of the clock, so that `for` counts the time that has passed.
+    fn follow_clock(&mut self, now: Now) {
+        let expected = self.last.replace(now).map(|last| last.wall + now.mono.since(last.mono));
+        let step = expected.map(|expected| now.wall.millis_after(expected));
+        if step.is_some_and(|step| Duration::from_millis(step.unsigned_abs()) < STEP_MIN) {
+            return;
+        }
+        let shift = |time: Wall| Wall::from_millis(time.as_millis().saturating_add_signed(step.unwrap_or_default()));
+        for episode in self.live.open.values_mut() {
+            episode.since = shift(episode.since).min(now.wall);
+            episode.until = episode.until.min(now.wall);
+        }
+    }
+
+    fn note_alarms(&mut self, committed: &Alarms) {
+        for alarm in committed.alarms.iter().filter(|it| it.rang.is_some() && it.violation().is_beyond_limit()) {
+            let Some((number, until)) = alarm.number.zip(alarm.evidence.or(alarm.over)) else { continue };
+            let times = (alarm.rule.clone(), alarm.about.clone(), alarm.violation().cause, alarm.since, until);
+            self.alarmed.insert(number, times);
+        }
+        while self.alarmed.len() > ALARMED_MAX {
+            self.alarmed.pop_first();
+        }
+    }
+
+    /// Evaluates a part of the second series. After a complete upload, its episodes are to be listed.
+    fn follow_upload(&mut self, now: Now, is_forced: bool) {
+        let (Some(limits), Some((first, last))) = (&self.limits, self.upload) else {
+            return self.live.report(|it| it.valid <= Some(now.wall));
+        };
+        if self.sorted.is_empty() {
+            if !is_forced && now.mono < (last + UPLOAD_PAUSE).min(first + UPLOAD_MAX) {
+                return;
+            }
+            self.uploaded.sort_by_key(|it| it.reading.time);
+            self.sorted = std::mem::take(&mut self.uploaded).into();
+            self.groups = None;
+            if let Some(time) = self.sorted.front().map(|it| it.reading.time) {
+                // Between two readings that were merely overtaken lie others, which this series lacks.
+                let is_late = time + LATE_MIN + UPLOAD_PAUSE < now.wall;
+                self.late.give_up(|it| !is_late || time < it.since || it.valid < Some(time));
+            }
+        }
+        let mut of_groups = Vec::new();
+        for late in self.sorted.drain(..READINGS_PER_TICK.min(self.sorted.len())) {
+            if late.for_sensor {
+                self.late.check_sensor(limits, &late.key, &late.reading, now.wall);
+            }
+            of_groups.extend(late.for_groups.then_some((late.key, late.reading)));
+        }
+        let groups = self.groups.get_or_insert_with(|| Groups::new((*limits.fusion).clone()));
+        self.late.check_groups(limits, groups, &of_groups);
+        if self.sorted.is_empty() {
+            self.late.report(|_| true);
+            self.live.report(|it| it.valid <= Some(now.wall));
+        }
+        for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {
+            let is_known = self.alarmed.values().any(|(rule, about, cause, since, until)| {
+                (rule, about, *cause) == (&episode.rule, &episode.about, episode.peak.cause)
+                    && *since <= episode.until
+                    && episode.since <= *until
+            });
+            if !is_known {
+                Episode { resolved: None, ..episode }.merge_into(&mut self.past);
+            }
+        }
+        if self.sorted.is_empty() {
+            self.ended.append(&mut self.past);
+            self.upload = (!self.uploaded.is_empty()).then_some((now.mono, last));
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Brings the episodes that the region's gateways list into the owner's table (W12).
+//!
+//! The owner still compares each sensor's newest reading with its limits. That shows pending alarms and current values,
+//! and raises the alarm of a gateway that is too old to list it, or cannot.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::alarm::about::About;
+use crate::alarm::adoption::Report;
+use crate::alarm::episode::Episode;
+use crate::alarm::judge::{Alarm, Alarms, State};
+use crate::alarm::look::{Finding, Verdict};
+use crate::alarm::rule::Checked;
+use crate::alerting::Inputs;
+use crate::alerting::listing::Missed;
+use crate::id::NodeId;
+use crate::system::Feature;
+use crate::time::Wall;
+use crate::work::Looked;
+
+/// What the gateways list at one evaluation.
+pub(super) struct Intake<'a> {
+    inputs: &'a Inputs<'a>,
+    listed: Vec<(&'a NodeId, Missed)>,
+    /// All names of each device that several gateways read.
+    aliases: BTreeMap<About, Vec<About>>,
+}
+
+impl<'a> Intake<'a> {
+    /// Reads the entries, and marks the findings that a sensor's own gateway is to confirm.
+    pub(super) fn new(inputs: &'a Inputs<'a>, evaluation: &mut Looked) -> Self {
+        let mut finds: BTreeMap<String, bool> = BTreeMap::new();
+        let mut has_finder = |about: &About| {
+            let Some((node, _)) = about.sensor.as_deref().and_then(|it| it.split_once(':')) else { return false };
+            let supports = || Some(inputs.info(&NodeId::new(node).ok()?)?.supports(Feature::Episodes));
+            *finds.entry(node.to_owned()).or_insert_with(|| supports().unwrap_or_default())
+        };
+        evaluation.excursions.retain(|(_, about), _| !has_finder(about));
+        let mut aliases = BTreeMap::new();
+        for ((_, about), finding) in &mut evaluation.found {
+            finding.has_finder = finding.sight.is_beyond_limit() && has_finder(about);
+            if !finding.aliases.is_empty() {
+                let names: Vec<About> = finding.aliases.iter().chain([about]).cloned().collect();
+                aliases.extend(names.iter().map(|name| (name.clone(), names.clone())));
+            }
+        }
+        let is_local = |node: &NodeId| inputs.info(node).is_some_and(|info| info.region == inputs.params.region);
+        let listed = inputs.replica.system_values::<Missed>().filter(|(node, _)| is_local(node)).collect();
+        Self { inputs, listed, aliases }
+    }
+
+    /// Before an evaluation is applied: lets open episodes say since when their conditions hold. Those of a branch count
+    /// only for a new leader, which has not seen better.
+    pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked, is_new_leader: bool) {
+        let running = || self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, missed)| missed);
+        let ongoing = running().flat_map(|missed| {
+            let ended = missed.episodes.iter().map(|(_, episode)| episode).chain(&missed.open);
+            ended.filter(|episode| episode.start.is_some()).chain(&missed.ongoing)
+        });
+        let ongoing = ongoing.filter(|episode| episode.since <= evaluation.at);
+        let ongoing: BTreeMap<_, _> = ongoing.map(|episode| ((&episode.rule, &episode.about), episode)).collect();
+        for alarm in alarms.alarms.iter_mut().filter(|alarm| alarm.is_on() && alarm.sight.is_beyond_limit()) {
+            let Some(episode) = ongoing.get(&(&alarm.rule, &alarm.about)) else { continue };
+            let rule = evaluation.rules.iter().position(|rule| rule.rule().name == alarm.rule);
+            if alarm.state == State::Waiting {
+                let since = (episode.since + Duration::from_millis(episode.lag_ms)).min(evaluation.at);
+                alarm.since = if episode.valid.is_some() { since } else { alarm.since };
+            } else if let Some(at) = rule.filter(|_| !self.aliases.contains_key(&alarm.about)) {
+                // The episode may have come before its readings. The value is not missing then.
+                let subject = (at, alarm.about.clone());
+                if episode.valid.is_none_or(|valid| evaluation.at < valid)
+                    && evaluation.found.get(&subject).is_none_or(|it| it.evidence < Some(episode.since))
+                {
+                    evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
+                }
+            }
+        }
+        if is_new_leader {
+            running().flat_map(|missed| &missed.branch).for_each(|episode| backdate(alarms, episode));
+        }
+    }
+
+    /// Adopts the records that the table lacks, in their order.
+    fn adopt_listed(&self, alarms: &mut Alarms, rules: &[Checked], now: Wall) {
+        for (node, Missed { episodes, starts, .. }) in &self.listed {
+            let adopted = alarms.backfilled.get(*node).copied().unwrap_or_default();
+            let ended: BTreeSet<u64> = episodes.iter().filter_map(|(_, episode)| episode.start).collect();
+            let mut records: Vec<_> = episodes.iter().chain(starts).filter(|(id, _)| *id > adopted).collect();
+            records.sort_by_key(|(id, _)| *id);
+            for (id, episode) in records {
+                alarms.backfilled.insert((*node).clone(), *id);
+                let Some(report) = self.report(rules, episode, Some(episode.start.unwrap_or(*id))) else { continue };
+                match episode.start {
+                    Some(start) if start == *id && ended.contains(id) => {}
+                    Some(start) if start == *id => alarms.adopt_start(&report, now),
+                    Some(start) if start <= adopted => alarms.adopt_end(&report, now),
+                    _ => alarms.adopt_whole(&report, |alarm, at| self.is_silenced(alarm, at), now),
+                }
+            }
+        }
+    }
+
+    /// Adopts what a new owner has found in recent readings, and what the gateways list.
+    pub(super) fn adopt(
+        &self,
+        alarms: &mut Alarms,
+        rules: &[Checked],
+        (ended, open): (Vec<Episode>, Vec<Episode>),
+        now: Wall,
+    ) {
+        for report in ended.iter().filter_map(|episode| self.report(rules, episode, None)) {
+            alarms.adopt_whole(&report, |alarm, at| self.is_silenced(alarm, at), now);
+        }
+        for report in open.iter().filter_map(|episode| self.report(rules, episode, None)) {
+            if report.episode.is_pending {
+                backdate(alarms, &report.episode);
+            } else {
+                alarms.adopt_start(&report, now);
+            }
+        }
+        self.adopt_listed(alarms, rules, now);
+    }
+
+    fn report<'b>(&'b self, rules: &'b [Checked], episode: &Episode, id: Option<u64>) -> Option<Report<'b>> {
+        let rule = rules.iter().find(|rule| rule.rule().name == episode.rule)?;
+        let aliases = self.aliases.get(&episode.about).map_or(&[][..], Vec::as_slice);
+        Some(Report { rule, episode: episode.clone(), id, aliases })
+    }
+
+    fn is_silenced(&self, alarm: &Alarm, at: Wall) -> bool {
+        let region = &self.inputs.params.region;
+        self.inputs.roster.is_region_closed(region)
+            || self.inputs.rule_set.silences.iter().any(|silence| silence.applies(alarm, region, at))
+    }
+}
+
+/// Lets a pending alarm begin with an episode that has gone on since before it.
+fn backdate(alarms: &mut Alarms, episode: &Episode) {
+    let is_same = |it: &&mut Alarm| it.state == State::Waiting && Episode::of(it, it.since).is_like(episode);
+    alarms.alarms.iter_mut().filter(is_same).for_each(|alarm| alarm.since = alarm.since.min(episode.since));
+}

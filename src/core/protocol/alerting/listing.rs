@@ -1,0 +1,239 @@
+//! `@missed`: the episodes that this gateway has found, for the owner of its region's alarms and for its own disk (W12).
+//!
+//! Starts and ends form a log with rising ids. A record stays until a committed document has its id, or until a
+//! minority has delivered its episode. So every table can be brought up to date from the document that it begins with.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::alarm::about::{Cause, Sight};
+use crate::alarm::episode::Episode;
+use crate::alerting::branch::Branch;
+use crate::alerting::finder::Finder;
+use crate::alerting::{Fact, Inputs, Leadership};
+use crate::id::NodeId;
+use crate::state::entry::{VALUE_BYTES_MAX, Value};
+use crate::system;
+use crate::time::{Mono, Now};
+
+/// The parts of an entry that the log may fill, and the ended episodes with it. The rest is for the open ones.
+const LOG_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
+const ENDED_BYTES_MAX: usize = VALUE_BYTES_MAX * 3 / 4;
+/// Room for the names of an entry's fields.
+const FRAME_BYTES: usize = 256;
+/// Beyond this many episodes without room in the log, those of one subject are merged.
+const UNMERGED_MAX: usize = 32;
+/// Up to this many episodes, each change is stored with the reading that caused it. Beyond that it waits for a tick.
+const STORED_AT_ONCE_MAX: usize = 32;
+/// Open episodes are published again after this time, although only their values and ends have changed.
+const REFRESHED_AFTER: Duration = Duration::from_secs(60);
+
+/// The value of the entry. Older versions know only `episodes` and `open`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Missed {
+    /// The log: episodes that have ended, and those that have fired and went on.
+    pub episodes: Vec<(u64, Episode)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub starts: Vec<(u64, Episode)>,
+    /// The highest id so far.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last: Option<u64>,
+    /// Episodes that are not in the log yet. They count as ended after a restart.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub open: Vec<Episode>,
+    /// The open episodes of the two series, and whether some of the first did not fit.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ongoing: Vec<Episode>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    late: Vec<Episode>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_cut: bool,
+    /// The conditions that went on when this gateway last evaluated without a leader.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub branch: Vec<Episode>,
+    /// The episodes of any gateway that it has delivered without a leader.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    sent: BTreeSet<(u64, NodeId)>,
+}
+
+impl system::SystemChannel for Missed {
+    const NAME: &'static str = system::MISSED;
+}
+
+impl Missed {
+    /// The entry without what changes at every reading.
+    fn outline(&self) -> Self {
+        let mut outline = self.clone();
+        let Self { open, ongoing, late, branch, .. } = &mut outline;
+        for episode in [open, ongoing, late, branch].into_iter().flatten() {
+            (episode.until, episode.valid, episode.lag_ms, episode.peak) = Default::default();
+        }
+        outline
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    /// The records by their ids. That of a start has its own id as `start`.
+    log: BTreeMap<u64, Episode>,
+    last: u64,
+    /// Ended episodes without room in the log.
+    waiting: Vec<Episode>,
+    published: Missed,
+    published_at: Mono,
+    /// Whether the disk has to get the entry at the next tick, and not only with the next readings.
+    is_urgent: bool,
+}
+
+impl Listing {
+    /// Restores what was listed before this start.
+    pub(super) fn recall(&mut self, earlier: Missed, finder: &mut Finder) {
+        self.published = earlier.clone();
+        self.log.extend(earlier.episodes.into_iter().chain(earlier.starts));
+        self.last = self.log.keys().copied().chain(earlier.last).fold(self.last, u64::max);
+        for episode in earlier.open {
+            if !self.log.values().chain(&self.waiting).any(|it| it.since == episode.since && it.is_like(&episode)) {
+                self.waiting.push(episode);
+            }
+        }
+        earlier.ongoing.into_iter().for_each(|episode| finder.live.resume(episode));
+        earlier.late.into_iter().for_each(|episode| finder.late.resume(episode));
+        finder.has_forgotten |= earlier.is_cut;
+    }
+
+    /// Drops the records that are done, and adds new ones.
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, finder: &mut Finder, branch: &mut Branch) {
+        let adopted = inputs.committed.backfilled.get(inputs.me()).copied().unwrap_or_default();
+        self.log.retain(|id, _| *id > adopted);
+        for episode in finder.ended.drain(..).chain(branch.take_ended(now.mono, inputs)) {
+            if self.waiting.len() < UNMERGED_MAX {
+                self.waiting.push(episode);
+            } else {
+                episode.merge_into(&mut self.waiting);
+            }
+        }
+        if inputs.leadership == Leadership::None && !self.log.is_empty() {
+            self.drop_delivered(inputs, finder);
+        }
+        let mut room = Room(LOG_BYTES_MAX.saturating_sub(Value::of(&Vec::from_iter(&self.log)).as_str().len()));
+        let mut next_id = || {
+            self.last = now.wall.as_millis().max(self.last.max(adopted).saturating_add(1));
+            self.last
+        };
+        let fitting = self.waiting.iter().take_while(|episode| room.take(&(u64::MAX, episode))).count();
+        self.log.extend(self.waiting.drain(..fitting).map(|episode| (next_id(), episode)));
+        // An episode that was reported as past fires once it has a current reading.
+        let has_fired = |it: &&mut Episode| !it.is_pending && it.start.is_none() && Some(now.wall) < it.valid;
+        for episode in finder.live.open.values_mut().filter(has_fired) {
+            if room.take(&(u64::MAX, &*episode)) {
+                let id = next_id();
+                episode.start = Some(id);
+                self.log.insert(id, Episode { valid: None, ..episode.clone() });
+            }
+        }
+    }
+
+    /// The next leader would send again what a minority has delivered.
+    fn drop_delivered(&mut self, inputs: &Inputs<'_>, finder: &Finder) {
+        let sent = inputs.replica.system_values::<Missed>().flat_map(|(_, missed)| missed.sent);
+        let mut done: BTreeSet<u64> = sent.filter(|(_, node)| node == inputs.me()).map(|(id, _)| id).collect();
+        done.retain(|id| finder.live.open.values().all(|episode| episode.start != Some(*id)));
+        self.log.retain(|id, episode| !done.contains(&episode.start.unwrap_or(*id)));
+        self.waiting.retain(|episode| episode.start.is_none_or(|id| !done.contains(&id)));
+    }
+
+    /// Publishes the change that readings have caused, so that it reaches the disk with them.
+    pub(super) fn on_checked(&mut self, now: Mono, finder: &mut Finder, branch: &Branch, facts: &mut Vec<Fact>) {
+        let count = self.log.len() + self.waiting.len() + finder.live.open.len() + finder.ended.len();
+        if std::mem::take(&mut finder.live.has_changed) && count <= STORED_AT_ONCE_MAX {
+            self.publish(now, self.entry(finder, branch), facts);
+        }
+    }
+
+    /// Publishes the entry if it is due.
+    pub(super) fn refresh(&mut self, now: Mono, inputs: &Inputs<'_>, entry: Missed, facts: &mut Vec<Fact>) {
+        let is_due = match inputs.entry(inputs.me(), system::MISSED) {
+            None => entry != Missed::default(),
+            Some(_) if entry.outline() != self.published.outline() => true,
+            Some(stored) => self.published_at + REFRESHED_AFTER <= now && stored.value != Value::of(&entry),
+        };
+        if is_due {
+            self.publish(now, entry, facts);
+        }
+        if std::mem::take(&mut self.is_urgent) {
+            facts.push(Fact::Store);
+        }
+    }
+
+    fn publish(&mut self, now: Mono, entry: Missed, facts: &mut Vec<Fact>) {
+        let before = &self.published;
+        // After a crash, a pending episode that has lapsed would fire.
+        let goes_on = |old: &Episode| entry.ongoing.iter().any(|it| it.since == old.since && it.is_like(old));
+        self.is_urgent |=
+            entry.last != before.last || entry.open.len() > before.open.len() || !before.ongoing.iter().all(goes_on);
+        facts.push(Fact::Publish { channel: system::MISSED, value: Value::of(&entry) });
+        (self.published, self.published_at) = (entry, now);
+    }
+
+    pub(super) fn entry(&self, finder: &Finder, branch: &Branch) -> Missed {
+        let mut room = Room(ENDED_BYTES_MAX);
+        // A log that was restored from two entries may be too long for one.
+        let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, it)| (*id, it.clone()));
+        let (starts, episodes) = log.partition(|(id, episode)| episode.start == Some(*id));
+        let unlisted = self.waiting.iter().chain(&finder.ended).chain(&finder.past).chain(branch.undelivered());
+        let mut unlisted = unlisted.peekable();
+        let open = std::iter::from_fn(|| unlisted.next_if(|episode| room.take(episode)));
+        let mut open: Vec<Episode> = open.cloned().collect();
+        room.0 += VALUE_BYTES_MAX - ENDED_BYTES_MAX - FRAME_BYTES;
+        open.extend(room.fill(counted(unlisted.filter(|episode| episode.start.is_none())).values()));
+        let ongoing = room.fill(finder.live.open.values());
+        Missed {
+            episodes,
+            starts,
+            last: (self.last > 0).then_some(self.last),
+            open,
+            is_cut: ongoing.len() < finder.live.open.len(),
+            ongoing,
+            sent: room.fill(branch.sent.iter().rev()).into_iter().collect(),
+            branch: room.fill(branch.ongoing()),
+            late: room.fill(finder.late.open.values()),
+        }
+    }
+}
+
+/// One overflow episode for each rule, with the number of its episodes.
+fn counted<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str, Episode> {
+    let mut summaries = BTreeMap::new();
+    for episode in episodes {
+        let summary = summaries.entry(episode.rule.as_str()).or_insert_with(|| Episode {
+            rule: episode.rule.clone(),
+            since: episode.since,
+            peak: Sight { cause: Some(Cause::Overflow), ..Sight::default() },
+            ..Episode::default()
+        });
+        summary.since = summary.since.min(episode.since);
+        summary.until = summary.until.max(episode.until);
+        *summary.peak.value.get_or_insert(0.0) += episode.peak.alarm_count();
+    }
+    summaries
+}
+
+/// The bytes that are left for items of JSON arrays.
+pub(super) struct Room(pub usize);
+
+impl Room {
+    /// Takes the room for an item. After one that does not fit, none does.
+    fn take(&mut self, item: &impl Serialize) -> bool {
+        let left = self.0.checked_sub(Value::of(item).as_str().len() + 1);
+        self.0 = left.unwrap_or_default();
+        left.is_some()
+    }
+
+    /// The first items that fit.
+    pub(super) fn fill<'a, T: Clone + Serialize + 'a>(&mut self, items: impl Iterator<Item = &'a T>) -> Vec<T> {
+        items.take_while(|item| self.take(item)).cloned().collect()
+    }
+}

@@ -1,0 +1,88 @@
+//! The recent readings of groups, which a new owner evaluates first: the previous one may not have seen them (W11).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::alarm::episode::{Episode, Limits, Series};
+use crate::alarm::judge::Alarms;
+use crate::alerting::Inputs;
+use crate::fusion::groups::Groups;
+use crate::state::entry::{Entry, Key};
+use crate::time::{Mono, Now};
+
+/// Readings are kept this long, and up to this many.
+const KEPT_FOR: Duration = Duration::from_secs(60);
+const KEPT_MAX: usize = 20_000;
+/// Maximum number of readings that are evaluated. Older ones only form their groups.
+const EVALUATED_MAX: usize = 4000;
+/// A document's alarms may lack the readings of this time before it.
+const EVALUATION_LAG: Duration = Duration::from_secs(2);
+/// The value of a document's pending alarm counts for this long without a reading.
+const PENDING_VALID: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Default)]
+pub(super) struct Recent {
+    /// `None` while no rule has a limit on a group.
+    limits: Option<Arc<Limits>>,
+    readings: VecDeque<(Mono, Key, Entry)>,
+}
+
+impl Recent {
+    #[inline]
+    pub(super) fn on_reading(&mut self, now: Mono, key: &Key, entry: &Entry) {
+        if self.limits.is_some() {
+            if self.readings.len() == KEPT_MAX {
+                self.readings.pop_front();
+            }
+            self.readings.push_back((now, key.clone(), entry.clone()));
+        }
+    }
+
+    pub(super) fn follow(&mut self, limits: Option<&Arc<Limits>>) {
+        let limits = limits.filter(|it| it.rules.iter().any(|rule| rule.watches_groups()));
+        self.limits = limits.cloned();
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.readings.clear();
+    }
+
+    pub(super) fn expire(&mut self, now: Mono) {
+        let old = self.readings.partition_point(|(arrived, ..)| *arrived + KEPT_FOR < now);
+        self.readings.drain(..old);
+    }
+
+    /// The episodes of groups since the document with these alarms: the ended ones, and those that go on.
+    pub(super) fn replay(&self, now: Now, inputs: &Inputs<'_>, alarms: &Alarms) -> (Vec<Episode>, Vec<Episode>) {
+        let (Some(limits), Some(taken_at)) = (&self.limits, inputs.taken_at) else { return Default::default() };
+        let decoded = |key: Key, entry: &Entry| {
+            let is_watched = !inputs.cluster.is_remote(&key.origin) && limits.watch(&key, true);
+            Some((key, is_watched.then(|| entry.value.reading())??))
+        };
+        let recent: Vec<_> = self.readings.iter().filter_map(|(_, key, entry)| decoded(key.clone(), entry)).collect();
+        // Each sensor begins with the oldest reading that is known of it.
+        let mut before: BTreeMap<_, _> =
+            inputs.replica.iter().filter_map(|(key, it)| decoded(key.to_key(), it)).collect();
+        before.extend(recent.iter().rev().cloned());
+        // A reading that is only published again may be much older than its arrival.
+        let first = self.readings.front().map_or(now.wall, |(arrived, ..)| now.wall - now.mono.since(*arrived));
+        let from = (taken_at - EVALUATION_LAG).max(first - PENDING_VALID);
+        let (older, mut newer): (Vec<_>, Vec<_>) = recent.into_iter().partition(|(_, reading)| reading.time < from);
+        newer.sort_by_key(|(_, reading)| reading.time);
+        before.extend(older.into_iter().chain(newer.drain(..newer.len().saturating_sub(EVALUATED_MAX))));
+        let mut groups = Groups::new((*limits.fusion).clone());
+        before.iter().for_each(|(key, reading)| groups.put(&limits.region, &key.origin, &key.channel, reading));
+
+        let mut series = Series::default();
+        for alarm in alarms.alarms.iter().filter(|it| it.is_on() && it.about.group.is_some()) {
+            let episode = Episode { valid: Some(taken_at + PENDING_VALID), ..Episode::of(alarm, alarm.since) };
+            // Without the readings since the document, a pending alarm may have lapsed unseen.
+            if alarm.sight.is_beyond_limit() && (!episode.is_pending || first <= taken_at + KEPT_FOR) {
+                series.resume(Episode { is_reported: !episode.is_pending, ..episode });
+            }
+        }
+        series.check_groups(limits, &mut groups, &newer);
+        (series.ended, series.open.into_values().filter(|episode| !episode.is_reported).collect())
+    }
+}
