@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use crate::clock::truth;
 use crate::cluster::state::{Cluster, Phase, exponential};
 use crate::fault::Fault;
-use crate::oracles::alarm_truth::Measurement;
+use crate::oracles::alarm_truth::{Absence, Measurement};
 use crate::queue::SimEvent;
 use sensorctl_core::alarm::judge::State;
 use sensorctl_core::alarm::post::Notification;
@@ -101,6 +102,17 @@ impl Cluster {
         let dead_since = dead_for.map(|time| self.members[m].clock.now(now).wall - time);
         let answer = self.oracles.alarms.truth.on_received(&notification, dead_since);
         self.check("W2 evidence", answer);
+        // Pauses, slow disks and broken links may hide any gateway, until the faults end.
+        let faults_until = if self.phase == Phase::Healed { self.goal.begun } else { now };
+        self.oracles.alarms.truth.on_apart(m, m, truth(faults_until));
+        let absence = Absence {
+            now: truth(now),
+            subjects: &[m],
+            witnesses: &[m],
+            noticed_within: Duration::from_micros(LED_WITHIN_US),
+            pause_min: Duration::from_millis(self.members[m].params.fusion.params().ttl_ms),
+        };
+        self.check("W2 cause", self.oracles.alarms.truth.check_cause(&notification.alarm, &absence));
         self.oracles
             .alarms
             .on_received(&notification, notification.region.as_ref().unwrap_or(&self.members[m].params.region));
@@ -178,10 +190,10 @@ impl Cluster {
 
     /// An excursion of which the receiver on duty was not notified.
     fn missed(&self) -> Option<String> {
-        let truth = &self.oracles.alarms.truth;
+        let oracle = &self.oracles.alarms.truth;
         self.members
             .iter()
-            .find_map(|member| truth.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.life))
+            .find_map(|member| oracle.missed(&format!("{}:{WATCHED}", member.id), "duty", NOTIFIED_FROM, member.life))
     }
 
     /// Describes a gateway that does not use the newest rules, if there is one.

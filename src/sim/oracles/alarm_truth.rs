@@ -1,4 +1,4 @@
-//! Checks alarms against the ground truth: sensor measurements, gateway deaths and received notifications.
+//! Checks alarms against the ground truth: sensor measurements, faults and received notifications.
 //!
 //! Each measured value is unique, so a notification shows which measurement it rests on.
 
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::oracles::OracleResult;
 use sensorctl_core::alarm::about::Cause;
-use sensorctl_core::alarm::judge::{Ending, State};
+use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::time::Wall;
 
@@ -34,8 +34,23 @@ struct Notified {
     until: Option<Wall>,
 }
 
+/// What may explain an alarm about something that is missing.
+pub(crate) struct Absence<'a> {
+    pub now: Wall,
+    /// The gateways that the alarm is about, or whose sensor it is about.
+    pub subjects: &'a [usize],
+    /// The gateways that may rightly miss them: those of their own region, and the one that sends the message.
+    pub witnesses: &'a [usize],
+    /// An alarm may begin this long after its cause has ended.
+    pub noticed_within: Duration,
+    /// A sensor is missing after this time without a measurement.
+    pub pause_min: Duration,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct AlarmTruth {
+    /// The last time at which one gateway could not reach another, or itself since it was down.
+    apart: BTreeMap<(usize, usize), Wall>,
     measured: BTreeMap<String, Vec<Measurement>>,
     /// By sensor and receiver, and then by the time of firing.
     notified: BTreeMap<(String, String), BTreeMap<Option<Wall>, Notified>>,
@@ -44,6 +59,34 @@ pub(crate) struct AlarmTruth {
 impl AlarmTruth {
     pub(crate) fn on_measured(&mut self, sensor: String, measurement: Measurement) {
         self.measured.entry(sensor).or_default().push(measurement);
+    }
+
+    pub(crate) fn on_apart(&mut self, from: usize, to: usize, now: Wall) {
+        self.apart.insert((from, to), now);
+    }
+
+    /// Checks a message that reports a condition.
+    ///
+    /// # Errors
+    /// If neither a measurement nor a fault explains it.
+    pub(crate) fn check_cause(&self, alarm: &Alarm, absence: &Absence<'_>) -> OracleResult {
+        let measured = alarm.about.sensor.as_ref().and_then(|it| self.measured.get(it)).map_or(&[][..], Vec::as_slice);
+        let from = alarm.since - absence.noticed_within;
+        let was_apart = |a: &usize, b: &usize| [(*a, *b), (*b, *a)].iter().any(|it| self.apart.get(it) >= Some(&from));
+        let was_absent = absence.subjects.iter().any(|a| absence.witnesses.iter().any(|b| was_apart(a, b)));
+        let has_paused = || {
+            let mut times: Vec<Wall> = measured.iter().map(|it| it.time).chain([absence.now]).collect();
+            times.sort();
+            times.windows(2).any(|pair| from <= pair[1] && pair[0] + absence.pause_min <= pair[1])
+        };
+        let has_cause = match alarm.sight.cause {
+            Some(Cause::Above) => measured.iter().any(|it| it.is_beyond_limit && Some(it.value) == alarm.sight.value),
+            _ if alarm.state == State::Over && alarm.ended != Some(Ending::Past) => true,
+            Some(Cause::Lost) => was_absent,
+            Some(Cause::Silent | Cause::CannotTell) => was_absent || has_paused(),
+            _ => false,
+        };
+        if has_cause { Ok(()) } else { Err(format!("nothing that happened to {} justifies {alarm:?}", alarm.about)) }
     }
 
     /// The process that took a sensor's newest measurement, if a rule watched it.
@@ -59,7 +102,7 @@ impl AlarmTruth {
     /// A receiver has got a notification. `dead_since` is when the alarm's subject gateway died, if it is still dead.
     ///
     /// # Errors
-    /// If it names a value that was not measured, or is an all-clear without newer evidence.
+    /// If it is an all-clear without newer evidence.
     pub(crate) fn on_received(&mut self, notification: &Notification, dead_since: Option<Wall>) -> OracleResult {
         let alarm = &notification.alarm;
         let is_all_clear = alarm.state == State::Over && alarm.ended.is_none();
@@ -69,9 +112,6 @@ impl AlarmTruth {
         let Some(sensor) = &alarm.about.sensor else { return Ok(()) };
         let mut measured = self.measured.get(sensor).into_iter().flatten();
         let reported = measured.find(|it| Some(it.value) == alarm.sight.value);
-        if alarm.sight.cause == Some(Cause::Above) && reported.is_none_or(|it| !it.is_beyond_limit) {
-            return Err(format!("{sensor} has no reading that justifies the alarm: {alarm:?}"));
-        }
         let alarms = self.notified.entry((sensor.clone(), notification.to.clone())).or_default();
         if !is_all_clear {
             let known =
@@ -122,5 +162,42 @@ impl AlarmTruth {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::alarm::about::{About, Sight};
+
+    fn minute(minutes: u64) -> Wall {
+        Wall::from_millis(minutes * 60_000)
+    }
+
+    /// Whether an alarm about gateway 0 or its sensor, which gateway 1 sends at minute 60, has a cause.
+    fn has_cause(truth: &AlarmTruth, cause: Cause, value: Option<f64>, since: u64) -> bool {
+        let about = About { sensor: Some("s".into()), ..About::default() };
+        let sight = Sight { cause: Some(cause), value, ..Sight::default() };
+        let alarm = Alarm { about, sight, state: State::Ringing, since: minute(since), ..Alarm::default() };
+        let [noticed_within, pause_min] = [60, 300].map(Duration::from_secs);
+        let absence = Absence { now: minute(60), subjects: &[0], witnesses: &[0, 1], noticed_within, pause_min };
+        truth.check_cause(&alarm, &absence).is_ok()
+    }
+
+    #[test]
+    fn a_message_needs_a_measurement_or_a_fault_that_explains_it() {
+        let mut truth = AlarmTruth::default();
+        for at in (0..10).chain(20..60) {
+            let measurement =
+                Measurement { time: minute(at), value: at as f64, is_beyond_limit: at == 5, process: None };
+            truth.on_measured("s".into(), measurement);
+        }
+        let above = [5.0, 6.0, 5.5].map(|value| has_cause(&truth, Cause::Above, Some(value), 5));
+        assert_eq!(above, [true, false, false]);
+        assert_eq!([15, 30].map(|since| has_cause(&truth, Cause::CannotTell, None, since)), [true, false]);
+        truth.on_apart(2, 0, minute(40));
+        assert!(!has_cause(&truth, Cause::Lost, None, 40), "only a third gateway was cut off");
+        truth.on_apart(1, 0, minute(40));
+        assert_eq!([40, 50].map(|since| has_cause(&truth, Cause::Lost, None, since)), [true, false]);
     }
 }

@@ -1,6 +1,7 @@
 //! The faults of a week, which last from seconds to days.
 
 use super::{CALM_MARGIN, HOUR, ROUND, SECOND, SETTLED_AFTER};
+use crate::clock::truth;
 use crate::cluster::inject::pairs;
 use crate::cluster::state::{Cluster, Undo};
 use crate::fault::Fault;
@@ -133,6 +134,7 @@ impl Cluster {
     /// A process has started.
     pub(in crate::cluster) fn note_start(&mut self, m: usize) {
         self.week.stopped.remove(&m);
+        self.oracles.alarms.truth.on_apart(m, m, truth(self.queue.now()));
         self.week.leaving.remove(&m);
         if !self.expelled.contains(&m) && self.week.removed.remove(&m).is_some() {
             self.week.on_disk_lost(m);

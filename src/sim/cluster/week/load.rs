@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{CALM_MARGIN, HOUR, MINUTE, ROUND};
 use crate::clock::truth;
 use crate::cluster::state::{Cluster, exponential};
+use crate::oracles::alarm_truth::Measurement;
 use sensorctl_core::event::{Ack, Command};
 use sensorctl_core::id::Channel;
 use sensorctl_core::reading::Reading;
@@ -66,12 +67,19 @@ impl Cluster {
             if is_silenced {
                 self.week.measured.excuse_last(m);
             }
+            self.note_measured(m, SENSOR, now, value, is_warm);
             self.write(m, SENSOR, [Reading::new(value, time)]);
             if has_probe {
                 self.week.probes.entry(m).or_default().on_reading(now, period);
+                self.note_measured(m, PROBE, now, now as f64, false);
                 self.write(m, PROBE, [Reading::new(now as f64, time)]);
             }
         }
+    }
+
+    fn note_measured(&mut self, m: usize, channel: &str, at: u64, value: f64, is_beyond_limit: bool) {
+        let measurement = Measurement { time: truth(at), value, is_beyond_limit, process: Some(self.members[m].life) };
+        self.oracles.alarms.truth.on_measured(format!("{}:{channel}", self.members[m].id), measurement);
     }
 
     /// A generator that depends only on the seed and the time, so that a seed gives the same events when the protocol
@@ -99,6 +107,7 @@ impl Cluster {
         if self.members[m].node.is_some()
             && let Some(readings) = self.week.measured.upload(m, self.queue.now(), LATE_EXCURSION)
         {
+            readings.iter().for_each(|(time, value)| self.note_measured(m, SENSOR, *time, *value, true));
             self.write(m, SENSOR, readings.map(|(time, value)| Reading::new(value, truth(time))));
         }
     }

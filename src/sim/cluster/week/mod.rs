@@ -16,6 +16,7 @@ mod receivers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::clock::truth;
 use crate::cluster::state::{Cluster, Phase};
 use crate::oracles::inbox::{Inbox, Measured};
 use crate::queue::SimEvent;
@@ -148,6 +149,7 @@ impl Cluster {
     pub(super) fn note_change(&mut self) {
         if self.plan.scenario.round_us().is_some() {
             self.week.changed = self.queue.now();
+            self.note_absences();
             // Copies of readings wait for the next round.
             self.oracles.history.disturbed(self.queue.now());
             (0..self.members.len()).for_each(|m| self.schedule_wake(m));
@@ -162,6 +164,7 @@ impl Cluster {
             return;
         }
         self.queue.after(ROUND, SimEvent::Look);
+        self.note_absences();
         let is_back = |m: &usize| self.region_of(*m).into_iter().all(|other| self.reaches(*m, other));
         self.week.announced =
             self.week.announced.iter().copied().filter(|m| !(is_back(m) && self.is_settled())).collect();
@@ -177,6 +180,17 @@ impl Cluster {
             self.operate();
         }
         self.measure();
+    }
+
+    /// Tells the oracle which gateways cannot reach each other.
+    fn note_absences(&mut self) {
+        let count = if self.plan.scenario.week { self.members.len() } else { 0 };
+        for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
+            // Gateways refuse each other's entries if their clocks differ.
+            if !self.reaches(from, to) || self.week.wrong_clocks.contains(&from) {
+                self.oracles.alarms.truth.on_apart(from, to, truth(self.queue.now()));
+            }
+        }
     }
 
     fn week_end(&self) -> u64 {

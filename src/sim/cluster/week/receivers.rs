@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::Duration;
 
+use super::operator::SILENT_FOR;
 use super::{CLOCK_ERROR_MAX, HOUR, ROUND, SECOND, SETTLED_AFTER};
 use crate::clock::truth;
 use crate::cluster::state::Cluster;
 use crate::oracles::OracleResult;
+use crate::oracles::alarm_truth::Absence;
 use crate::oracles::inbox::Inbox;
 use crate::queue::SimEvent;
-use sensorctl_core::alarm::about::About;
+use sensorctl_core::alarm::about::{About, Cause};
 use sensorctl_core::alarm::judge::{Alarm, Ending, State};
 use sensorctl_core::alarm::post::Notification;
 use sensorctl_core::event::{Command, Event};
@@ -93,11 +96,32 @@ impl Cluster {
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
         let evidence = inbox.on_received(now, &region, alarm, sensor.is_some());
         self.check("all-clear", evidence);
+        self.note_absences();
+        self.check("cause", self.check_cause(m, alarm));
         self.check("all-clear", self.check_ending(alarm));
         if region == self.members[m].params.region {
             self.check("all-clear", self.check_is_back(alarm));
         }
         self.queue.after(SECOND / 100, SimEvent::Told { member: m, life: self.members[m].life, letter: notification });
+    }
+
+    /// Fails if a gateway sends an alarm about something that has not happened.
+    fn check_cause(&self, sender: usize, alarm: &Alarm) -> OracleResult {
+        let is_subject = |m: &usize| {
+            [self.sensor_subject(*m), self.probe_subject(*m), self.gateway_subject(*m), self.region_subject(*m)]
+                .contains(&alarm.about)
+        };
+        let subjects: Vec<usize> = (0..self.members.len()).filter(is_subject).collect();
+        let witnesses: Vec<usize> = subjects.iter().flat_map(|m| self.region_of(*m)).chain([sender]).collect();
+        let ttl = Duration::from_millis(self.members[sender].params.fusion.params().ttl_ms);
+        let absence = Absence {
+            now: truth(self.queue.now()),
+            subjects: &subjects,
+            witnesses: &witnesses,
+            noticed_within: Duration::from_micros(SETTLED_AFTER),
+            pause_min: if alarm.sight.cause == Some(Cause::Silent) { Duration::from_micros(SILENT_FOR) } else { ttl },
+        };
+        self.oracles.alarms.truth.check_cause(alarm, &absence)
     }
 
     /// Fails if the office is notified outside its hours. Notifications that were in flight at closing time are
