@@ -54,7 +54,6 @@ def switched_sources(root: Path, patches: list[Path]) -> dict[str, str]:
     sources = {}
     for file, inserted in returns.items():
         sources[file] = "".join(inserted[at] + part for at, part in enumerate(split((root / file).read_text())))
-    lib = (root / "src/core/lib.rs").read_text().replace("#![forbid(unsafe_code)]", "")
-    sources["src/core/lib.rs"] = lib + "mod switches;\n"
-    sources["src/core/switches.rs"] = (root / "tools/mutants/core/switches.rs").read_text()
+    sources["src/core/lib.rs"] = (root / "src/core/lib.rs").read_text() + "mod switches;\n"
+    sources["src/core/switches.rs"] = (root / "tools/mutants/switches.rs").read_text()
     return sources
