@@ -132,7 +132,7 @@ pub(crate) fn leave_former_cluster(data: &Path, welcome: &Welcome) -> Result<(),
         && roster.keys_of(&by).next().is_some()
     {
         return Err(CliError::failed(format!("{by} was restored with a key that was removed after the backup"))
-            .hint(format!("run `sensorctl rekey` on {by}, and then this command with a new token")));
+            .hint(format!("run `sensorctl rekey {by}` on {by}, and then this command with a new token")));
     }
     merge_removals(&mut roster, known);
     keys::write(data, &roster)?;
