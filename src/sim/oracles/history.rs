@@ -341,16 +341,23 @@ impl History {
 }
 
 /// Checks a rollup of the store `me` against the samples in the stored blocks: those of its chain, and all of its
-/// gateway's own if a former store has blocks of that time.
+/// gateway's own if a former store has blocks of that time. An hour with adopted samples counts those of all chains.
 pub(crate) fn adds_up(me: &Voter, blocks: &[Block], rollup: &Sealed) -> OracleResult {
     let overlaps = |block: &&Block| block.header.from <= rollup.to && block.header.to >= rollup.from;
-    let has_former = blocks.iter().filter(overlaps).any(|block| block.header.node == me.node && block.chain() != *me);
+    let others: BTreeSet<&NodeId> =
+        blocks.iter().filter(overlaps).filter(|block| block.chain() != *me).map(|block| &block.header.node).collect();
+    let raw = blocks.iter().filter(overlaps).filter(|block| block.header.kind == Kind::Raw);
+    let stored: Vec<(bool, Series)> =
+        raw.map(|block| (block.chain() == *me, unpacked(block.payload.as_deref().unwrap_or_default()))).collect();
+    let own = stored.iter().filter(|(is_own, _)| *is_own).flat_map(|(_, series)| series);
+    let own_hours: BTreeSet<(&Source, Wall)> =
+        own.flat_map(|(source, all)| all.iter().map(move |sample| (source, Span::Hour.start(sample.time)))).collect();
     let mut samples = Series::new();
-    for block in blocks.iter().filter(overlaps).filter(|block| block.header.kind == Kind::Raw) {
-        let is_own = block.chain() == *me;
-        let counts = |((node, _), _): &(Source, _)| is_own || has_former && *node == me.node;
-        for (source, later) in unpacked(block.payload.as_deref().unwrap_or_default()).into_iter().filter(counts) {
-            samples.entry(source).or_default().extend(later);
+    for (is_own, series) in &stored {
+        for (source, all) in series.iter().filter(|((node, _), _)| *is_own || others.contains(node)) {
+            let counts =
+                |it: &&series::Sample| source.0 == me.node || own_hours.contains(&(source, Span::Hour.start(it.time)));
+            samples.entry(source.clone()).or_default().extend(all.iter().filter(counts).cloned());
         }
     }
     samples.values_mut().for_each(series::resolve);

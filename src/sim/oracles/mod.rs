@@ -2,8 +2,8 @@
 //! gateways at once.
 //!
 //! An oracle sees only what a real observer could see: what is on disks, which messages are sent, the notices of
-//! gateways, and the answers to clients. Of the memory of a gateway it sees only the size. Each oracle is small, and
-//! its own test checks that it detects a violation.
+//! gateways, and the answers to clients. Only `convergence` also reads the replicas. Each oracle is small, and all
+//! but `inbox` and `traffic` have a test that shows them a violation.
 
 pub mod terms;
 pub mod votes;
