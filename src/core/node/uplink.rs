@@ -80,7 +80,7 @@ impl Node {
         let is_metered = self.params.uplink.metered;
         let is_alone = || self.replication.local_members().all(|(node, info)| *node == self.me.node || info.left);
         if !self.access.roster().has_copy_at_hub(&self.params.region, is_metered)
-            || self.params.scope == Scope::Region
+            || (self.params.scope == Scope::Region && !is_metered)
             || !is_alone()
         {
             return None;

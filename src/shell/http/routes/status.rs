@@ -201,7 +201,8 @@ fn region_status(view: &View, roster: &Roster, region: &RegionView, scope: Scope
         lag_ms: None,
         non_voting: view.top.is_some() && region.top_voters.is_empty(),
         closed: roster.is_region_closed(&region.id),
-        copy_at_hub: roster.has_copy_at_hub(&region.id, region.metered) && !in_region().any(|member| member.regional),
+        copy_at_hub: roster.has_copy_at_hub(&region.id, region.metered)
+            && (region.metered || !in_region().any(|member| member.regional)),
         uplink: region.metered.then(|| region.uplink.as_ref().map(uplink_status).unwrap_or_default()),
     }
 }
