@@ -17,11 +17,12 @@ use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
 use crate::node::clients::{refuse, reply};
 use crate::node::commands::index_or_redirect;
+use crate::node::rules::RuleState;
 use crate::node::topology::{Topology, topology};
 use crate::node::uplink;
 use crate::reading::Reading;
 use crate::system;
-use crate::system::{LeaderClaim, NodeInfo, Outline};
+use crate::system::{NodeInfo, Outline};
 use crate::time::{Mono, Wall};
 use crate::view::Liveness;
 use crate::work::Looked;
@@ -65,28 +66,31 @@ impl Node {
     #[doc(hidden)]
     pub fn open_notifications(&self, receiver: &str) -> Vec<Notification> {
         let topology = self.topology();
-        let fires = |incident: &&Incident| {
-            if incident.region == self.params.region {
-                return self.alarms().is_none_or(|it| it.alarms.iter().any(|it| it.is_on() && incident.is_about(it)));
+        let fires = |incident: &&Incident| match self.alarms() {
+            Some(own) if incident.region == self.params.region => {
+                own.alarms.iter().any(|it| it.is_on() && incident.is_about(it))
             }
-            let claims = topology.replica().system_values::<LeaderClaim>();
-            let leaders = claims.filter(|(node, claim)| claim.region == incident.region && topology.is_running(node));
-            let report =
-                leaders.max_by_key(|(_, claim)| claim.term).and_then(|(node, _)| topology.replica().system(node));
-            report.is_none_or(|report: RulesReport| report.ringing.contains_key(&incident.alarm.rule))
+            _ => !incident.has_ended,
         };
-        let notification = |Incident { region, alarm, epoch, .. }: &Incident| {
+        let notification = |Incident { region, alarm, .. }: &Incident| {
             let prefix = if topology.count_regions() > 1 { format!("{region}:") } else { String::new() };
             Notification {
                 by: self.params.node.clone(),
                 region: (*region != self.params.region).then(|| region.clone()),
-                id: epoch.and(alarm.number).map(|number| format!("{prefix}{number}")).unwrap_or_default(),
+                id: alarm.number.map(|number| format!("{prefix}{number}")).unwrap_or_default(),
                 to: receiver.to_owned(),
                 unconfirmed: false,
                 alarm: alarm.clone(),
             }
         };
         self.alerting.open_incidents(receiver).filter(fires).map(notification).collect()
+    }
+
+    /// The firing alarms of the regions in which no gateway runs, as their senders know them (W15).
+    #[doc(hidden)]
+    pub fn alarms_of_lost_regions(&self, now: Wall) -> BTreeMap<RegionId, Alarms> {
+        let tables = |inputs: &Inputs<'_>| self.alerting.lost_regions(inputs, now);
+        with_inputs(self.topology(), &self.rule_state, self.quiet.outline(), tables).unwrap_or_default()
     }
 
     /// Whether [`Node::alarms`] are unconfirmed, since nobody leads the region.
@@ -128,13 +132,8 @@ impl Node {
 
     /// Acknowledges a firing alarm. The next document records that, and without a leader this gateway's disk does.
     pub(super) fn on_acknowledge_alarm(&mut self, cx: &mut Cx<'_>, request: RequestId, number: u64) {
-        if self.are_alarms_unconfirmed()
-            && !self.topology().is_outpost(&self.me.node)
-            && let Some(listed) = self
-                .with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge_unconfirmed(inputs, number, cx.now.wall))
-        {
-            let write = listed.map(|()| self.replication.write_own(cx));
-            return self.clients.await_disk_or_refuse(cx, request, write);
+        if self.are_alarms_unconfirmed() {
+            return self.acknowledge_unconfirmed(cx, request, &self.params.region.clone(), number);
         }
         if index_or_redirect(cx, self.topology(), request).is_none() {
             return;
@@ -143,6 +142,22 @@ impl Node {
             Some(true) => reply(cx, request, Reply::Done),
             Some(false) | None => refuse(cx, request, RefusedCommand::UnknownAlarm(number)),
         }
+    }
+
+    /// Acknowledges an alarm of a region without a leader. Outposts take no acknowledgements.
+    pub(super) fn acknowledge_unconfirmed(
+        &mut self,
+        cx: &mut Cx<'_>,
+        request: RequestId,
+        region: &RegionId,
+        number: u64,
+    ) {
+        let is_listed = !self.topology().is_outpost(&self.me.node)
+            && self.with_alerting(cx, |it, cx, inputs| it.acknowledge_unconfirmed(cx.now, inputs, region, number))
+                == Some(true);
+        // A leader that this gateway cannot reach may know the number.
+        let write = if is_listed { Ok(self.replication.write_own(cx)) } else { Err(RefusedCommand::NoLeader) };
+        self.clients.await_disk_or_refuse(cx, request, write);
     }
 
     /// Applies what the driver reports of receivers, and publishes the result in `@rules`.
@@ -158,31 +173,10 @@ impl Node {
         cx: &mut Cx<'_>,
         call: impl FnOnce(&mut Alerting, &mut Cx<'_>, &Inputs<'_>) -> T,
     ) -> Option<T> {
-        let started = self.replication.began()?;
-        let topology = topology!(self);
-        let none = Alarms::default();
-        let committed = topology.group().and_then(Group::committed);
-        let index = committed.map(|document| document.header().index);
-        let (rule_set, agreed_rules) = self.rule_state.for_alerting(&self.params.region, index);
-        let inputs = Inputs {
-            params: &self.params,
-            started,
-            replica: topology.replica(),
-            roster: self.access.roster(),
-            cluster: &ClusterState { topology, outline: self.quiet.outline() },
-            leadership: leadership(topology),
-            index,
-            taken_at: committed.map(|document| document.header().taken_at.time.wall()),
-            committed: committed.and_then(alarms_of).unwrap_or(&none),
-            accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
-            rule_set,
-            agreed_rules: &agreed_rules,
-            fusion: self.rule_state.fusion(),
-            has_other_regions: topology.count_regions() > 1 || self.access.roster().awaits_sites(&self.params.region),
-        };
-        let result = call(&mut self.alerting, cx, &inputs);
+        let call = |inputs: &Inputs<'_>| call(&mut self.alerting, cx, inputs);
+        let result = with_inputs(topology!(self), &self.rule_state, self.quiet.outline(), call);
         self.route_alerting_facts(cx);
-        Some(result)
+        result
     }
 
     fn route_alerting_facts(&mut self, cx: &mut Cx<'_>) {
@@ -203,6 +197,36 @@ impl Node {
             }
         }
     }
+}
+
+/// Calls a function with the inputs of alerting. `None` until the node has started.
+fn with_inputs<T>(
+    topology: Topology<'_>,
+    rules: &RuleState,
+    outline: Option<&Outline>,
+    call: impl FnOnce(&Inputs<'_>) -> T,
+) -> Option<T> {
+    let Topology { params, access, .. } = topology;
+    let none = Alarms::default();
+    let committed = topology.group().and_then(Group::committed);
+    let index = committed.map(|document| document.header().index);
+    let (rule_set, agreed_rules) = rules.for_alerting(&params.region, index);
+    Some(call(&Inputs {
+        params,
+        started: topology.replication.began()?,
+        replica: topology.replica(),
+        roster: access.roster(),
+        cluster: &ClusterState { topology, outline },
+        leadership: leadership(topology),
+        index,
+        taken_at: committed.map(|document| document.header().taken_at.time.wall()),
+        committed: committed.and_then(alarms_of).unwrap_or(&none),
+        accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
+        rule_set,
+        agreed_rules: &agreed_rules,
+        fusion: rules.fusion(),
+        has_other_regions: topology.count_regions() > 1 || access.roster().awaits_sites(&params.region),
+    }))
 }
 
 /// The alarms as this node evaluates them, or as last agreed.
@@ -337,7 +361,7 @@ fn observes_lost_majority(topology: Topology<'_>) -> bool {
     2 * running.count() <= voters.iter().count()
 }
 
-/// The id of the last resumed incident of each sender, according to the committed document. Empty unless this node
+/// The id of the last merged incident of each gateway, according to the committed document. Empty unless this node
 /// leads.
 pub(super) fn resumed_incidents(topology: Topology<'_>) -> BTreeMap<NodeId, u64> {
     let committed = topology.group().filter(|group| group.is_leader()).and_then(Group::committed);

@@ -62,6 +62,9 @@ impl Node {
                 self.change_roster(cx, request, Ok(admission::revoke(self.topology(), cx.now.wall, about)))
             }
             Command::SeeAlarm { number } => self.on_acknowledge_alarm(cx, request, number),
+            Command::SeeAlarmOfLostRegion { region, number } => {
+                self.acknowledge_unconfirmed(cx, request, &region, number)
+            }
             Command::ApplyRules { set } => self.on_apply_rules(cx, request, set),
             Command::OffHours { receivers } => {
                 self.update_alerting(cx, request, |alerting| alerting.set_off_hours(receivers))

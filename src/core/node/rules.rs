@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::alarm::judge::State;
+use crate::alarm::judge::{Alarms, State};
 use crate::alarm::rule::Rule;
 use crate::alerting::Alerting;
 use crate::archive::Archive;
@@ -305,7 +305,11 @@ impl RuleState {
             receivers: alerting.receiver_states(now.mono),
             flaws: alerting.flaws().cloned(),
             ringing: firing_by_rule(topology, alerting),
-            incidents: alerting.incidents_to_resume(),
+            firing: alerting
+                .evaluated()
+                .filter(|it| it.last > 0 && topology.count_regions() > 1)
+                .map(Alarms::firing_handles),
+            incidents: alerting.listed_incidents(),
             resumed: alarms::resumed_incidents(topology),
             degraded: alerting.stops_heartbeat(),
         };

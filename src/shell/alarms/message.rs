@@ -245,7 +245,8 @@ impl Message {
 
     /// A key that is stable across delivery attempts, although the message's value may change.
     pub(super) fn identity(&self) -> String {
-        format!("{} {} {}", self.key, self.fields["rang"], self.fields["message"])
+        let [rang, revision, state] = ["rang", "message", "state"].map(|name| &self.fields[name]);
+        format!("{} {rang} {revision} {state}", self.key)
     }
 
     /// The display text of the message's link.

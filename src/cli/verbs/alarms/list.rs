@@ -78,11 +78,12 @@ pub(super) async fn seen(cx: &Context, args: SeenArgs) -> Result<(), CliError> {
     for id in &ids {
         acknowledge(&client, id).await?;
     }
-    if !list.silent.is_empty() {
-        return Err(CliError::unreachable(format!(
-            "no answer from {}: alarms there are not acknowledged",
-            list.silent.join(", ")
-        )));
+    // The alarms of a lost region are listed by their senders.
+    let mut unknown = list.silent.clone();
+    unknown.retain(|region| !ringing().any(|alarm| alarm.region == *region && alarm.name == args.id));
+    if !unknown.is_empty() {
+        let why = format!("no answer from {}: alarms there are not acknowledged", unknown.join(", "));
+        return Err(CliError::unreachable(why));
     }
     if ids.is_empty() && ringing().any(|alarm| alarm.name == args.id) {
         let why = format!("{:?} rings in a region without a leader, and cannot be acknowledged yet", args.id);

@@ -43,33 +43,23 @@ impl Alarms {
             .collect()
     }
 
-    /// Imports the alarms from one gateway's entries. They keep their numbers if those are free.
+    /// Merges the alarms from one gateway's entries. They keep their numbers if those are free.
     ///
-    /// With `awaits_rules`, the import stops at the first alarm whose rule is not known yet, because that alarm would
+    /// With `awaits_rules`, it stops at the first alarm whose rule is not known yet, because that alarm would
     /// end immediately.
     pub(crate) fn take_over(&mut self, entries: impl Iterator<Item = Carried>, awaits_rules: bool, now: Wall) {
         for Carried { cluster, alarms } in entries {
-            for mut alarm in alarms {
-                let Some(number) = alarm.number.filter(|it| Some(it) > self.carried.get(&cluster)) else { continue };
+            for alarm in alarms {
+                let Some(number) = alarm.number.filter(|it| it > self.carried.get(&cluster).unwrap_or(&0)) else {
+                    continue;
+                };
                 if awaits_rules && !self.counting().contains_key(alarm.rule.as_str()) {
                     return;
                 }
                 self.carried.insert(cluster, number);
-                let is_same = |other: &Alarm| other.is_on() && other.rule == alarm.rule && other.about == alarm.about;
-                let successor = self.alarms.iter().position(is_same);
-                if let Some(index) = successor
-                    && alarm.is_on()
-                {
-                    if self.alarms[index].number.is_some() {
-                        continue;
-                    }
-                    self.alarms.remove(index);
-                }
                 // The number is peer input: cap it, so that later increments cannot overflow.
-                self.last = number.min(u64::from(u32::MAX)).max(self.last + 1);
-                alarm.number = Some(self.last);
-                alarm.news_at = Some(now);
-                self.alarms.insert(successor.unwrap_or(self.alarms.len()), alarm);
+                self.last = self.last.max(number.min(u64::from(u32::MAX)) - 1);
+                self.merge(alarm, now);
             }
         }
     }

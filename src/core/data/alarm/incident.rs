@@ -1,34 +1,91 @@
-//! Incidents: the last notification that a receiver got about a rule and subject. A region that has no record of an
-//! incident resumes its alarm (W13).
+//! Incidents: what a gateway knows about an alarm and its region's documents may lack (W13).
 
 use serde::{Deserialize, Serialize};
 
-use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
+use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State};
 use crate::id::{NodeId, RegionId};
 use crate::time::Wall;
 
-/// The last notification that a gateway has sent to one receiver about one rule and subject.
+/// The last notification that a gateway has sent to one receiver about one rule and subject, or one that is unsent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Incident {
     pub region: RegionId,
+    /// Empty for an acknowledgement, and for a pending alarm.
     pub receiver: String,
+    /// An unsent alarm that has ended is listed as firing, with `over`, so that older leaders send it too.
     pub alarm: Alarm,
     /// The epoch of the region whose documents record the incident. `None` if it was unconfirmed, or may be superseded.
     pub epoch: Option<u64>,
     /// Whether the receiver may have got newer notifications from another sender.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_overtaken: bool,
-    /// Whether the sender stopped before the receiver answered. The notification may or may not have arrived.
+    /// Whether no receiver is known to have got it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unanswered: bool,
-    /// The id of the pending request to the region to resume this incident. Ids increase per sender.
+    /// Whether a broken link can explain the alarm. It is not merged until that is ruled out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_evidence: bool,
+    /// Whether its region no longer lists the alarm as firing. Another gateway may have sent the end.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_ended: bool,
+    /// Whether the alarm fires, and no gateway of its region runs (W15).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_region_lost: bool,
+    /// The id of the pending request to the region to merge this incident. Ids increase per writer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request: Option<u64>,
 }
 
 impl Incident {
+    /// An incident that no document records. It has only the fields of `alarm` that a merge needs.
+    pub(crate) fn new(region: &RegionId, receiver: &str, alarm: &Alarm) -> Self {
+        let alarm = Alarm { told: [].into(), last_wrong: None, over: None, missing: None, ..alarm.clone() };
+        Self {
+            region: region.clone(),
+            receiver: receiver.to_owned(),
+            alarm: Alarm { unsure: None, silenced: false, is_unverified: false, ..alarm },
+            epoch: None,
+            may_be_overtaken: false,
+            is_unanswered: false,
+            lacks_evidence: false,
+            has_ended: false,
+            is_region_lost: false,
+            request: None,
+        }
+    }
+
+    /// An alarm that `receiver` has not got. Without a receiver, the alarm is pending or acknowledged.
+    pub(crate) fn unsent(region: &RegionId, receiver: &str, alarm: &Alarm) -> Self {
+        let mut incident = Self { is_unanswered: true, ..Self::new(region, receiver, alarm) };
+        if !alarm.is_on() {
+            let sight = alarm.violation().clone();
+            incident.alarm = Alarm { state: State::Ringing, sight, over: alarm.over, ended: None, ..incident.alarm };
+        }
+        incident
+    }
+
     pub(crate) fn is_about(&self, alarm: &Alarm) -> bool {
-        self.alarm.rule == alarm.rule && self.alarm.about == alarm.about
+        self.alarm.has_subject_of(alarm)
+    }
+
+    /// Whether its receiver regards the alarm as firing.
+    pub(crate) fn is_open(&self) -> bool {
+        self.alarm.state == State::Ringing && !self.is_unanswered
+    }
+
+    /// The alarm as the incident's `writer` knows it, with the delivery to its receiver.
+    pub(crate) fn to_alarm(&self, writer: &NodeId) -> Alarm {
+        // Older versions list no revision for a firing alarm.
+        let mut alarm = Alarm { news: self.alarm.news.max(1), ..self.alarm.clone() };
+        if self.is_unanswered && alarm.over.is_some() {
+            alarm = Alarm { state: State::Over, ended: Some(Ending::Past), news: 1, ..alarm };
+        }
+        let (news, at) = if self.is_unanswered { (0, None) } else { (alarm.news, alarm.news_at.or(alarm.rang)) };
+        if !self.receiver.is_empty() {
+            let by = (!self.is_unanswered).then(|| writer.clone());
+            alarm.told.insert(self.receiver.clone(), Delivery { news, at, by, ..Delivery::default() });
+        }
+        alarm
     }
 }
 
@@ -41,100 +98,13 @@ impl Alarm {
 }
 
 impl Alarms {
-    /// Ensures that the incident's receiver is notified of the alarm's next change. There must be no pending alarm
-    /// about the same subject.
-    pub(crate) fn resume(&mut self, sender: NodeId, incident: Incident, now: Wall) {
-        self.resumed.insert(sender.clone(), incident.request.unwrap_or_default());
-        let receiver = incident.receiver.clone();
-        let has_ended = incident.alarm.state != State::Ringing;
-        let delivered_at = if incident.is_unanswered { None } else { incident.alarm.rang };
-        if let Some(firing) = self.alarms.iter_mut().find(|alarm| incident.is_about(alarm) && alarm.is_on()) {
-            if has_ended && firing.silenced && !firing.told.contains_key(&receiver) {
-                return;
-            }
-            // An alarm that was acknowledged without a majority is not sent once more.
-            let is_seen = !has_ended && firing.seen >= incident.alarm.rang && firing.seen.is_some();
-            let news = if is_seen { firing.news } else { 0 };
-            let delivery = firing.told.entry(receiver).or_insert(Delivery { news, ..Delivery::default() });
-            if !has_ended {
-                delivery.at = delivery.at.or(delivered_at);
-                // While cut off, a minority of the region resolved this alarm and fired a new one. The earlier
-                // acknowledgement does not apply to the new alarm.
-                if firing.rang < incident.alarm.rang
-                    && firing.seen.take_if(|seen| Some(*seen) < incident.alarm.rang).is_some()
-                {
-                    firing.notify(now);
-                }
-            } else if firing.rang == incident.alarm.rang {
-                if firing.episode > incident.alarm.episode && firing.news > incident.alarm.news {
-                    // It has been sent again for the next episode.
-                    return;
-                }
-                // A minority resolved this alarm, so it now stands for a new excursion. Receivers drop a message whose
-                // revision they have.
-                firing.seen.take_if(|seen| incident.alarm.evidence.is_none_or(|resolved| *seen < resolved));
-                firing.news = firing.news.max(incident.alarm.news);
-                firing.notify(now);
-            } else if delivery.news == firing.news {
-                firing.notify(now);
-            }
-            return;
-        }
-        if has_ended {
-            return;
-        }
-        // The end of an earlier alarm may have been sent before the incident, although its receipt is not here yet.
-        let ends_incident = |alarm: &Alarm| alarm.last_wrong.is_some() && alarm.over >= Some(incident.alarm.since);
-        for alarm in self.alarms.iter_mut().rev().filter(|alarm| incident.is_about(alarm) && ends_incident(alarm)) {
-            if let Some(delivery) = alarm.told.get_mut(&receiver).filter(|delivery| delivery.news < alarm.news) {
-                delivery.at = delivery.at.or(delivered_at);
-                return;
-            }
-        }
-        // An unanswered notification is sent again.
-        let news = if incident.is_unanswered { 0 } else { 1 };
-        self.last += 1;
-        self.alarms.push(Alarm {
-            number: Some(self.last),
-            news: 1,
-            news_at: Some(now),
-            told: [(receiver, Delivery { news, by: Some(sender), at: delivered_at, ..Delivery::default() })].into(),
-            rang: if incident.may_be_overtaken { None } else { incident.alarm.rang },
-            ..incident.alarm
-        });
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::alarm::about::Sight;
-
-    #[test]
-    fn only_an_end_after_the_start_of_an_incident_closes_it() {
-        let at = Wall::from_millis;
-        for (over, alarms_after) in [(at(1000), 2), (at(3000), 1)] {
-            let ended = Alarm {
-                number: Some(1),
-                state: State::Over,
-                over: Some(over),
-                last_wrong: Some(Sight::default()),
-                news: 2,
-                told: [("duty".to_owned(), Delivery { news: 1, ..Delivery::default() })].into(),
-                ..Alarm::default()
-            };
-            let mut alarms = Alarms { alarms: vec![ended], last: 1, ..Alarms::default() };
-            let incident = Incident {
-                region: RegionId::new("main").unwrap(),
-                receiver: "duty".to_owned(),
-                alarm: Alarm { state: State::Ringing, since: at(2000), rang: Some(at(2000)), ..Alarm::default() },
-                epoch: None,
-                may_be_overtaken: false,
-                is_unanswered: false,
-                request: Some(1),
-            };
-            alarms.resume(NodeId::new("gw-1").unwrap(), incident, at(4000));
-            assert_eq!(alarms.alarms.len(), alarms_after, "{over:?}");
+    /// Merges an incident that `writer` has listed, and records the id of its request.
+    pub(crate) fn merge_incident(&mut self, writer: &NodeId, incident: &Incident, now: Wall) {
+        self.resumed.insert(writer.clone(), incident.request.unwrap_or_default());
+        match self.merge(incident.to_alarm(writer), now) {
+            Some(adopted) if incident.may_be_overtaken => adopted.rang = None,
+            Some(adopted) => adopted.is_unverified = incident.epoch.is_none(),
+            None => {}
         }
     }
 }

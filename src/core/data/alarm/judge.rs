@@ -71,7 +71,7 @@ pub struct Alarms {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub carried: BTreeMap<ClusterId, u64>,
-    /// The id of the last incident that was resumed for each sender.
+    /// The id of the last incident that was merged from each gateway.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[doc(hidden)]
     pub resumed: BTreeMap<NodeId, u64>,
@@ -151,6 +151,11 @@ pub struct Alarm {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub episode: Option<u64>,
+    /// Whether another table has told its receivers something, and no evaluation has confirmed its condition since. It
+    /// is sent again when one does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub is_unverified: bool,
 }
 
 /// Why an alarm has ended without a good value.
@@ -343,7 +348,7 @@ impl Alarms {
             let is_required = rules[at].is_expected && rules[at].one().is_some() && !finding.contains(&at);
             match own.filter(|finding| !alarm.lacks_sensor_in(finding)) {
                 Some(finding) if alarm.is_replaced_by(&finding, now) => {
-                    replacements.push((at, alarm.about.clone(), finding));
+                    replacements.push((at, alarm.about.clone(), finding, alarm.is_unverified));
                     end(alarm, Some(Ending::Replaced), now)
                 }
                 Some(finding) => {
@@ -368,10 +373,12 @@ impl Alarms {
                 }
             }
         });
-        for (at, about, finding) in replacements {
-            // Something has been wrong for the rule's delay already.
+        for (at, about, finding, was_unverified) in replacements {
             let mut alarm = Alarm::begin(&rules[at], about, &finding, now);
-            fire(&mut alarm, now, &mut self.last);
+            // Something has been wrong for the rule's delay already, unless a minority has only missed the value.
+            if !was_unverified {
+                fire(&mut alarm, now, &mut self.last);
+            }
             step(&mut alarm, &rules[at], finding, now, &mut self.last);
             self.alarms.push(alarm);
         }
@@ -379,6 +386,11 @@ impl Alarms {
         self.omitted = omitted.iter().sum();
         self.count_omitted(rules, &omitted, now);
         self.merge_oldest_ends(now);
+        debug_assert_eq!(
+            self.active().len(),
+            self.alarms.iter().filter(|alarm| alarm.is_on()).count(),
+            "a rule and subject have one active alarm"
+        );
     }
 
     /// Gives each sensor that several gateways read the name under which it has an alarm.
@@ -516,6 +528,12 @@ impl Alarms {
         }
     }
 
+    /// The firing alarms by their handles, and whether each is acknowledged.
+    pub(crate) fn firing_handles(&self) -> Vec<(u32, bool)> {
+        let firing = self.alarms.iter().filter(|alarm| alarm.state == State::Ringing && !alarm.told.is_empty());
+        firing.map(|alarm| (alarm.handle() as u32, alarm.seen.is_some())).collect()
+    }
+
     /// Acknowledges the alarm with this number. Returns false if no such alarm is firing.
     pub fn see(&mut self, number: u64, now: Wall) -> bool {
         let ringing = self.alarms.iter_mut().find(|alarm| alarm.fires_as(number));
@@ -575,6 +593,12 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
         }
         Verdict::Wrong => {
+            if alarm.is_unverified && !alarm.is_newer_than(&finding) {
+                alarm.is_unverified = false;
+                if alarm.seen.is_none() && alarm.told.values().any(Delivery::is_known) {
+                    alarm.notify(now);
+                }
+            }
             alarm.sight = finding.sight;
             alarm.unsure = None;
             note_problems(alarm, finding.problems, now);
@@ -587,21 +611,25 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
             }
         }
     }
-    if !is_ringing && next == State::Ringing {
+    if is_ringing {
+        repeat(alarm, rule, now);
+    } else if next == State::Ringing {
         fire(alarm, now, last);
     }
-    if let Some(valid) = rule.rule().seen_for_ms.map(Duration::from_millis)
-        && alarm.seen.is_some_and(|seen| seen + valid <= now)
-    {
+    true
+}
+
+/// Sends a firing alarm again when its acknowledgement expires, and at the rule's interval while it has none.
+pub(crate) fn repeat(alarm: &mut Alarm, rule: &Checked, now: Wall) {
+    let has_passed = |since: Option<Wall>, ms: u64| since.is_none_or(|since| since + Duration::from_millis(ms) <= now);
+    let (since, interval_ms) = match alarm.seen {
+        Some(seen) => (Some(seen), rule.rule().seen_for_ms),
+        None => (alarm.news_at, rule.rule().repeat_ms),
+    };
+    if interval_ms.is_some_and(|ms| has_passed(since, ms)) {
         alarm.seen = None;
         alarm.notify(now);
     }
-    let repeat =
-        if is_ringing && alarm.seen.is_none() { rule.rule().repeat_ms.map(Duration::from_millis) } else { None };
-    if repeat.is_some_and(|repeat| alarm.news_at.is_none_or(|at| at + repeat <= now)) {
-        alarm.notify(now);
-    }
-    true
 }
 
 /// When a condition will have lasted for the rule's delay. Never, while it is a contradiction that one reading explains.

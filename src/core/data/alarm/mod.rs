@@ -12,7 +12,8 @@
 //! - `routing`: which receivers an alarm goes to, with their hours and escalation.
 //! - `backlog`: what a receiver that is behind gets next.
 //! - `carried`: alarms that go on in a restored cluster.
-//! - `incident`: resumes an alarm that only its receiver knows.
+//! - `incident`: what a gateway knows about an alarm and documents may lack.
+//! - `merge`: brings such alarms into a table.
 //! - `limit_units`: the unit in which a limit counts.
 //! - `contradiction`: tells a contradiction that lasts from a single wrong reading.
 //! - `readers`: gateways that read the same device.
@@ -22,6 +23,7 @@ pub mod about;
 pub mod rule;
 pub mod look;
 pub(crate) mod incident;
+pub(crate) mod merge;
 pub mod judge;
 pub(crate) mod episode;
 pub(crate) mod adoption;

@@ -205,7 +205,7 @@ impl Alarms {
         self.counting().into_iter().filter_map(with_units).collect()
     }
 
-    pub(super) fn counting(&self) -> BTreeMap<&str, &Rule> {
+    pub(crate) fn counting(&self) -> BTreeMap<&str, &Rule> {
         let mut newest: BTreeMap<&str, (Wall, &Rule)> = BTreeMap::new();
         for (since, rule) in
             self.said.values().flat_map(|announced| announced.rules.iter().map(|rule| (announced.since, rule)))
@@ -414,16 +414,7 @@ mod tests {
         let mut alarms = ringing([("a", said(1, vec![rule(5.0, &[])], &["day"])), ("b", AlarmConfig::default())]);
         let alarm = Alarm { number: None, ..alarms.alarms[0].clone() };
         let region = RegionId::new("main").unwrap();
-        let incident = Incident {
-            region,
-            receiver: "day".into(),
-            alarm,
-            epoch: None,
-            may_be_overtaken: false,
-            is_unanswered: false,
-            request: None,
-        };
-        alarms.resume(node("a"), incident, at(1));
+        alarms.merge_incident(&node("a"), &Incident::new(&region, "day", &Alarm { rang: Some(at(1)), ..alarm }), at(1));
         alarms.judge(&[], BTreeMap::new(), at(5));
         let off = ReceiverStates { off_hours: ["day".to_owned()].into(), ..ReceiverStates::default() };
         alarms.route(&[node("a")], &[(node("a"), off)].into(), at(6));

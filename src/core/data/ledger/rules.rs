@@ -182,6 +182,12 @@ impl RuleSet {
         self.tables.iter().filter(|table| table.kind == ALARM && table.applies_in(region)).map(Table::read).collect()
     }
 
+    /// The readable alarms of a region that have one of these names.
+    pub(crate) fn alarms_named(&self, region: &RegionId, names: &BTreeSet<&str>) -> Vec<Rule> {
+        let is_named = |table: &&Table| table.kind == ALARM && table.applies_in(region) && names.contains(table.name());
+        self.tables.iter().filter(is_named).filter_map(|table| table.read().ok()).collect()
+    }
+
     /// The fusion rules of a gateway whose file says `local`. Agreed rules come first, and replace those of the same name.
     ///
     /// Every gateway estimates the groups of all regions. So a rule for some regions is narrowed to their `members`.

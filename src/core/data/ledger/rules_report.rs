@@ -44,10 +44,13 @@ pub struct RulesReport {
     /// From a region's leader, or from each of its gateways while it has none: the number of firing alarms, by rule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub ringing: BTreeMap<String, u64>,
-    /// The incidents that it asks their regions to resume.
+    /// From the same gateways, for senders in other regions: whether each firing alarm is acknowledged, by its handle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) firing: Option<Vec<(u32, bool)>>,
+    /// The incidents that it asks their regions to merge, and those of lost regions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incidents: Vec<Incident>,
-    /// Only from a region's leader: each gateway's last committed resume request.
+    /// Only from a region's leader: each gateway's last committed request to merge.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) resumed: BTreeMap<NodeId, u64>,
     /// Whether the gateway cannot deliver a firing alarm of a region that is down.
@@ -83,6 +86,13 @@ pub struct RuleWarnings {
     /// then do not report such losses themselves.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reports_lost: bool,
+}
+
+impl RuleWarnings {
+    /// The undelivered receivers, each with a rule, that fit into a report.
+    pub(crate) fn listed(undelivered: BTreeMap<&String, &String>) -> BTreeMap<String, String> {
+        undelivered.into_iter().take(WARNINGS_MAX).map(|(receiver, rule)| (receiver.clone(), rule.clone())).collect()
+    }
 }
 
 /// The digests of [`RulesReport::file`].

@@ -340,9 +340,7 @@ pub const TOLD: &str = "@told";
 pub const TELL: &str = "@tell";
 /// Channel of the episodes that the writer has found.
 pub(crate) const MISSED: &str = "@missed";
-/// Channel of the acknowledgements that the writer has taken without a leader.
-pub(crate) const SEEN: &str = "@seen";
-/// Channel of the alarms that the writer has notified as firing but not yet as ended.
+/// Channel of the writer's incidents: what it has sent, and what it has found without a leader.
 pub(crate) const INCIDENTS: &str = "@incidents";
 /// The history channel that records each correction. No replica entry uses it.
 #[doc(hidden)]

@@ -226,7 +226,7 @@ impl Replication {
             system::UPLINK => true,
             // A gateway's alarm rules apply in all regions, and regions send notifications on each other's behalf.
             system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
-            system::MISSED | system::SEEN | system::INCIDENTS => return Scope::Region,
+            system::MISSED | system::INCIDENTS => return Scope::Region,
             _ => system::is_forget(channel),
         };
         if needed { Scope::Global } else { self.params.scope }
@@ -384,7 +384,6 @@ impl Replication {
             || system::is_forget(channel)
             || name.starts_with(system::OUTPUT)
             || name == system::MISSED
-            || name == system::SEEN
             || name == system::INCIDENTS
         {
             self.flush_soon(cx, channel.clone());

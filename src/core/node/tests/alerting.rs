@@ -1,5 +1,6 @@
 //! Alarms through outages, restarts and expiry: none is missed, and none is cleared without evidence.
 
+mod lost_site;
 mod minority;
 mod pairs;
 
@@ -609,6 +610,16 @@ fn an_orderly_restart_loses_no_excursion_and_repeats_none() {
         fleet.restart("gw-1");
         assert_eq!(fleet.states(20), expected, "age {age}, wait {wait}");
     }
+}
+
+#[test]
+fn an_excursion_in_an_unfinished_upload_outlasts_a_crash() {
+    let mut fleet = Fleet::new(SINGLE, warm());
+    fleet.put("gw-1", 1.0);
+    fleet.put_batch("gw-1", &[(9.0, 900), (1.0, 800)]);
+    fleet.world.pass(Duration::from_millis(1500));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.causes(20), [(Some(Cause::Above), Some(Ending::Past))]);
 }
 
 #[test]

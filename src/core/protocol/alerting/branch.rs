@@ -1,108 +1,154 @@
-//! What this gateway has found without a leader, and the next leader has to know (W7).
+//! The alarms that a gateway evaluates while its region has no leader (W7).
 //!
-//! A minority may only be cut off from the others, so a condition is passed on only if this gateway has evidence of it.
-//! The limits of sensors are left to their own gateways.
+//! A branch begins as the table of the newest document, and is dropped as soon as there is a leader. What the leader
+//! has to know of it is listed as incidents all along.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::alarm::about::{About, Cause};
-use crate::alarm::episode::Episode;
-use crate::alarm::judge::{Alarm, State};
+use crate::alarm::incident::Incident;
+use crate::alarm::judge::{Alarm, Alarms, Delivery, State};
+use crate::alarm::look::Verdict;
+use crate::alarm::post::{Mark, Marks};
 use crate::alerting::Inputs;
-use crate::alerting::evaluator::Unconfirmed;
+use crate::alerting::shared_backlog::SharedBacklog;
 use crate::id::NodeId;
-use crate::time::{Mono, Now};
+use crate::ledger::rules_report::RuleWarnings;
+use crate::time::{Now, Wall};
+use crate::work::Looked;
 
-/// A new leader has this long to start an alarm of its own for a condition that goes on.
-pub(super) const HANDOVER: Duration = Duration::from_secs(10);
+/// Maximum number of delivered episodes that are remembered.
+const DELIVERED_MAX: usize = 256;
 
-/// An unconfirmed alarm that the owner has found itself.
 #[derive(Debug)]
-struct Condition {
-    episode: Episode,
-    is_on: bool,
-    is_delivered: bool,
-    has_evidence: bool,
-}
-
-#[derive(Debug, Default)]
 pub(super) struct Branch {
-    /// The conditions of the last evaluation without a leader, and when they were observed.
-    conditions: Vec<Condition>,
-    observed: Mono,
-    /// The ids of the episodes that have reached all their receivers, each with its gateway.
-    pub sent: BTreeSet<(u64, NodeId)>,
+    pub alarms: Alarms,
+    /// The alarms for display, without uncommitted numbers.
+    pub shown: Alarms,
+    /// Whether this gateway is the one that requests notifications of other regions.
+    pub requests_remote: bool,
+    /// The last alarm number in documents when the branch began.
+    last_agreed: u64,
+    /// What this gateway has sent since the last evaluation.
+    pub sent: Vec<Mark>,
+    /// The ids of the listed episodes that have reached all their receivers, each with its gateway.
+    pub delivered: BTreeSet<(u64, NodeId)>,
+    shared_backlog: SharedBacklog,
+    /// The receivers that its alarms cannot reach, if there are any.
+    pub flaws: Option<RuleWarnings>,
 }
 
 impl Branch {
-    /// Follows the alarms of a gateway without a leader.
-    pub(super) fn observe(&mut self, now: Now, inputs: &Inputs<'_>, unconfirmed: &Unconfirmed) {
-        let is_new = |it: &&Alarm| !unconfirmed.is_agreed(it) && !it.is_provisional() && it.episode.is_none();
-        let condition = |alarm: &Alarm| {
-            let episode = Episode::of(alarm, now.wall);
-            let has_evidence = has_evidence(inputs, &episode);
-            Condition { episode, is_on: alarm.is_on(), is_delivered: alarm.is_delivered(), has_evidence }
-        };
-        self.conditions = unconfirmed.alarms.alarms.iter().filter(is_new).map(condition).collect();
-        self.observed = now.mono;
-        self.sent.clone_from(&unconfirmed.delivered);
-    }
-
-    /// The conditions that go on. The next leader counts their delay from their start.
-    pub(super) fn ongoing(&self) -> impl Iterator<Item = &Episode> {
-        self.conditions.iter().filter(|it| it.is_on && it.has_evidence).map(|it| &it.episode)
-    }
-
-    /// The conditions that have fired, and have not reached all their receivers.
-    pub(super) fn undelivered(&self) -> impl Iterator<Item = &Episode> {
-        self.conditions.iter().filter(|it| it.is_due() && it.has_evidence).map(|it| &it.episode)
-    }
-
-    /// Takes the undelivered conditions for which the next leader has raised no alarm.
-    pub(super) fn take_ended(&mut self, now: Mono, inputs: &Inputs<'_>) -> Vec<Episode> {
-        let mut ended = Vec::new();
-        if now == self.observed {
-            return ended;
+    pub(super) fn new(committed: &Alarms) -> Self {
+        Self {
+            alarms: committed.clone(),
+            shown: committed.clone(),
+            requests_remote: false,
+            last_agreed: committed.last,
+            sent: Vec::new(),
+            delivered: BTreeSet::new(),
+            shared_backlog: SharedBacklog::new(committed),
+            flaws: None,
         }
-        self.sent.clear();
-        self.conditions.retain(|condition| {
-            let Episode { rule, about, .. } = &condition.episode;
-            let mut agreed = inputs.committed.alarms.iter().filter(|it| it.rule == *rule && it.about == *about);
-            match agreed.find(|it| it.is_on() && condition.is_on) {
-                Some(alarm) if alarm.state == State::Ringing => false,
-                // A gateway that has restarted may be yet to say so.
-                _ if now < self.observed + HANDOVER => true,
-                _ => {
-                    let is_due = condition.is_due() && has_evidence(inputs, &condition.episode);
-                    ended.extend(is_due.then(|| condition.episode.clone()));
-                    false
-                }
+    }
+
+    /// Whether documents know an alarm by its number.
+    pub(super) fn is_agreed(&self, alarm: &Alarm) -> bool {
+        alarm.number.is_some_and(|number| number <= self.last_agreed)
+    }
+
+    /// Before an evaluation is applied: takes the receipts, and distrusts what a minority cannot know.
+    pub(super) fn prepare(&mut self, now: Now, receipts: Marks, evaluation: &mut Looked) {
+        self.shared_backlog.repeat_newer_alarms(&mut self.alarms, now);
+        // A minority may lack the sensors that triggered an agreed alarm, so a partial group does not resolve it.
+        let agreed = self.alarms.alarms.iter().filter(|alarm| alarm.is_on() && self.is_agreed(alarm));
+        let agreed: BTreeSet<_> = agreed.map(|alarm| (&alarm.rule, &alarm.about)).collect();
+        for ((at, about), finding) in &mut evaluation.found {
+            if finding.is_partial
+                && finding.verdict == Verdict::Right
+                && agreed.contains(&(&evaluation.rules[*at].rule().name, about))
+            {
+                finding.verdict = Verdict::Unknown;
             }
-        });
-        ended
-    }
-}
-
-impl Condition {
-    fn is_due(&self) -> bool {
-        self.episode.is_due() && !self.is_delivered
-    }
-}
-
-/// Whether a broken link cannot explain the condition.
-fn has_evidence(inputs: &Inputs<'_>, episode: &Episode) -> bool {
-    let About { sensor, gateway, group, .. } = &episode.about;
-    match episode.peak.cause {
-        Some(Cause::Above | Cause::Below) => group.is_some(),
-        Some(Cause::Disagree | Cause::Unhealthy) => true,
-        Some(Cause::Silent | Cause::CannotTell) => {
-            sensor.as_deref().and_then(|it| it.split_once(':')).is_some_and(|(node, _)| node == inputs.me().as_str())
         }
+        let agreed = receipts.marks.into_iter().filter(|mark| mark.number <= self.last_agreed);
+        self.alarms.mark_all(&agreed.chain(receipts.unconfirmed).chain(self.sent.drain(..)).collect::<Vec<_>>());
+        let delivered = self.alarms.alarms.iter().filter(|alarm| alarm.is_delivered());
+        self.delivered.extend(delivered.filter_map(|it| Some((it.episode?, it.about.sensor_key()?.origin))));
+        while self.delivered.len() > DELIVERED_MAX {
+            self.delivered.pop_first();
+        }
+    }
+
+    /// After an evaluation was applied: updates what is shown, and which receivers cannot be reached.
+    pub(super) fn finish(&mut self, inputs: &Inputs<'_>, now: Wall) {
+        self.shown = self.alarms.clone();
+        self.shown.alarms.iter_mut().for_each(|it| it.number = it.number.filter(|it| *it <= self.last_agreed));
+        let mut undelivered = self.alarms.undelivered(now);
+        let deliveries =
+            |receiver: &str| self.alarms.alarms.iter().any(|it| self.is_ours(inputs, it.told.get(receiver)));
+        undelivered.retain(|receiver, _| deliveries(receiver));
+        self.flaws = (!undelivered.is_empty()).then(|| RuleWarnings {
+            undelivered: RuleWarnings::listed(undelivered),
+            reaches_others: !self.alarms.has_unheard(now),
+            ..RuleWarnings::default()
+        });
+    }
+
+    /// Whether this gateway sends or requests a notification. It has no receipts for the others.
+    fn is_ours(&self, inputs: &Inputs<'_>, delivery: Option<&Delivery>) -> bool {
+        delivery.is_some_and(|delivery| match &delivery.by {
+            Some(by) if !inputs.cluster.is_remote(by) => by == inputs.me(),
+            _ => self.requests_remote,
+        })
+    }
+
+    /// The acknowledgements, pending alarms and unsent alarms that no document has. The limits of sensors are left to
+    /// their own gateways (W12).
+    pub(super) fn incidents(&self, inputs: &Inputs<'_>) -> Vec<Incident> {
+        let region = &inputs.params.region;
+        let agreed: BTreeMap<_, _> = inputs.committed.alarms.iter().map(|it| ((it.number, it.rang), it.seen)).collect();
+        let mut incidents = Vec::new();
+        for alarm in self.alarms.alarms.iter().filter(|alarm| !alarm.is_provisional()) {
+            let is_new = !self.is_agreed(alarm) && alarm.episode.is_none();
+            let has_evidence = is_new && has_evidence(inputs, alarm);
+            let is_listed = match alarm.state {
+                State::Waiting => has_evidence && alarm.about.sensor.is_none() || is_own_absence(inputs, alarm),
+                State::Ringing => alarm.seen > agreed.get(&(alarm.number, alarm.rang)).copied().flatten(),
+                State::Over | State::Unknown => false,
+            };
+            incidents.extend(is_listed.then(|| Incident::unsent(region, "", alarm)));
+            // A lost gateway gives the evidence only when it has restarted.
+            if has_evidence || (is_new && alarm.about.gateway.is_some()) {
+                let is_unsent = |it: &Delivery| {
+                    let has_sender = it.by.as_ref().is_some_and(|by| inputs.is_alive(by));
+                    !it.is_known() && (!has_sender || self.is_ours(inputs, Some(it)))
+                };
+                let unsent = alarm.told.iter().filter(|(_, delivery)| is_unsent(delivery));
+                let incident = |to| Incident { lacks_evidence: !has_evidence, ..Incident::unsent(region, to, alarm) };
+                incidents.extend(unsent.map(|(to, _)| incident(to)));
+            }
+        }
+        incidents
+    }
+}
+
+/// Whether a broken link cannot explain an alarm. A minority may only be cut off from the others.
+pub(super) fn has_evidence(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
+    let About { gateway, group, .. } = &alarm.about;
+    match alarm.violation().cause {
+        Some(Cause::Above | Cause::Below) => group.is_some() || alarm.episode.is_some(),
+        Some(Cause::Disagree | Cause::Unhealthy) => true,
         Some(Cause::Lost) => {
             let info = gateway.as_deref().and_then(|name| inputs.info(&NodeId::new(name).ok()?));
-            info.is_some_and(|info| episode.since < info.start.wall())
+            info.is_some_and(|info| alarm.since < info.start.wall())
         }
-        _ => false,
+        _ => is_own_absence(inputs, alarm),
     }
+}
+
+/// Whether an alarm is about a sensor of this gateway that gives no value.
+fn is_own_absence(inputs: &Inputs<'_>, alarm: &Alarm) -> bool {
+    matches!(alarm.violation().cause, Some(Cause::Silent | Cause::CannotTell))
+        && alarm.about.sensor_key().is_some_and(|key| key.origin == *inputs.me())
 }

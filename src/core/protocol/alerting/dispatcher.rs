@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::alarm::judge::{Ending, State};
 use crate::alarm::post::{ABROAD_MAX, Letters, Mark, Marks, Notification};
-use crate::alerting::evaluator::Unconfirmed;
+use crate::alerting::branch::Branch;
 use crate::alerting::flapping::Flapping;
 use crate::alerting::receivers::Receivers;
 use crate::alerting::{Fact, Inputs, Leadership};
@@ -90,7 +90,8 @@ impl Dispatcher {
         &mut self,
         cx: &mut Cx<'_>,
         inputs: &Inputs<'_>,
-        unconfirmed: Option<&Unconfirmed>,
+        unconfirmed: Option<&Branch>,
+        of_lost_regions: Vec<Notification>,
         facts: &mut Vec<Fact>,
     ) {
         // While the newest document is from before our start, its notifications may have been sent already.
@@ -109,13 +110,14 @@ impl Dispatcher {
             }
             return;
         }
-        own.extend(requested_of_us(inputs));
+        own.extend(requested_of_us(inputs).into_iter().chain(of_lost_regions));
         self.update_receipts(cx.now.mono, inputs, &own);
         self.publish_receipts(inputs, facts);
         let undelivered =
             own.iter().filter(|it| is_firing_request(it) && self.receivers.is_reported(&it.to) && !self.is_sent(it));
         let regions: BTreeSet<&RegionId> = undelivered.filter_map(|it| it.region.as_ref()).collect();
-        self.has_undelivered_request = regions.into_iter().any(|region| !inputs.has_live_member(region));
+        self.has_undelivered_request =
+            !regions.is_empty() && !regions.is_subset(&inputs.live_regions().iter().collect());
         self.find_requested_after_hours(&own);
         for notification in own.into_iter().filter(|it| !is_starting || it.region.is_none()) {
             self.send(cx, notification);
@@ -264,11 +266,7 @@ fn is_firing_request(notification: &Notification) -> bool {
 }
 
 /// The notifications of this region that this gateway sends, and those that it requests of other regions.
-fn due(
-    inputs: &Inputs<'_>,
-    unconfirmed: Option<&Unconfirmed>,
-    is_current: bool,
-) -> (Vec<Notification>, Vec<Notification>) {
+fn due(inputs: &Inputs<'_>, unconfirmed: Option<&Branch>, is_current: bool) -> (Vec<Notification>, Vec<Notification>) {
     let mut own = Vec::new();
     let mut remote = Vec::new();
     let requests = inputs.has_other_regions && inputs.leadership == Leadership::Own;

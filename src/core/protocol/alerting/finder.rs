@@ -31,8 +31,13 @@ const UPLOAD_PAUSE: Duration = Duration::from_secs(3);
 const UPLOAD_MAX: Duration = Duration::from_secs(60);
 /// The wall clock has stepped if it differs by this much from the time that has passed.
 const STEP_MIN: Duration = Duration::from_secs(2);
+/// Beyond this many ended episodes of an unfinished upload, those of one subject are merged.
+const UNSORTED_MAX: usize = 512;
 /// Maximum number of remembered alarms.
 const ALARMED_MAX: usize = 2048;
+
+/// The rule, subject, cause, start and end of alarms, by their numbers.
+type Alarmed = BTreeMap<u64, (String, About, Option<Cause>, Wall, Wall)>;
 
 /// A reading of the second series, and whether it counts for its sensor and for its groups.
 #[derive(Debug)]
@@ -62,14 +67,16 @@ pub(super) struct Finder {
     /// When the first and the last reading of an upload arrived, and its readings for the second series.
     upload: Option<(Mono, Mono)>,
     uploaded: Vec<Late>,
+    /// Those of sensors in the order of their arrival, so that a crash before the upload's end loses no excursion.
+    unsorted: Series,
     /// The rest of the upload that is being evaluated, oldest first, and the groups that it forms.
     sorted: VecDeque<Late>,
     groups: Option<Groups>,
     /// Ended episodes: those to be listed now, and those that wait for the end of their upload.
     pub ended: Vec<Episode>,
     pub past: Vec<Episode>,
-    /// The times of committed alarms, by their numbers. Late readings of those times are no news.
-    alarmed: BTreeMap<u64, (String, About, Option<Cause>, Wall, Wall)>,
+    /// The committed alarms. Late readings of their times are no news.
+    alarmed: Alarmed,
 }
 
 impl Finder {
@@ -120,6 +127,16 @@ impl Finder {
                 }
             }
             let (for_sensor, for_groups) = (has_limit && is_older, has_group && is_late(time));
+            if for_sensor {
+                self.unsorted.check_sensor(limits, key, &reading, now.wall);
+                self.live.has_changed |= std::mem::take(&mut self.unsorted.has_changed);
+                // Such an episode is about the past: its end is no all-clear.
+                self.unsorted.ended.last_mut().into_iter().for_each(|episode| episode.resolved = None);
+                if self.unsorted.ended.len() > UNSORTED_MAX {
+                    let ended = std::mem::take(&mut self.unsorted.ended);
+                    ended.into_iter().for_each(|episode| episode.merge_into(&mut self.unsorted.ended));
+                }
+            }
             if for_sensor || for_groups {
                 self.uploaded.push(Late { key: key.clone(), reading, for_sensor, for_groups });
             }
@@ -250,18 +267,32 @@ impl Finder {
             self.live.report(|it| it.valid <= Some(now.wall));
         }
         for episode in self.late.ended.drain(..).chain(self.live.ended.extract_if(.., |it| it.start.is_none())) {
-            let is_known = self.alarmed.values().any(|(rule, about, cause, since, until)| {
-                (rule, about, *cause) == (&episode.rule, &episode.about, episode.peak.cause)
-                    && *since <= episode.until
-                    && episode.since <= *until
-            });
-            if !is_known {
+            if !is_alarmed(&self.alarmed, &episode) {
                 Episode { resolved: None, ..episode }.merge_into(&mut self.past);
             }
         }
         if self.sorted.is_empty() {
             self.ended.append(&mut self.past);
             self.upload = (!self.uploaded.is_empty()).then_some((now.mono, last));
+            self.unsorted = Series::default();
+            for late in self.uploaded.iter().filter(|late| late.for_sensor) {
+                self.unsorted.check_sensor(limits, &late.key, &late.reading, now.wall);
+            }
         }
     }
+
+    /// The excursions in the readings that wait for the end of their upload, as far as they show without sorting.
+    pub(super) fn unevaluated(&self) -> impl Iterator<Item = &Episode> {
+        let found = self.unsorted.ended.iter().chain(self.unsorted.open.values().filter(|it| it.is_due()));
+        found.filter(|episode| !is_alarmed(&self.alarmed, episode))
+    }
+}
+
+/// Whether a committed alarm covers a part of an episode.
+fn is_alarmed(alarmed: &Alarmed, episode: &Episode) -> bool {
+    alarmed.values().any(|(rule, about, cause, since, until)| {
+        (rule, about, *cause) == (&episode.rule, &episode.about, episode.peak.cause)
+            && *since <= episode.until
+            && episode.since <= *until
+    })
 }

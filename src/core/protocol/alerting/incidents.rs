@@ -1,9 +1,10 @@
-//! The incidents that this gateway has opened at its receivers, which it keeps on disk (W13).
+//! This gateway's incidents, which it keeps on disk (W13).
 //!
-//! A region may lose an alarm that a receiver knows: an unconfirmed one in a restart, an agreed one with its epoch. The sender
-//! then asks the region to resume it, so that it ends on evidence like any other. It does the same after a notification that may
-//! have arrived after newer ones of another sender.
+//! A region's documents may lack what a receiver was sent: an unconfirmed message, one of a former epoch, or one that
+//! arrived after newer ones of another sender. They also lack what a branch has found. The gateway lists such incidents
+//! until a committed document has merged them.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,35 +12,41 @@ use std::time::Duration;
 use crate::alarm::about::About;
 use crate::alarm::incident::Incident;
 use crate::alarm::judge::{Alarm, Ending, State};
+use crate::alarm::merge::HANDOVER;
 use crate::alarm::post::Notification;
+use crate::alerting::branch::has_evidence;
+use crate::alerting::evaluator::UNCONFIRMED_AFTER;
 use crate::alerting::listing::Room;
-use crate::alerting::{Fact, Inputs};
-use crate::id::RegionId;
+use crate::alerting::{Fact, Inputs, Leadership};
+use crate::id::{NodeId, RegionId};
 use crate::ledger::epoch::ALARM_SPAN;
-use crate::ledger::rules_report::RulesReport;
 use crate::state::entry::{VALUE_BYTES_MAX, Value};
 use crate::system;
-use crate::time::{Mono, Now};
+use crate::time::{Mono, Now, Wall};
 
 /// Maximum number of incidents in memory. The disk has the newest ones that fit into an entry.
 const INCIDENTS_MAX: usize = 4096;
 /// Up to this many, each change is stored at once. Beyond that it waits for the next tick.
 const STORED_AT_ONCE_MAX: usize = 32;
-/// Maximum total size of the resume requests in a report, in bytes.
-const REQUEST_BYTES_MAX: usize = 8 * 1024;
-/// Delay of the resume request for a possibly superseded notification. A further notification makes it unnecessary.
+/// Maximum total size of the incidents in a report, in bytes.
+const LISTED_BYTES_MAX: usize = 16 * 1024;
+/// Delay of the request for a possibly superseded notification. A further notification makes it unnecessary.
 const NEXT_WITHIN: Duration = Duration::from_secs(60);
 
-/// A region, a rule, its subject, and a receiver.
-type IncidentKey = (RegionId, String, About, String);
+/// A region, a rule, its subject, a receiver, and for an unsent alarm the time when it fired.
+type IncidentKey = (RegionId, String, About, String, Option<Wall>);
 
 #[derive(Debug, Default)]
 pub(super) struct Incidents {
     all: BTreeMap<IncidentKey, Incident>,
     /// Unconfirmed alarms that are being sent. No document has them, so they are stored before the receiver answers.
     in_flight: BTreeMap<IncidentKey, Incident>,
-    /// Until when each postponed resume request waits.
+    /// Until when each postponed request waits.
     postponed: BTreeMap<IncidentKey, Mono>,
+    /// Since when each region with an open incident has had no live gateway.
+    lost_since: BTreeMap<RegionId, Mono>,
+    /// The last time at which this region had no leader.
+    leaderless_at: Mono,
     last_request: u64,
     has_changed: bool,
 }
@@ -49,15 +56,34 @@ impl Incidents {
     pub(crate) fn recall(&mut self, earlier: Vec<Incident>) {
         for incident in earlier {
             self.last_request = self.last_request.max(incident.request.unwrap_or_default());
-            self.all.entry(key_of(&incident)).or_insert(incident);
+            self.all.entry(key_of(&incident)).or_insert(Incident { is_region_lost: false, ..incident });
             self.has_changed = true;
         }
+    }
+
+    /// Adds an unsent incident, unless it is known and only its value has changed.
+    pub(super) fn add(&mut self, incident: Incident) {
+        let key = key_of(&incident);
+        let state = |it: &Incident| (it.alarm.state, it.alarm.seen, it.alarm.over);
+        if self.all.get(&key).is_none_or(|known| state(known) != state(&incident)) {
+            self.all.insert(key, incident);
+            self.has_changed = true;
+        }
+    }
+
+    /// Replaces the unsent incidents of a region.
+    pub(super) fn set_unsent(&mut self, region: &RegionId, unsent: Vec<Incident>) {
+        let unsent: BTreeMap<_, _> = unsent.into_iter().map(|incident| (key_of(&incident), incident)).collect();
+        let count = self.all.len();
+        self.all.retain(|key, it| !it.is_unanswered || it.region != *region || unsent.contains_key(key));
+        self.has_changed |= self.all.len() < count;
+        unsent.into_values().for_each(|incident| self.add(incident));
     }
 
     /// Stores the unconfirmed alarms whose delivery has begun, so that they get their end after a crash.
     pub(super) fn on_sending(&mut self, home: &RegionId, notifications: &[Notification], facts: &mut Vec<Fact>) {
         for notification in notifications {
-            let incident = Incident { is_unanswered: true, ..incident_of(home, notification) };
+            let incident = unanswered(home, notification);
             self.in_flight.insert(key_of(&incident), incident);
         }
         if !notifications.is_empty() {
@@ -68,7 +94,7 @@ impl Incidents {
     /// An attempt to send a notification has succeeded or failed.
     pub(super) fn on_attempt_ended(&mut self, home: &RegionId, notification: &Notification) {
         if notification.unconfirmed {
-            self.has_changed |= self.in_flight.remove(&key_of(&incident_of(home, notification))).is_some();
+            self.has_changed |= self.in_flight.remove(&key_of(&unanswered(home, notification))).is_some();
         }
     }
 
@@ -82,18 +108,21 @@ impl Incidents {
         facts: &mut Vec<Fact>,
     ) {
         let Alarm { state, number, ended, .. } = notification.alarm;
+        self.has_changed |= self.all.remove(&key_of(&unanswered(home, notification))).is_some();
         if ended == Some(Ending::Past) {
             return;
         }
         let is_doubtful = notification.unconfirmed || overtaken_at.is_some();
         let incident = Incident {
             epoch: if is_doubtful { None } else { number.map(|number| number / ALARM_SPAN) },
-            may_be_overtaken: overtaken_at.is_some() && !notification.unconfirmed,
+            // The owner of an alarm with a number may have ended it meanwhile.
+            may_be_overtaken: is_doubtful && !notification.id.is_empty(),
             ..incident_of(home, notification)
         };
         // An offline site cannot withdraw its request. So this may be a duplicate, whose receipt the site has not
         // recorded either.
-        let is_unnoted = |known: &Incident| known.epoch.is_none() && known.alarm == incident.alarm;
+        let is_unnoted =
+            |known: &Incident| known.epoch.is_none() && known.is_open() && known.alarm.rang == incident.alarm.rang;
         if notification.region.is_some()
             && !is_doubtful
             && state == State::Ringing
@@ -118,10 +147,10 @@ impl Incidents {
 
     /// Handles a notification that another region withdraws because the receiver's hours have ended. If the
     /// receiver already has the alarm, that region may have missed the receipt, and would hold back the resolution. So
-    /// the region is asked to resume the incident.
+    /// the region is asked to merge the incident.
     pub(crate) fn on_requested_after_hours(&mut self, notification: Notification) {
         let Notification { region: Some(region), to, alarm, .. } = notification else { return };
-        if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to))
+        if let Some(incident) = self.all.get_mut(&(region, alarm.rule, alarm.about, to, None))
             && incident.alarm.rang == alarm.rang
             && incident.epoch.take().is_some()
         {
@@ -129,10 +158,14 @@ impl Incidents {
         }
     }
 
-    /// Requests the resumption of each incident until its region's documents record it.
+    /// Requests the merge of each incident until its region's documents record it.
     pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, facts: &mut Vec<Fact>) {
+        if inputs.leadership == Leadership::None {
+            self.leaderless_at = now.mono;
+        }
+        self.follow_other_regions(now, inputs);
         let mut epochs = BTreeMap::new();
-        let mut confirmed = BTreeMap::new();
+        let merged = LazyCell::new(|| last_merged(inputs));
         self.postponed.retain(|_, until| now.mono < *until);
         self.all.retain(|key, incident| {
             let (region, ..) = key;
@@ -140,7 +173,14 @@ impl Incidents {
             if incident.epoch >= Some(epoch) || self.postponed.contains_key(key) {
                 return true;
             }
-            let resumed = *confirmed.entry(region.clone()).or_insert_with(|| last_resumed(inputs, region));
+            incident.lacks_evidence = incident.lacks_evidence && !has_evidence(inputs, &incident.alarm);
+            if incident.lacks_evidence {
+                // A gateway that has restarted may be yet to say so.
+                let waits = now.mono < self.leaderless_at + HANDOVER;
+                self.has_changed |= !waits;
+                return waits;
+            }
+            let resumed = merged.get(region).copied().unwrap_or_default();
             match incident.request {
                 Some(id) if id > resumed => return true,
                 Some(_) => {
@@ -153,7 +193,7 @@ impl Incidents {
                 }
             }
             self.has_changed = true;
-            incident.request.is_some() || (incident.alarm.state == State::Ringing && !incident.is_unanswered)
+            incident.request.is_some() || incident.is_open()
         });
         let has_expired = !self.all.is_empty() && inputs.entry(inputs.me(), system::INCIDENTS).is_none();
         if self.has_changed || has_expired {
@@ -161,20 +201,58 @@ impl Incidents {
         }
     }
 
-    /// The firing alarms that this gateway has sent to a receiver.
-    pub(super) fn open_at<'a>(&'a self, receiver: &'a str) -> impl Iterator<Item = &'a Incident> {
-        self.all.values().filter(move |it| it.receiver == receiver && it.alarm.state == State::Ringing)
+    /// Notes which open incidents of other regions are acknowledged or over there, and whose region is lost (W15).
+    fn follow_other_regions(&mut self, now: Now, inputs: &Inputs<'_>) {
+        let live = LazyCell::new(|| inputs.live_regions());
+        let firing = LazyCell::new(|| firing_by_region(inputs));
+        let earlier = std::mem::take(&mut self.lost_since);
+        for incident in self.all.values_mut().filter(|it| it.is_open() && it.region != inputs.params.region) {
+            if let Some(firing) = firing.get(&incident.region) {
+                let is_seen = firing.get(&(incident.alarm.handle() as u32)).copied();
+                let seen = (is_seen == Some(true)).then(|| incident.alarm.seen.unwrap_or(now.wall));
+                self.has_changed |= (incident.has_ended, incident.alarm.seen) != (is_seen.is_none(), seen);
+                (incident.has_ended, incident.alarm.seen) = (is_seen.is_none(), seen);
+            }
+            incident.is_region_lost = !live.contains(&incident.region) && {
+                let since = earlier.get(&incident.region).copied().unwrap_or(now.mono);
+                self.lost_since.insert(incident.region.clone(), since);
+                let is_member = || inputs.cluster.regions(now.wall).contains_key(&incident.region);
+                !incident.has_ended && since + UNCONFIRMED_AFTER <= now.mono && is_member()
+            };
+        }
     }
 
-    /// The oldest resume requests of each region, in order. The limited space is filled round-robin by region, so that
-    /// a dead region does not block the others.
-    pub(super) fn requests(&self) -> Vec<Incident> {
-        let mut requested: Vec<&Incident> = self.all.values().filter(|it| it.request.is_some()).collect();
-        requested.sort_by_key(|it| (&it.region, it.request));
-        let regions = requested.chunk_by(|a, b| a.region == b.region);
+    /// The firing alarms that this gateway has sent to a receiver.
+    pub(super) fn open_at<'a>(&'a self, receiver: &'a str) -> impl Iterator<Item = &'a Incident> {
+        self.all.values().filter(move |it| it.receiver == receiver && it.is_open())
+    }
+
+    fn listable(&self) -> impl Iterator<Item = &Incident> {
+        self.all.values().filter(|it| it.request.is_some() || it.is_region_lost)
+    }
+
+    /// The oldest requests of each region, in order, and then its other incidents if it is lost. The limited space is
+    /// filled round-robin by region, so that a dead region does not block the others.
+    pub(super) fn listed(&self) -> Vec<Incident> {
+        let mut listed: Vec<&Incident> = self.listable().collect();
+        listed.sort_by_key(|it| (&it.region, it.request.is_none(), it.request));
+        let regions = listed.chunk_by(|a, b| a.region == b.region);
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
-        Room(REQUEST_BYTES_MAX).fill(ranked.into_iter().map(|(_, it)| *it))
+        Room(LISTED_BYTES_MAX).fill(ranked.into_iter().map(|(_, it)| *it))
+    }
+
+    /// What this gateway has to list, and what the live others list. An outpost's acknowledgements do not count.
+    pub(super) fn of_all_gateways<'a>(&self, inputs: &'a Inputs<'_>) -> Vec<(&'a NodeId, Incident)> {
+        let mut all: Vec<_> = self.listable().map(|incident| (inputs.me(), incident.clone())).collect();
+        for (writer, report) in inputs.reports_with("incidents").filter(|(writer, _)| *writer != inputs.me()) {
+            let is_outpost = inputs.roster.outposts().any(|it| it == writer);
+            for mut incident in report.incidents {
+                incident.alarm.seen.take_if(|_| is_outpost);
+                all.push((writer, incident));
+            }
+        }
+        all
     }
 
     fn store(&mut self, facts: &mut Vec<Fact>) {
@@ -193,43 +271,38 @@ impl Incidents {
 }
 
 fn incident_of(home: &RegionId, notification: &Notification) -> Incident {
-    let Alarm { rule, about, state, since, sight, rang, severity, evidence, news, number, episode, .. } =
-        notification.alarm.clone();
-    // Repeats of a firing alarm are the same incident.
-    let news = if state == State::Ringing { 0 } else { news };
-    Incident {
-        region: notification.region.as_ref().unwrap_or(home).clone(),
-        receiver: notification.to.clone(),
-        alarm: Alarm {
-            rule,
-            about,
-            state,
-            since,
-            sight,
-            rang,
-            severity,
-            evidence,
-            news,
-            number,
-            episode,
-            ..Alarm::default()
-        },
-        epoch: None,
-        may_be_overtaken: false,
-        is_unanswered: false,
-        request: None,
-    }
+    let Notification { region, to, id, alarm, .. } = notification;
+    // The number of an unconfirmed alarm means nothing outside its branch.
+    let alarm = Alarm { number: alarm.number.filter(|_| !id.is_empty()), ..alarm.clone() };
+    Incident::new(region.as_ref().unwrap_or(home), to, &alarm)
+}
+
+fn unanswered(home: &RegionId, notification: &Notification) -> Incident {
+    Incident { is_unanswered: true, ..incident_of(home, notification) }
 }
 
 fn key_of(incident: &Incident) -> IncidentKey {
-    let Incident { region, receiver, alarm, .. } = incident;
-    (region.clone(), alarm.rule.clone(), alarm.about.clone(), receiver.clone())
+    let Incident { region, receiver, alarm, is_unanswered, .. } = incident;
+    let fired = is_unanswered.then(|| alarm.rang.unwrap_or_default());
+    (region.clone(), alarm.rule.clone(), alarm.about.clone(), receiver.clone(), fired)
 }
 
-/// The last request of this gateway that a committed document of a region has.
-fn last_resumed(inputs: &Inputs<'_>, region: &RegionId) -> u64 {
-    let reports = inputs.replica.system_values::<RulesReport>();
-    let resumed = reports.filter_map(|(node, report)| Some((node, *report.resumed.get(inputs.me())?)));
-    let in_region = resumed.filter(|(node, _)| inputs.info(node).is_some_and(|info| info.region == *region));
-    in_region.map(|(_, id)| id).max().unwrap_or_default()
+/// The last request of this gateway that a committed document of each region has.
+fn last_merged(inputs: &Inputs<'_>) -> BTreeMap<RegionId, u64> {
+    let reports = inputs.reports_with("resumed");
+    let mut merged: Vec<_> =
+        reports.filter_map(|(node, it)| Some((*it.resumed.get(inputs.me())?, inputs.info(node)?.region))).collect();
+    merged.sort();
+    merged.into_iter().map(|(id, region)| (region, id)).collect()
+}
+
+/// For the regions that report it, whether each firing alarm is acknowledged, by its handle.
+fn firing_by_region(inputs: &Inputs<'_>) -> BTreeMap<RegionId, BTreeMap<u32, bool>> {
+    let mut regions = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (node, report) in inputs.reports_with("firing") {
+        if let Some((firing, info)) = report.firing.zip(inputs.info(node)) {
+            regions.entry(info.region).or_default().extend(firing);
+        }
+    }
+    regions
 }

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::alarm::judge::Alarms;
+use crate::alarm::judge::{Alarm, Alarms};
 use crate::alarm::post::AlarmConfig;
 use crate::alarm::rule::{Checked, Rule};
 use crate::alerting::Fact;
 use crate::fusion::params::Rules;
 use crate::id::{Index, NodeId, RegionId, Voter};
 use crate::ledger::rules::{ALARM, RuleSet};
+use crate::ledger::rules_report::RulesReport;
 use crate::params::Params;
 use crate::replica::Replica;
 use crate::roster::Roster;
@@ -106,8 +107,13 @@ impl Inputs<'_> {
         node == self.me() || matches!(self.cluster.liveness(node), Some(Liveness::Alive | Liveness::Suspect))
     }
 
-    pub(super) fn has_live_member(&self, region: &RegionId) -> bool {
-        self.replica.system_values::<NodeInfo>().any(|(node, info)| info.region == *region && self.is_alive(node))
+    /// The regions in which a gateway is believed to be alive.
+    pub(super) fn live_regions(&self) -> BTreeSet<RegionId> {
+        self.replica
+            .system_values::<NodeInfo>()
+            .filter(|(node, _)| self.is_alive(node))
+            .map(|(_, it)| it.region)
+            .collect()
     }
 
     /// The gateways of this region that have an entry, by name.
@@ -127,6 +133,41 @@ impl Inputs<'_> {
     pub(super) fn is_for_this_region(&self, rule: &Checked) -> bool {
         let mut alarms = self.rule_set.tables.iter().filter(|table| table.kind == ALARM);
         alarms.any(|table| table.regions.contains(&self.params.region) && table.name() == rule.rule().name)
+    }
+
+    /// The live gateways that have receivers, those of this region first.
+    pub(super) fn senders(&self, alarms: &Alarms) -> Vec<NodeId> {
+        let living = alarms.said.iter().filter(|(node, config)| !config.sends.is_empty() && self.is_alive(node));
+        let mut senders: Vec<NodeId> = living.map(|(node, _)| node.clone()).collect();
+        senders.sort_by_key(|node| self.cluster.is_remote(node));
+        senders
+    }
+
+    /// Applies the silences to the alarms of a region, and names the receivers that `is_due` accepts and their senders.
+    pub(super) fn route(
+        &self,
+        alarms: &mut Alarms,
+        region: &RegionId,
+        is_due: impl Fn(&Alarm, &str) -> bool,
+        now: Wall,
+    ) {
+        if alarms.alarms.is_empty() {
+            return;
+        }
+        alarms.silence(&self.rule_set.silences, region, now);
+        if self.roster.is_region_closed(region) {
+            alarms.alarms.iter_mut().filter(|alarm| alarm.is_on()).for_each(|alarm| alarm.silenced = true);
+        }
+        let senders = self.senders(alarms);
+        let reports = senders.iter().filter_map(|node| Some((node.clone(), self.replica.system(node)?)));
+        alarms.route_where(&senders, &reports.collect(), is_due, now);
+    }
+
+    /// The reports of live gateways that may have a field. Most have none of those that alerting reads, and are not decoded.
+    pub(super) fn reports_with<'a>(&'a self, field: &'a str) -> impl Iterator<Item = (&'a NodeId, RulesReport)> {
+        let reports = self.replica.of_channel(RulesReport::NAME);
+        let reports = reports.filter(move |(node, entry)| entry.value.as_str().contains(field) && self.is_alive(node));
+        reports.filter_map(|(node, entry)| Some((node, entry.value.read().ok()?)))
     }
 
     /// Takes the newest rules and receivers into `alarms`. Those of a dead gateway stay until it is removed (W1).

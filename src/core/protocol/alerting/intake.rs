@@ -50,9 +50,8 @@ impl<'a> Intake<'a> {
         Self { inputs, listed, aliases }
     }
 
-    /// Before an evaluation is applied: lets open episodes say since when their conditions hold. Those of a branch count
-    /// only for a new leader, which has not seen better.
-    pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked, is_new_leader: bool) {
+    /// Before an evaluation is applied: lets open episodes say since when their conditions hold.
+    pub(super) fn prepare(&self, alarms: &mut Alarms, evaluation: &mut Looked) {
         let running = || self.listed.iter().filter(|(node, _)| self.inputs.is_alive(node)).map(|(_, missed)| missed);
         let ongoing = running().flat_map(|missed| {
             let ended = missed.episodes.iter().map(|(_, episode)| episode).chain(&missed.open);
@@ -75,9 +74,6 @@ impl<'a> Intake<'a> {
                     evaluation.found.insert(subject, Finding::new(Verdict::Unknown, alarm.sight.clone()));
                 }
             }
-        }
-        if is_new_leader {
-            running().flat_map(|missed| &missed.branch).for_each(|episode| backdate(alarms, episode));
         }
     }
 

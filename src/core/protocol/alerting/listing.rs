@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::alarm::about::{Cause, Sight};
 use crate::alarm::episode::Episode;
-use crate::alerting::branch::Branch;
 use crate::alerting::finder::Finder;
 use crate::alerting::{Fact, Inputs, Leadership};
 use crate::id::NodeId;
@@ -51,9 +50,6 @@ pub(super) struct Missed {
     late: Vec<Episode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
-    /// The conditions that went on when this gateway last evaluated without a leader.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub branch: Vec<Episode>,
     /// The episodes of any gateway that it has delivered without a leader.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     sent: BTreeSet<(u64, NodeId)>,
@@ -67,8 +63,8 @@ impl Missed {
     /// The entry without what changes at every reading.
     fn outline(&self) -> Self {
         let mut outline = self.clone();
-        let Self { open, ongoing, late, branch, .. } = &mut outline;
-        for episode in [open, ongoing, late, branch].into_iter().flatten() {
+        let Self { open, ongoing, late, .. } = &mut outline;
+        for episode in [open, ongoing, late].into_iter().flatten() {
             (episode.until, episode.valid, episode.lag_ms, episode.peak) = Default::default();
         }
         outline
@@ -82,6 +78,8 @@ pub(super) struct Listing {
     last: u64,
     /// Ended episodes without room in the log.
     waiting: Vec<Episode>,
+    /// The episodes that this gateway's branch has delivered.
+    pub delivered: BTreeSet<(u64, NodeId)>,
     published: Missed,
     published_at: Mono,
     /// Whether the disk has to get the entry at the next tick, and not only with the next readings.
@@ -105,10 +103,10 @@ impl Listing {
     }
 
     /// Drops the records that are done, and adds new ones.
-    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, finder: &mut Finder, branch: &mut Branch) {
+    pub(super) fn tick(&mut self, now: Now, inputs: &Inputs<'_>, finder: &mut Finder) {
         let adopted = inputs.committed.backfilled.get(inputs.me()).copied().unwrap_or_default();
         self.log.retain(|id, _| *id > adopted);
-        for episode in finder.ended.drain(..).chain(branch.take_ended(now.mono, inputs)) {
+        for episode in finder.ended.drain(..) {
             if self.waiting.len() < UNMERGED_MAX {
                 self.waiting.push(episode);
             } else {
@@ -146,15 +144,16 @@ impl Listing {
     }
 
     /// Publishes the change that readings have caused, so that it reaches the disk with them.
-    pub(super) fn on_checked(&mut self, now: Mono, finder: &mut Finder, branch: &Branch, facts: &mut Vec<Fact>) {
+    pub(super) fn on_checked(&mut self, now: Mono, finder: &mut Finder, facts: &mut Vec<Fact>) {
         let count = self.log.len() + self.waiting.len() + finder.live.open.len() + finder.ended.len();
         if std::mem::take(&mut finder.live.has_changed) && count <= STORED_AT_ONCE_MAX {
-            self.publish(now, self.entry(finder, branch), facts);
+            self.publish(now, self.entry(finder), facts);
         }
     }
 
     /// Publishes the entry if it is due.
-    pub(super) fn refresh(&mut self, now: Mono, inputs: &Inputs<'_>, entry: Missed, facts: &mut Vec<Fact>) {
+    pub(super) fn refresh(&mut self, now: Mono, inputs: &Inputs<'_>, finder: &Finder, facts: &mut Vec<Fact>) {
+        let entry = self.entry(finder);
         let is_due = match inputs.entry(inputs.me(), system::MISSED) {
             None => entry != Missed::default(),
             Some(_) if entry.outline() != self.published.outline() => true,
@@ -178,12 +177,12 @@ impl Listing {
         (self.published, self.published_at) = (entry, now);
     }
 
-    pub(super) fn entry(&self, finder: &Finder, branch: &Branch) -> Missed {
+    fn entry(&self, finder: &Finder) -> Missed {
         let mut room = Room(ENDED_BYTES_MAX);
         // A log that was restored from two entries may be too long for one.
         let log = self.log.iter().take_while(|record| room.take(record)).map(|(id, it)| (*id, it.clone()));
         let (starts, episodes) = log.partition(|(id, episode)| episode.start == Some(*id));
-        let unlisted = self.waiting.iter().chain(&finder.ended).chain(&finder.past).chain(branch.undelivered());
+        let unlisted = self.waiting.iter().chain(&finder.ended).chain(&finder.past).chain(finder.unevaluated());
         let mut unlisted = unlisted.peekable();
         let open = std::iter::from_fn(|| unlisted.next_if(|episode| room.take(episode)));
         let mut open: Vec<Episode> = open.cloned().collect();
@@ -197,8 +196,7 @@ impl Listing {
             open,
             is_cut: ongoing.len() < finder.live.open.len(),
             ongoing,
-            sent: room.fill(branch.sent.iter().rev()).into_iter().collect(),
-            branch: room.fill(branch.ongoing()),
+            sent: room.fill(self.delivered.iter().rev()).into_iter().collect(),
             late: room.fill(finder.late.open.values()),
         }
     }

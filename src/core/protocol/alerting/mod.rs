@@ -5,15 +5,15 @@
 //! - [`evaluator`]: evaluates the rules, as the leader or while there is none.
 //! - [`presence`]: which gateways and regions should exist, and whether they are lost.
 //! - [`finder`], [`listing`] and [`intake`]: a sensor's gateway finds and lists its excursions, and the owner adopts them.
-//! - [`replay`] and [`branch`]: what a new owner has to know of the time before it.
-//! - [`acknowledgements`]: those that were given without a leader.
+//! - [`replay`]: the readings that the previous owner may not have seen.
+//! - [`branch`]: the table of a gateway without a leader.
 //! - [`dispatcher`], [`receivers`] and [`flapping`]: send notifications, and try again.
-//! - [`incidents`]: what receivers know, in case a region loses it.
+//! - [`incidents`]: what this gateway knows and documents may lack, for the owner to merge.
+//! - [`lost_regions`]: repeats and escalates the alarms of regions in which no gateway runs.
 //! - [`shared_backlog`]: resolutions that both sides of a split may send.
 //!
 //! Invariant: missing information never resolves an alarm, and never drops a notification.
 
-mod acknowledgements;
 mod branch;
 mod dispatcher;
 mod evaluator;
@@ -23,18 +23,18 @@ mod incidents;
 mod inputs;
 mod intake;
 mod listing;
+mod lost_regions;
 mod presence;
 mod receivers;
 mod replay;
 mod shared_backlog;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::alarm::incident::Incident;
-use crate::alarm::judge::Alarms;
+use crate::alarm::judge::{Alarm, Alarms};
 use crate::alarm::post::{AlarmConfig, Notification, ReceiverStates};
 use crate::cx::Cx;
-use crate::event::RefusedCommand;
 use crate::id::{Channel, NodeId, RegionId};
 use crate::ledger::rules_report::RuleWarnings;
 use crate::reading::Reading;
@@ -44,8 +44,6 @@ use crate::system;
 use crate::time::{Mono, Now, Wall};
 use crate::work::Looked;
 
-use acknowledgements::Acknowledgements;
-use branch::Branch;
 use dispatcher::Dispatcher;
 use evaluator::Evaluator;
 use finder::Finder;
@@ -77,8 +75,6 @@ pub(crate) struct Alerting {
     evaluator: Evaluator,
     finder: Finder,
     listing: Listing,
-    branch: Branch,
-    acknowledgements: Acknowledgements,
     dispatcher: Dispatcher,
     incidents: Incidents,
     facts: Vec<Fact>,
@@ -93,16 +89,10 @@ impl Alerting {
     /// Does what is due: called every second, and when a document is committed.
     pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
         self.publish_config(inputs);
-        // Only while there is no leader: afterwards, unconfirmed alarms list only the receivers that were notified.
-        if let Some(unconfirmed) = self.evaluator.unconfirmed().filter(|it| it.shown.is_some()) {
-            self.branch.observe(cx.now, inputs, unconfirmed);
-        }
         self.list_episodes(cx.now, inputs, false);
         self.evaluator.recent.follow(self.finder.limits.as_ref());
-        let unconfirmed = self.evaluator.unconfirmed().and_then(|it| it.shown.as_ref());
-        self.acknowledgements.tick(cx.now, inputs, unconfirmed, &mut self.facts);
         self.incidents.tick(cx.now, inputs, &mut self.facts);
-        self.evaluator.tick(cx, inputs, &mut self.facts);
+        self.evaluator.tick(cx, inputs, &self.incidents, &mut self.facts);
         self.dispatch(cx, inputs);
     }
 
@@ -114,21 +104,30 @@ impl Alerting {
 
     fn list_episodes(&mut self, now: Now, inputs: &Inputs<'_>, is_final: bool) {
         self.finder.tick(now, inputs, is_final);
-        self.listing.tick(now, inputs, &mut self.finder, &mut self.branch);
-        let entry = self.listing.entry(&self.finder, &self.branch);
-        self.listing.refresh(now.mono, inputs, entry, &mut self.facts);
+        self.listing.delivered = self.evaluator.branch.as_ref().map(|it| it.delivered.clone()).unwrap_or_default();
+        self.listing.tick(now, inputs, &mut self.finder);
+        self.listing.refresh(now.mono, inputs, &self.finder, &mut self.facts);
     }
 
     /// The rules were evaluated.
     pub(crate) fn on_evaluated(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>, evaluation: Looked) {
-        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &mut self.facts);
+        self.evaluator.on_evaluated(cx.now, inputs, evaluation, &mut self.incidents, &mut self.facts);
         if inputs.leadership == Leadership::None {
+            self.incidents.tick(cx.now, inputs, &mut self.facts);
             self.dispatch(cx, inputs);
         }
     }
 
     fn dispatch(&mut self, cx: &mut Cx<'_>, inputs: &Inputs<'_>) {
-        self.dispatcher.tick(cx, inputs, self.evaluator.unconfirmed(), &mut self.facts);
+        let is_sender = inputs.has_other_regions && !inputs.params.alarms.sends.is_empty();
+        let lost = if is_sender { self.lost_regions(inputs, cx.now.wall) } else { BTreeMap::new() };
+        self.dispatcher.tick(
+            cx,
+            inputs,
+            self.evaluator.branch.as_ref(),
+            lost_regions::due(inputs, &lost),
+            &mut self.facts,
+        );
         let started = std::mem::take(&mut self.dispatcher.started_unconfirmed);
         self.incidents.on_sending(&inputs.params.region, &started, &mut self.facts);
         for notification in self.dispatcher.requested_after_hours.drain(..) {
@@ -149,8 +148,12 @@ impl Alerting {
             let overtaken_at = self.dispatcher.may_be_overtaken(notification).then_some(now.mono);
             self.incidents.on_sent(home, notification, overtaken_at, &mut self.facts);
         }
-        if outcome.is_ok() && notification.unconfirmed && notification.region.is_none() {
-            self.evaluator.on_sent_unconfirmed(notification.mark(now.wall, Ok(())));
+        if let Some(branch) = &mut self.evaluator.branch
+            && outcome.is_ok()
+            && notification.unconfirmed
+            && notification.region.is_none()
+        {
+            branch.sent.push(notification.mark(now.wall, Ok(())));
         }
         self.dispatcher.on_sent(now, notification, outcome, &mut self.facts);
     }
@@ -180,7 +183,7 @@ impl Alerting {
         readings: &[(Channel, Reading)],
     ) {
         self.finder.check(now, me, replica, readings);
-        self.listing.on_checked(now.mono, &mut self.finder, &self.branch, &mut self.facts);
+        self.listing.on_checked(now.mono, &mut self.finder, &mut self.facts);
     }
 
     /// These readings have expired from the replica.
@@ -193,7 +196,6 @@ impl Alerting {
         match channel.as_str() {
             system::TOLD => self.dispatcher.recall(value.read().unwrap_or_default()),
             system::INCIDENTS => self.incidents.recall(value.read().unwrap_or_default()),
-            system::SEEN => self.acknowledgements.recall(value.read().unwrap_or_default()),
             system::MISSED => self.listing.recall(value.read().unwrap_or_default(), &mut self.finder),
             _ => {}
         }
@@ -208,18 +210,30 @@ impl Alerting {
         is_firing
     }
 
-    /// Without a leader, lists the acknowledgement of an alarm. The caller has to store it.
+    /// Stores the acknowledgement of an alarm whose region has no leader. Returns false if none fires with this number.
     pub(crate) fn acknowledge_unconfirmed(
         &mut self,
+        now: Now,
         inputs: &Inputs<'_>,
+        region: &RegionId,
         number: u64,
-        now: Wall,
-    ) -> Result<(), RefusedCommand> {
-        let shown = self.evaluator.unconfirmed().and_then(|it| it.shown.as_ref());
-        // A leader that this gateway cannot reach may know the number.
-        let alarm = shown.unwrap_or(inputs.committed).alarms.iter().find(|alarm| alarm.fires_as(number));
-        let is_listed = alarm.is_some_and(|alarm| self.acknowledgements.add(alarm, now, &mut self.facts));
-        if is_listed { Ok(()) } else { Err(RefusedCommand::NoLeader) }
+    ) -> bool {
+        let mut lost = self.lost_regions(inputs, now.wall);
+        let own = self.evaluator.branch.as_ref().map_or(inputs.committed, |branch| &branch.shown);
+        let table = if *region == inputs.params.region { own } else { lost.entry(region.clone()).or_default() };
+        let Some(alarm) = table.alarms.iter().find(|alarm| alarm.fires_as(number)) else { return false };
+        let incident = Incident::unsent(region, "", &Alarm { seen: Some(now.wall), ..alarm.clone() });
+        if let Some(branch) = self.evaluator.branch.as_mut().filter(|_| *region == inputs.params.region) {
+            branch.alarms.see(incident.alarm.handle(), now.wall);
+        }
+        self.incidents.add(incident);
+        self.incidents.tick(now, inputs, &mut self.facts);
+        true
+    }
+
+    /// The firing alarms of the regions in which no gateway runs.
+    pub(crate) fn lost_regions(&self, inputs: &Inputs<'_>, now: Wall) -> BTreeMap<RegionId, Alarms> {
+        lost_regions::tables(inputs, &self.incidents.of_all_gateways(inputs), now)
     }
 
     /// These receivers are outside their hours.
@@ -247,9 +261,9 @@ impl Alerting {
         self.incidents.open_at(receiver)
     }
 
-    /// The incidents that this gateway asks their regions to resume.
-    pub(crate) fn incidents_to_resume(&self) -> Vec<Incident> {
-        self.incidents.requests()
+    /// The incidents that this gateway lists for the others.
+    pub(crate) fn listed_incidents(&self) -> Vec<Incident> {
+        self.incidents.listed()
     }
 
     /// The alarms as this gateway has evaluated them since it leads.
@@ -259,7 +273,7 @@ impl Alerting {
 
     /// This gateway's evaluated alarms, as leader or while there is no leader.
     pub(crate) fn evaluated(&self) -> Option<&Alarms> {
-        self.leading().or_else(|| self.evaluator.unconfirmed()?.shown.as_ref())
+        self.leading().or_else(|| Some(&self.evaluator.branch.as_ref()?.shown))
     }
 
     /// Warnings about ineffective rules, while this gateway leads. Without a leader, only about undelivered alarms.

@@ -53,8 +53,14 @@ async fn answer(api: &Api, caller: &Caller, method: Method, gateway: &str, token
         return forward_to_signer(api, caller, method, gateway, token).await.unwrap_or_else(invalid);
     }
     let Some(linked) = LinkSigner::new(api.keyring.identity()).verify(token) else { return invalid() };
-    let Some(list) = alarms::of_region(api, &linked.region).await else { return unavailable() };
-    let ringing = list.alarms.into_iter().filter(|row| row.state == judge::State::Ringing);
+    let rows = match alarms::of_lost_region(api, &linked.region).await {
+        Some(rows) => rows,
+        None => match alarms::of_region(api, &linked.region).await {
+            Some(list) => list.alarms,
+            None => return unavailable(),
+        },
+    };
+    let ringing = rows.into_iter().filter(|row| row.state == judge::State::Ringing);
     let mut ringing = ringing.map(|row| (alarm_of(&row), row));
     let fired = rfc3339(linked.fired);
     // An unconfirmed alarm fires at another time on each gateway, and again when it gets a number.

@@ -17,7 +17,7 @@ use crate::http::remote::{self, regions};
 use crate::http::routes::checkpoints::redirect;
 use crate::http::routes::commands;
 use crate::http::state::Api;
-use sensorctl_core::alarm::judge::{Alarm, Delivery, State as Ring};
+use sensorctl_core::alarm::judge::{Alarm, Delivery, HANDLE_BIT, State as Ring};
 use sensorctl_core::alarm::silence::Silence;
 use sensorctl_core::event::Command;
 use sensorctl_core::id::{NodeId, RegionId};
@@ -82,7 +82,10 @@ pub(super) async fn list(
                     list.omitted += theirs.omitted;
                     list.rules = list.rules.max(theirs.rules);
                 }
-                Err(_) => list.silent.push(other.to_string()),
+                Err(_) => {
+                    list.alarms.extend(of_lost_region(&api, &other).await.into_iter().flatten());
+                    list.silent.push(other.to_string());
+                }
             }
         }
     }
@@ -105,6 +108,12 @@ pub(super) async fn of_region(api: &Api, region: &RegionId) -> Option<AlarmList>
     Some(other.json(api, HERE, TIMEOUT).await.ok()?.1)
 }
 
+/// The firing alarms of a region in which no gateway runs, as their senders know them. `None` if there are none.
+pub(super) async fn of_lost_region(api: &Api, region: &RegionId) -> Option<Vec<AlarmRow>> {
+    let table = api.node.inspect(|node, now| node.alarms_of_lost_regions(now.wall)).await.ok()?.remove(region)?;
+    Some(table.alarms.iter().map(|alarm| row(alarm, region, false, true)).collect())
+}
+
 fn leader_of(view: &View, region: &RegionId) -> Option<NodeId> {
     view.regions.iter().find(|known| known.id == *region)?.leader.clone()
 }
@@ -120,7 +129,7 @@ fn row(alarm: &Alarm, region: &RegionId, is_alone: bool, unconfirmed: bool) -> A
     };
     AlarmRow {
         id: number.map(id),
-        number: alarm.number,
+        number: alarm.number.filter(|number| number & HANDLE_BIT == 0),
         name: alarm.rule.clone(),
         state: alarm.state,
         region: region.to_string(),
@@ -153,6 +162,9 @@ pub(super) async fn seen(State(api): State<Api>, Path(id): Path<String>) -> Resu
     let number = number_of(number).ok_or_else(wrong)?;
     if let Some(region) = region.filter(|region| *region != api.node.params().region.as_str()) {
         let region = commands::parse_region(region)?;
+        if of_lost_region(&api, &region).await.is_some() {
+            return commands::run(&api, Command::SeeAlarmOfLostRegion { region, number }, TIMEOUT).await;
+        }
         let gateway = of_region(&api, &region).await.and_then(|list| NodeId::new(&list.answered_by).ok());
         let gateway = gateway.or(leader_of(&api.node.view().await?, &region));
         let gateway = gateway.ok_or_else(|| Failure::not_found(format!("no leader is known for region {region}")))?;

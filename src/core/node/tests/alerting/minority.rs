@@ -38,13 +38,13 @@ fn a_site_without_a_majority_notifies_through_the_hub() {
 }
 
 #[test]
-fn an_unconfirmed_alarm_that_no_leader_takes_over_gets_its_end() {
+fn an_unconfirmed_alarm_gets_a_number_and_its_end_from_the_next_leader() {
     let mut fleet = Fleet::new(FLAT, Rule { gateway: Some("gw-3".into()), for_ms: 30_000, ..gateways(When::Lost) });
     fleet.world.kill("gw-2");
     fleet.world.kill("gw-3");
     assert_eq!(fleet.states(50), [State::Ringing]);
     fleet.restart("gw-2");
-    assert_eq!(fleet.states(10), []);
+    assert_eq!(fleet.states(10), [State::Ringing], "with its number");
     fleet.restart("gw-3");
     assert_eq!(fleet.states(10), [State::Over]);
 }
@@ -237,7 +237,9 @@ fn a_lost_majority_is_reported_although_the_receiver_failed_until_it_was_back() 
     fleet.restart("gw-3");
     fleet.world.pass(SECONDS(20));
     fleet.world.failing.clear();
-    assert_eq!(fleet.causes(40), [(Some(Cause::Lost), Some(Ending::Past)); 2]);
+    let mut causes = fleet.causes(40);
+    causes.sort_by_key(|(cause, _)| cause.is_some());
+    assert_eq!(causes, [(None, None), (None, None), (Some(Cause::Lost), None), (Some(Cause::Lost), None)]);
 }
 
 #[test]
@@ -263,8 +265,8 @@ fn an_alarm_that_fires_again_after_an_unconfirmed_end_is_a_new_unacknowledged_me
     fleet.put("gw-1", 9.0);
     fleet.world.pass(SECONDS(20));
     let messages: Vec<_> = fleet.world.told.iter().map(|(_, it)| (it.alarm.state, it.alarm.news)).collect();
-    assert_eq!(messages, [(State::Over, 2), (State::Ringing, 3)]);
-    assert_eq!(fleet.world.told[1].1.alarm.seen, None);
+    assert_eq!(messages, [(State::Over, 2), (State::Ringing, 1)]);
+    assert_eq!((fleet.world.told[1].1.alarm.number, fleet.world.told[1].1.alarm.seen), (Some(2), None));
 }
 
 #[test]

@@ -1,0 +1,225 @@
+//! Merges an alarm of another table: of a gateway without a leader, of a former epoch, or of a restored cluster (W13).
+//!
+//! What fires on either side fires, and receipts and acknowledgements are united. A merge sends nothing again by itself.
+//! It marks the alarm as unverified, and the next evaluation decides.
+//!
+//! Invariant: a rule and subject have at most one active alarm.
+
+use std::time::Duration;
+
+use crate::alarm::judge::{Alarm, Alarms, Delivery, Ending, State, end, resolve};
+use crate::time::Wall;
+
+/// A table may begin its own alarm for a condition this long before it learns of the other side's.
+pub(crate) const HANDOVER: Duration = Duration::from_secs(10);
+
+impl Alarms {
+    /// Merges `theirs`. Returns the alarm if this table lacked it, and it fires now under the next number.
+    pub(crate) fn merge(&mut self, theirs: Alarm, now: Wall) -> Option<&mut Alarm> {
+        let active = self.alarms.iter().position(|it| it.is_on() && it.has_subject_of(&theirs));
+        let firing = active.filter(|at| self.alarms[*at].state == State::Ringing);
+        let is_end_delivered = !theirs.told.is_empty() && theirs.told.values().all(|it| it.news >= theirs.news);
+        match (theirs.state, active, firing) {
+            (State::Waiting, None, _) => self.alarms.push(theirs),
+            (State::Waiting, Some(at), None) if theirs.continues_as(&self.alarms[at], now) => {
+                self.alarms[at].since = self.alarms[at].since.min(theirs.since);
+            }
+            (State::Ringing, _, Some(at)) => self.alarms[at].unite(theirs, now),
+            (State::Ringing, pending, None) => return self.adopt_firing(theirs, pending, now),
+            (State::Over, _, Some(at)) if is_end_delivered => self.alarms[at].unite_with_end(theirs, now),
+            (State::Over, ..) if !is_end_delivered => self.adopt_ended(theirs, active, now),
+            _ => {}
+        }
+        None
+    }
+
+    /// Adds a firing alarm, unless this table has ended it. It takes the place of a pending one.
+    fn adopt_firing(&mut self, mut theirs: Alarm, pending: Option<usize>, now: Wall) -> Option<&mut Alarm> {
+        let mut ended = self.alarms.iter_mut().rev().filter(|it| !it.is_on() && it.has_subject_of(&theirs));
+        if let Some(ours) = ended.find(|ours| ours.is_unsent_end_of(&theirs)) {
+            for (receiver, their) in theirs.told {
+                let news = their.news.min(ours.news.saturating_sub(1));
+                let delivery = ours.told.entry(receiver).or_insert(Delivery { news, ..their });
+                delivery.at = delivery.at.or(their.at);
+            }
+            return None;
+        }
+        if let Some(at) = pending {
+            // The pending alarm keeps its delay if it is about something else. Only a receiver needs an end then.
+            if self.alarms[at].sight.cause != theirs.sight.cause {
+                end(&mut theirs, Some(Ending::Replaced), now);
+                self.adopt_ended(theirs, pending, now);
+                return None;
+            }
+            if theirs.told.is_empty() && !theirs.continues_as(&self.alarms[at], now) {
+                return None;
+            }
+            self.alarms.remove(at);
+        }
+        Some(self.insert(theirs, None, now))
+    }
+
+    /// Adds an ended alarm that a receiver lacks, before the `active` one. Several gateways may have found the same.
+    fn adopt_ended(&mut self, theirs: Alarm, active: Option<usize>, now: Wall) {
+        let overlaps = |ours: &&mut Alarm| {
+            ours.has_subject_of(&theirs)
+                && ours.rang.is_some()
+                && ours.violation().cause == theirs.violation().cause
+                && Some(ours.since) <= theirs.over
+                && ours.over.or(ours.evidence).is_none_or(|until| theirs.since <= until)
+        };
+        match self.alarms.iter_mut().filter(|_| theirs.ended == Some(Ending::Past)).find(overlaps) {
+            Some(ours) => theirs.told.into_keys().for_each(|receiver| _ = ours.told.entry(receiver).or_default()),
+            None => _ = self.insert(theirs, active, now),
+        }
+    }
+
+    /// Gives an alarm the next number. Receivers get a subject's alarms in the order of the list.
+    fn insert(&mut self, alarm: Alarm, before: Option<usize>, now: Wall) -> &mut Alarm {
+        self.last += 1;
+        let at = before.unwrap_or(self.alarms.len());
+        self.alarms.insert(at, Alarm { number: Some(self.last), news_at: Some(now), ..alarm });
+        &mut self.alarms[at]
+    }
+}
+
+impl Alarm {
+    pub(crate) fn has_subject_of(&self, other: &Self) -> bool {
+        self.rule == other.rule && self.about == other.about
+    }
+
+    /// Whether `ours` stands for the same condition as this alarm of the other side, and not for a later one.
+    fn continues_as(&self, ours: &Self, now: Wall) -> bool {
+        let is_same = match self.episode.zip(ours.episode) {
+            Some((theirs, ours)) => theirs == ours,
+            None => Some(ours.since) <= self.seen || now < ours.since + HANDOVER,
+        };
+        is_same && self.sight.cause == ours.sight.cause && ours.problems.is_subset(&self.problems)
+    }
+
+    /// Whether this ended alarm will close `theirs` at its receivers. An end that they already have may have come first.
+    fn is_unsent_end_of(&self, theirs: &Self) -> bool {
+        let is_same = self.rang == theirs.rang;
+        let lacks_end = |receiver| self.told.get(receiver).map_or(is_same, |it: &Delivery| it.news < self.news);
+        (is_same || (self.last_wrong.is_some() && self.over >= Some(theirs.since))) && theirs.told.keys().all(lacks_end)
+    }
+
+    /// Both sides fire.
+    fn unite(&mut self, theirs: Self, now: Wall) {
+        let is_same = self.rang == theirs.rang;
+        if theirs.seen.is_some() && theirs.continues_as(self, now) {
+            self.seen = self.seen.max(theirs.seen);
+        } else if self.rang < theirs.rang && self.seen.take_if(|seen| Some(*seen) < theirs.rang).is_some() {
+            // The other side has resolved this alarm and fired a new one, which nobody has acknowledged.
+            self.is_unverified = true;
+        }
+        if is_same {
+            self.raise_revision(theirs.news);
+        }
+        for (receiver, their) in theirs.told {
+            let delivery = self.told.entry(receiver).or_default();
+            delivery.at = delivery.at.or(their.at);
+            delivery.news = delivery.news.max(if is_same { their.news } else { 0 });
+        }
+        // A receiver gets the number of this alarm by one more message, unless somebody has acknowledged it.
+        if self.seen.is_some() {
+            self.told.values_mut().filter(|it| it.news == 0 && it.is_known()).for_each(|it| it.news = self.news);
+        }
+    }
+
+    /// This side fires, and the receivers of `theirs` have got an end.
+    fn unite_with_end(&mut self, theirs: Self, now: Wall) {
+        if self.rang != theirs.rang {
+            // That end may have come after our start.
+            let has_start = |receiver| self.told.get(receiver).is_some_and(|it: &Delivery| it.news == self.news);
+            self.is_unverified |= theirs.told.keys().any(has_start);
+            return;
+        }
+        if self.episode > theirs.episode && self.news > theirs.news {
+            // It has been sent again for the next episode.
+            return;
+        }
+        if self.episode.is_some()
+            && (self.episode, theirs.ended) == (theirs.episode, None)
+            && self.evidence <= theirs.evidence
+        {
+            // The sensor's gateway has ended this episode.
+            self.raise_revision(theirs.news - 1);
+            resolve(self, theirs.sight, theirs.evidence, now);
+            self.told.extend(theirs.told.into_iter().map(|(to, it)| (to, Delivery { news: self.news, ..it })));
+            return;
+        }
+        // If the condition holds again, it is a new excursion for the receivers.
+        self.raise_revision(theirs.news);
+        self.seen.take_if(|seen| theirs.evidence.is_none_or(|resolved| *seen < resolved));
+        self.evidence = self.evidence.max(theirs.evidence);
+        self.has_reported_gap = false;
+        self.is_unverified = true;
+    }
+
+    /// Skips the revisions that the other side has used: receivers drop a message whose revision they have.
+    fn raise_revision(&mut self, used: u64) {
+        let next = self.news.max(used);
+        self.told.values_mut().filter(|it| it.news == self.news).for_each(|delivery| delivery.news = next);
+        self.news = next;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::alarm::about::Sight;
+
+    fn at(second: u64) -> Wall {
+        Wall::from_millis(second * 1000)
+    }
+
+    /// An alarm that fired at `second`, with the revision that each receiver has.
+    fn firing(second: u64, told: &[(&str, u64)]) -> Alarm {
+        let delivery = |news| Delivery { news, at: (news > 0).then_some(at(second)), ..Delivery::default() };
+        let told = told.iter().map(|(to, news)| ((*to).to_owned(), delivery(*news))).collect();
+        let (since, rang) = (at(second), Some(at(second)));
+        Alarm { state: State::Ringing, number: Some(1), news: 1, since, rang, told, ..Alarm::default() }
+    }
+
+    #[test]
+    fn the_order_of_merges_does_not_matter_and_a_repeated_one_changes_nothing() {
+        let past = Alarm { state: State::Over, ended: Some(Ending::Past), over: Some(at(5)), ..firing(1, &[("a", 0)]) };
+        let acknowledged = Alarm { seen: Some(at(30)), ..firing(20, &[]) };
+        let sides = [firing(20, &[("a", 1)]), firing(20, &[("b", 0)]), acknowledged, past];
+        for start in [None, Some(Alarm { since: at(25), ..Alarm::default() }), Some(firing(22, &[]))] {
+            let orders = (0..256).map(|n| [n % 4, n / 4 % 4, n / 16 % 4, n / 64]);
+            for order in orders.filter(|order| (0..4).all(|side| order.contains(&side))) {
+                let mut alarms = Alarms { alarms: start.iter().cloned().collect(), last: 1, ..Alarms::default() };
+                for side in order.into_iter().chain(order) {
+                    alarms.merge(sides[side].clone(), at(100));
+                }
+                let unsent = |it: &Alarm| Vec::from_iter(it.told.iter().map(|(to, it)| (to.clone(), it.news == 0)));
+                let result: Vec<_> = alarms.alarms.iter().map(|it| (it.state, it.seen, unsent(it))).collect();
+                let expected = [
+                    (State::Over, None, vec![("a".to_owned(), true)]),
+                    (State::Ringing, Some(at(30)), vec![("a".to_owned(), false), ("b".to_owned(), true)]),
+                ];
+                assert_eq!(result, expected, "{start:?}, {order:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_old_acknowledgement_does_not_cover_a_later_alarm() {
+        let mut alarms = Alarms { alarms: vec![firing(50, &[])], ..Alarms::default() };
+        alarms.merge(Alarm { seen: Some(at(30)), ..firing(20, &[]) }, at(100));
+        assert_eq!(alarms.alarms[0].seen, None);
+    }
+
+    #[test]
+    fn only_an_end_after_the_start_of_an_alarm_closes_it() {
+        for (over, alarms_after) in [(at(2), 2), (at(4), 1)] {
+            let ended = Alarm { state: State::Over, over: Some(over), news: 2, ..firing(1, &[("a", 1)]) };
+            let ended = Alarm { last_wrong: Some(Sight::default()), ..ended };
+            let mut alarms = Alarms { alarms: vec![ended], last: 1, ..Alarms::default() };
+            alarms.merge(firing(3, &[("a", 1)]), at(5));
+            assert_eq!(alarms.alarms.len(), alarms_after, "{over:?}");
+        }
+    }
+}

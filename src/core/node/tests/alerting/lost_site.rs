@@ -1,0 +1,84 @@
+//! The firing alarms of a site in which no gateway runs.
+
+use super::*;
+
+/// A site whose alarm has been sent to `duty`. It repeats every 100 s, and after 150 s escalates to `boss` at `gw-2`.
+fn site_with_an_alarm() -> Fleet {
+    let escalate = vec!["boss".into()];
+    let rule = Rule { repeat_ms: Some(100_000), escalate, escalate_after_ms: Some(150_000), ..warm() };
+    let mut fleet = Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], rule, |params| {
+        params.retain = SECONDS(3600);
+        params.fusion = Rules::new(FusionParams { ttl_ms: 3_600_000, ..FusionParams::default() }).unwrap();
+        params.alarms.sends.extend((params.node.as_str() == "gw-2").then(|| "boss".to_owned()));
+    });
+    fleet.put("shop-1", 9.0);
+    assert_eq!(fleet.received(5), ["duty Ringing"]);
+    fleet
+}
+
+impl Fleet {
+    /// Like `states`, with the receivers, in alphabetical order.
+    fn received(&mut self, seconds: u64) -> Vec<String> {
+        self.world.pass(SECONDS(seconds));
+        let mut all: Vec<_> =
+            self.world.told.drain(..).map(|(_, it)| format!("{} {:?}", it.to, it.alarm.state)).collect();
+        all.sort();
+        all
+    }
+}
+
+#[test]
+fn the_alarm_of_a_dead_site_repeats_escalates_and_ends_when_the_site_is_back() {
+    let mut fleet = site_with_an_alarm();
+    fleet.world.kill("shop-1");
+    assert_eq!(fleet.received(90), [""; 0]);
+    assert_eq!(fleet.received(50), ["duty Ringing"]);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.received(50), ["boss Ringing"]);
+    assert_eq!(fleet.received(50), ["boss Ringing", "duty Ringing"]);
+    fleet.restart("shop-1");
+    assert!(fleet.received(20).len() <= 2, "the site may send what is overdue before it hears of the hub");
+    fleet.put("shop-1", 1.0);
+    assert_eq!(fleet.received(300), ["boss Over", "duty Over"]);
+}
+
+#[test]
+fn the_alarm_of_a_dead_site_is_acknowledged_on_any_gateway_and_the_site_learns_of_it() {
+    let mut fleet = site_with_an_alarm();
+    fleet.world.kill("shop-1");
+    fleet.world.pass(SECONDS(40));
+    fleet.world.ask("gw-3", Command::SeeAlarmOfLostRegion { region: region("shop"), number: 1 });
+    assert_eq!(fleet.world.replies.last().unwrap().2, Reply::Done);
+    assert_eq!(fleet.received(300), [""; 0]);
+    fleet.restart("shop-1");
+    assert_eq!(fleet.received(300), [""; 0]);
+    assert!(fleet.world.nodes["shop-1"].alarms().unwrap().alarms[0].seen.is_some());
+}
+
+#[test]
+fn an_alarm_that_was_acknowledged_stays_so_when_its_site_dies() {
+    let mut fleet = site_with_an_alarm();
+    fleet.world.ask("shop-1", Command::SeeAlarm { number: 1 });
+    fleet.world.pass(SECONDS(5));
+    fleet.world.kill("shop-1");
+    fleet.restart("gw-1");
+    assert_eq!(fleet.received(400), [""; 0]);
+}
+
+#[test]
+fn an_alarm_that_another_sender_has_ended_is_not_repeated_when_its_site_dies() {
+    let mut fleet =
+        Fleet::with(&[("hub", &THREE), ("shop", &["shop-1"])], Rule { repeat_ms: Some(100_000), ..warm() }, |it| {
+            it.retain = SECONDS(3600);
+            it.alarms.sends.extend((it.node.as_str() == "gw-2").then(|| "duty".to_owned()));
+        });
+    fleet.put("shop-1", 9.0);
+    assert_eq!(fleet.states(5), [State::Ringing]);
+    fleet.world.kill("gw-1");
+    fleet.put("shop-1", 1.0);
+    assert_eq!(fleet.states(30), [State::Over]);
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(20));
+    fleet.world.kill("shop-1");
+    assert_eq!(fleet.states(400), []);
+}
