@@ -1,0 +1,237 @@
+//! Lost and unhealthy gateways, and sensors that are silent or whose readings expire.
+
+use super::*;
+
+#[test]
+fn a_dead_site_is_lost_through_expiry_and_restarts_until_it_is_back() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::new(SITES, rule);
+        fleet.world.kill("shop-1");
+        assert_eq!(fleet.states(20), [State::Ringing]);
+        fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+        for _ in 0..2 {
+            fleet.restart("gw-1");
+            assert_eq!(fleet.states(80), []);
+        }
+        fleet.restart("shop-1");
+        assert_eq!(fleet.states(30), [State::Over]);
+    }
+}
+
+#[test]
+fn a_site_that_does_not_return_from_a_power_cut_is_lost() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::new(SITES, rule);
+        fleet.power_cut(48);
+        fleet.restart("gw-1");
+        fleet.restart("yard-1");
+        fleet.world.pass(SECONDS(90));
+        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        assert!(lost.len() == 1 && lost[0].starts_with("shop"), "{lost:?}");
+    }
+}
+
+#[test]
+fn a_site_that_shuts_down_cleanly_is_lost_unless_it_is_back_soon() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::new(SITES, rule);
+        for (seconds, expected) in [(30, &[][..]), (60, &[State::Ringing, State::Over])] {
+            fleet.world.queue.push_back(("yard-1".into(), Event::Leave));
+            fleet.world.pass(SECONDS(2));
+            fleet.world.kill("yard-1");
+            fleet.world.pass(SECONDS(seconds));
+            fleet.restart("yard-1");
+            assert_eq!(fleet.states(60), expected);
+        }
+    }
+}
+
+#[test]
+fn a_site_that_was_cut_off_does_not_report_the_others_through_their_receiver() {
+    for rule in lost_rules() {
+        let mut fleet = Fleet::with(SITES, rule, |params| params.retain = SECONDS(3600));
+        fleet.world.tamper = Box::new(|from, to, message| (from != "shop-1" && to != "shop-1").then_some(message));
+        fleet.world.pass(SECONDS(50));
+        fleet.world.tamper = losing_entries(|_| false);
+        fleet.world.pass(SECONDS(120));
+        let lost: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.about.to_string()).collect();
+        assert!(lost.len() == 2 && lost.iter().all(|about| about.starts_with("shop")), "{lost:?}");
+    }
+}
+
+#[test]
+fn a_sensor_is_silent_for_longer_than_its_reading_is_retained() {
+    let mut fleet = Fleet::new(SINGLE, silent(300));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(200), []);
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(90), []);
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_sensor_whose_reading_expires_during_a_power_cut_is_missed() {
+    let mut fleet = Fleet::new(FLAT, silent(3600));
+    fleet.put("gw-3", 1.0);
+    fleet.world.pass(SECONDS(10));
+    fleet.power_cut(48);
+    fleet.restart("gw-1");
+    fleet.restart("gw-2");
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn a_further_problem_of_a_gateway_has_to_be_acknowledged_too() {
+    let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
+    let steps: [(&[&str], usize); 3] = [
+        (&["the disk has not answered for 3 s"], 1),
+        (&["the disk has not answered for 2 min"], 0),
+        (&["the disk has not answered for 3 min", "source w1 fails: no device"], 1),
+    ];
+    for (problems, messages) in steps {
+        let reasons = problems.iter().map(|problem| (*problem).to_owned()).collect();
+        fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons }));
+        assert_eq!(fleet.states(10).len(), messages, "{problems:?}");
+        assert_eq!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms[0].seen.is_none(), messages == 1);
+        fleet.world.ask("gw-1", Command::SeeAlarm { number: 1 });
+    }
+}
+
+#[test]
+fn the_sensors_of_a_dead_site_do_not_become_those_of_the_hub() {
+    let mut fleet = Fleet::new(&SITES[..2], warm());
+    fleet.put("shop-1", 1.0);
+    fleet.states(1);
+    fleet.world.kill("shop-1");
+    assert_eq!(fleet.states(90), []);
+}
+
+#[test]
+fn a_gateway_with_a_problem_fires_until_it_has_been_healthy_for_a_while() {
+    let mut fleet = Fleet::new(SINGLE, gateways(When::Unhealthy));
+    fleet.world.queue.push_back(("gw-1".into(), Event::Ailing { reasons: vec!["its disk is full".into()] }));
+    fleet.world.pass(SECONDS(5));
+    let sight = fleet.world.told.remove(0).1.alarm.sight;
+    assert_eq!((sight.cause, sight.detail.as_deref()), (Some(Cause::Unhealthy), Some("its disk is full")));
+    fleet.restart("gw-1");
+    assert_eq!(fleet.states(110), []);
+    assert_eq!(fleet.states(20), [State::Over]);
+}
+
+#[test]
+fn the_expiry_of_the_warm_sensor_of_a_group_is_no_all_clear() {
+    let of = |group: &str| Rule { sensor: None, group: Some(group.into()), quantity: Some("temp".into()), ..warm() };
+    let disagree = Rule { above: None, when: Some(When::Disagree), ..of("main") };
+    for (rule, channel) in [(of("main"), "temp"), (disagree, "temp"), (of("warmest"), "door")] {
+        let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], rule, |params| {
+            let of = vec!["temp".into(), "door".into()];
+            let warmest = DerivedRule { name: "warmest".into(), operation: Operation::Maximum, of, quantity: None };
+            params.fusion =
+                Rules::new(FusionParams { derived: vec![warmest], ttl_ms: 60_000, ..FusionParams::default() }).unwrap();
+            params.retain = SECONDS(3600);
+        });
+        let put = |fleet: &mut Fleet, node: &str, channel: &str, value: f64| {
+            let reading = Reading { sigma: Some(0.3), ..Reading::new(value, fleet.world.now.wall) };
+            fleet.put_reading(node, channel, reading);
+        };
+        put(&mut fleet, "gw-2", channel, 9.0);
+        for _ in 0..9 {
+            put(&mut fleet, "gw-1", "temp", 1.0);
+            fleet.world.pass(SECONDS(10));
+            // The alarm about the group that was missing at first may be replaced.
+            assert!(
+                fleet.world.told.drain(..).all(|(_, it)| it.alarm.state != State::Over || it.alarm.ended.is_some())
+            );
+        }
+        assert!(fleet.world.nodes["gw-1"].alarms().unwrap().alarms.iter().any(|it| it.is_on() && it.missing.is_some()));
+        put(&mut fleet, "gw-2", channel, 1.0);
+        assert_eq!(fleet.states(10), [State::Over]);
+    }
+}
+
+#[test]
+fn without_a_delay_a_sensor_is_silent_once_its_reading_has_expired() {
+    let mut fleet = Fleet::with(SINGLE, silent(0), |params| params.retain = SECONDS(3600));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(290), []);
+    assert_eq!(fleet.states(20), [State::Ringing]);
+}
+
+#[test]
+fn the_all_clear_for_a_group_that_was_missing_has_no_cause() {
+    let mut fleet = Fleet::new(SINGLE, Rule { sensor: None, group: Some("main".into()), ..warm() });
+    fleet.put("gw-1", 1.0);
+    fleet.world.pass(SECONDS(10));
+    let causes: Vec<_> = fleet.world.told.iter().map(|(_, it)| it.alarm.sight.cause).collect();
+    assert_eq!(causes, [Some(Cause::CannotTell), None]);
+}
+
+/// Two gateways, so that neither can tell whose clock is wrong. The follower has a sensor whose value is within the
+/// limit.
+fn pair_with_clocks_ahead(by: Duration) -> (Fleet, String, &'static str) {
+    let mut fleet = Fleet::with(&[("main", &["gw-1", "gw-2"])], warm(), |params| {
+        params.fusion = Rules::new(FusionParams { ttl_ms: 20_000, ..FusionParams::default() }).unwrap();
+    });
+    fleet.world.ahead = ["gw-1", "gw-2"].map(|node| (node.to_owned(), by)).into();
+    fleet.world.pass(SECONDS(30));
+    let leader = fleet.world.leader().unwrap();
+    let follower = if leader == "gw-1" { "gw-2" } else { "gw-1" };
+    fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + by));
+    assert_eq!(fleet.states(3), []);
+    (fleet, leader, follower)
+}
+
+#[test]
+fn a_leader_whose_clock_is_set_back_misses_the_sensors_that_it_refuses() {
+    let (mut fleet, leader, _) = pair_with_clocks_ahead(SECONDS(3 * 3600));
+    fleet.world.ahead.remove(&leader);
+    assert_eq!(fleet.states(60), [State::Ringing]);
+}
+
+#[test]
+fn an_expired_reading_that_its_gateway_repeats_does_not_end_its_silence() {
+    let mut fleet = Fleet::new(FLAT, silent(200));
+    let reading = Reading::new(1.0, fleet.world.now.wall);
+    fleet.put_reading("gw-3", "temp", reading.clone());
+    assert_eq!(fleet.states(210), [State::Ringing]);
+    // The reading is recent enough for the changed rule.
+    fleet.world.configure = Box::new(|params| {
+        params.retain = RETAIN;
+        params.alarms = AlarmParams { rules: vec![silent(400)], sends: ["duty".to_owned()].into() };
+    });
+    fleet.restart("gw-1");
+    fleet.world.pass(SECONDS(15));
+    fleet.put_reading("gw-3", "temp", reading);
+    assert_eq!(fleet.states(10), []);
+}
+
+#[test]
+fn an_excursion_keeps_its_start_although_the_lost_leader_saw_it_later() {
+    let voters = ["gw-2", "gw-3", "gw-4"];
+    let mut fleet = Fleet::new(&[("main", &voters)], Rule { for_ms: 12_000, ..warm() });
+    fleet.world.start_in("gw-1", "main", &fleet.voters, 9);
+    fleet.world.pass(SECONDS(30));
+    fleet.world.tamper = losing_entries(|entry| !entry.channel.is_system());
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(5));
+    fleet.world.tamper = losing_entries(|_| false);
+    fleet.put("gw-1", 9.0);
+    assert_eq!(fleet.states(6), []);
+    fleet.world.kill(&fleet.world.leader().unwrap());
+    fleet.world.pass(SECONDS(2));
+    fleet.put("gw-1", 9.0);
+    fleet.world.pass(SECONDS(1));
+    fleet.put("gw-1", 1.0);
+    assert_eq!(fleet.states(30), [State::Ringing, State::Over]);
+}
+
+#[test]
+fn a_region_is_not_back_when_its_gateway_runs_in_another() {
+    let [_, lost_region] = lost_rules();
+    let mut fleet = Fleet::new(SITES, lost_region);
+    fleet.world.kill("shop-1");
+    fleet.world.run_until(SECONDS(60), |w| !w.told.is_empty());
+    assert_eq!(fleet.states(0), [State::Ringing]);
+    fleet.world.start_in("shop-1", "yard", &fleet.voters, 9);
+    assert_eq!(fleet.states(200), []);
+}
