@@ -16,7 +16,10 @@ const CORE: Layers = &[
     &["voters", "roster", "state", "fusion", "alarm", "ledger", "system", "replica", "series", "signature"],
     &["message", "hard_state", "keeping", "notice", "work", "event", "effect", "params", "cx", "view", "writes"],
     &["consensus", "archive", "access", "session", "gossip", "liveness", "history", "alerting", "queries", "probes"],
-    &["hierarchy"],
+    &["hierarchy", "replication"],
+    &["region"],
+    &["topology"],
+    &["metering", "restart_leases", "shared_tree"],
     &["node"],
     &["delivery", "coverage"],
     &["released"],
@@ -102,7 +105,8 @@ fn imports_of_runtime_shell_and_command_line_point_down_only() {
 #[test]
 fn modules_never_import_each_other_in_a_cycle() {
     let shell = ["api", "connect", "formats", "http/auth", "http/routes", "outputs", "sensors", "status"];
-    let others = ["values", "fusion", "core", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
+    let others =
+        ["values", "fusion", "core", "core/node", "sim", "lab", "cli/client", "cli/local", "cli/print", "cli/verbs"];
     for folder in shell.map(|folder| format!("shell/{folder}")).iter().map(String::as_str).chain(others) {
         let cycles = in_cycles(imports(folder));
         assert!(cycles.is_empty(), "{folder}: {cycles:#?}");

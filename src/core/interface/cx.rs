@@ -2,8 +2,9 @@
 //! writes, and the list of effects.
 
 use crate::effect::Effect;
+use crate::event::{RefusedCommand, Reply};
 use crate::hard_state::Record;
-use crate::id::{LinkId, PersistSeq};
+use crate::id::{LinkId, PersistSeq, RequestId};
 use crate::message::Message;
 use crate::notice::Notice;
 use crate::rng::Rng;
@@ -41,6 +42,16 @@ impl Cx<'_> {
         let seq = self.writes.ask(self.now.mono);
         self.fx.push(Effect::Persist { seq, records });
         seq
+    }
+
+    /// Answers a client.
+    pub(crate) fn reply(&mut self, request: RequestId, reply: Reply) {
+        self.fx.push(Effect::Reply { request, reply });
+    }
+
+    /// Answers a client that its request is refused.
+    pub(crate) fn refuse(&mut self, request: RequestId, why: RefusedCommand) {
+        self.reply(request, Reply::Refused { why });
     }
 
     /// Writes something to the log.

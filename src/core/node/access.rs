@@ -13,7 +13,6 @@ use crate::message::{AccessMessage, GossipMessage};
 use crate::node::Node;
 use crate::node::admission;
 use crate::node::admission::RosterChange;
-use crate::node::clients::{refuse, reply};
 use crate::signature::Signer;
 
 impl Node {
@@ -96,7 +95,7 @@ impl Node {
                     let members = admission::lines_of_members(self.topology());
                     self.access.take_over(cx, members, None);
                 }
-                access::Fact::Answer { request, reply: answer } => reply(cx, request, answer),
+                access::Fact::Answer { request, reply: answer } => cx.reply(request, answer),
             }
         }
         any
@@ -122,7 +121,7 @@ impl Node {
         change: Result<RosterChange, RefusedCommand>,
     ) {
         if let Err(why) = change.and_then(|change| self.access.change(cx, request, change.lines, change.reply)) {
-            refuse(cx, request, why);
+            cx.refuse(request, why);
         }
     }
 }

@@ -5,12 +5,12 @@
 use crate::access::USES_MAX;
 use crate::event::{RefusedCommand, Reply};
 use crate::id::{Hash, NodeId, RegionId};
-use crate::node::topology::Topology;
 use crate::roster::{
     Assignment, Change, Closed, Grant, Line, Naming, Newcomer, Roster, Setting, TOKEN_NAME_MAX, Welcome,
 };
 use crate::system::NodeInfo;
 use crate::time::Wall;
+use crate::topology::Topology;
 use crate::view::Liveness;
 
 /// A requested change of the roster that has passed the checks.

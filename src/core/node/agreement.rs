@@ -12,15 +12,22 @@ use crate::id::{GroupId, Hash, LinkId, NodeId};
 use crate::ledger::document::Document;
 use crate::message::content::Content;
 use crate::message::{AgreementMessage, ContentMessage};
-use crate::node::clients::{refuse, reply};
-use crate::node::region::TopLevel;
-use crate::node::topology::topology;
 use crate::node::{Node, alarms};
 use crate::notice::Notice;
+use crate::region::TopLevel;
 use crate::system::CheckpointRef;
+use crate::topology::topology;
 use crate::work::Done;
 
 impl Node {
+    fn top_level(&self) -> TopLevel {
+        match self.hierarchy {
+            Some(_) => TopLevel::Present,
+            None if self.clients.want_top() => TopLevel::Wanted,
+            None => TopLevel::None,
+        }
+    }
+
     /// Hands a message to its group, if it comes from the node that it names.
     #[inline(never)]
     pub(super) fn on_agreement_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: AgreementMessage) {
@@ -62,8 +69,8 @@ impl Node {
             consensus::Fact::WantCheckpoint => self.make_checkpoint(cx),
             consensus::Fact::Committed { position, document } => self.on_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_leadership_changed(cx),
-            consensus::Fact::ReadReady { request, latest } => reply(cx, request, Reply::Latest { latest }),
-            consensus::Fact::ReadFailed { request } => refuse(cx, request, RefusedCommand::Deposed),
+            consensus::Fact::ReadReady { request, latest } => cx.reply(request, Reply::Latest { latest }),
+            consensus::Fact::ReadFailed { request } => cx.refuse(request, RefusedCommand::Deposed),
         }
     }
 
@@ -141,7 +148,7 @@ impl Node {
     }
 
     fn make_checkpoint(&mut self, cx: &mut Cx<'_>) {
-        let top = TopLevel::of(self.topology(), &self.clients);
+        let top = self.top_level();
         let rules = self.rule_state.rules_for_document(topology!(self), &self.archive, false);
         self.pace.on_checkpoint_begun(top);
         self.region.make_checkpoint(cx, &mut self.replication, top, rules);
@@ -151,7 +158,7 @@ impl Node {
     pub(super) fn on_computed(&mut self, cx: &mut Cx<'_>, done: Done) {
         match done {
             Done::Checkpoint(made) => {
-                let top = TopLevel::of(self.topology(), &self.clients);
+                let top = self.top_level();
                 let alarms = alarms::for_next_document(self.topology(), &self.alerting);
                 if self.region.on_checkpoint_made(cx, made, &mut self.replication, &mut self.archive, top, alarms) {
                     self.make_checkpoint(cx);

@@ -15,15 +15,14 @@ use crate::id::{Channel, NodeId, RegionId, RequestId, StoreId, Voter};
 use crate::ledger::document::Document;
 use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
-use crate::node::clients::{refuse, reply};
 use crate::node::commands::index_or_redirect;
 use crate::node::rules::RuleState;
-use crate::node::topology::{Topology, topology};
 use crate::node::uplink;
 use crate::reading::Reading;
 use crate::system;
 use crate::system::{NodeInfo, Outline};
 use crate::time::{Mono, Wall};
+use crate::topology::{Topology, topology};
 use crate::view::Liveness;
 use crate::work::Looked;
 
@@ -36,7 +35,7 @@ impl Node {
     /// The alarms as this node evaluates them, or as last agreed. While the region has no leader, they may fire without
     /// a number.
     pub fn alarms(&self) -> Option<&Alarms> {
-        current(self.topology(), &self.alerting)
+        self.alerting.evaluated().or(self.topology().committed_alarms())
     }
 
     /// The alarm rules that count in this region: the agreed ones, and those of files.
@@ -139,8 +138,8 @@ impl Node {
             return;
         }
         match self.with_alerting(cx, |alerting, cx, inputs| alerting.acknowledge(inputs, number, cx.now.wall)) {
-            Some(true) => reply(cx, request, Reply::Done),
-            Some(false) | None => refuse(cx, request, RefusedCommand::UnknownAlarm(number)),
+            Some(true) => cx.reply(request, Reply::Done),
+            Some(false) | None => cx.refuse(request, RefusedCommand::UnknownAlarm(number)),
         }
     }
 
@@ -164,7 +163,7 @@ impl Node {
     pub(super) fn update_alerting(&mut self, cx: &mut Cx<'_>, request: RequestId, update: impl FnOnce(&mut Alerting)) {
         update(&mut self.alerting);
         self.tick_rules(cx);
-        reply(cx, request, Reply::Done);
+        cx.reply(request, Reply::Done);
     }
 
     /// Calls alerting with its inputs. `None` until the node has started.
@@ -220,8 +219,8 @@ fn with_inputs<T>(
         leadership: leadership(topology),
         index,
         taken_at: committed.map(|document| document.header().taken_at.time.wall()),
-        committed: committed.and_then(alarms_of).unwrap_or(&none),
-        accepted: topology.group().map(Group::accepted).and_then(alarms_of).unwrap_or(&none),
+        committed: topology.committed_alarms().unwrap_or(&none),
+        accepted: topology.accepted_alarms().unwrap_or(&none),
         rule_set,
         agreed_rules: &agreed_rules,
         fusion: rules.fusion(),
@@ -229,14 +228,12 @@ fn with_inputs<T>(
     }))
 }
 
-/// The alarms as this node evaluates them, or as last agreed.
-pub(super) fn current<'a>(topology: Topology<'a>, alerting: &'a Alerting) -> Option<&'a Alarms> {
-    alerting.evaluated().or_else(|| alarms_of(topology.group()?.committed()?))
-}
-
 /// Whether a firing alarm of any region reaches none of its receivers.
 pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: Wall) -> bool {
-    current(topology, alerting).is_some_and(|alarms| alarms.fires_without_receivers() || alarms.has_unheard(now))
+    alerting
+        .evaluated()
+        .or(topology.committed_alarms())
+        .is_some_and(|alarms| alarms.fires_without_receivers() || alarms.has_unheard(now))
         || reports_of_live_members(topology)
             .filter_map(|report| report.flaws)
             .any(|warnings| !warnings.undelivered.is_empty() && !warnings.reaches_others)
@@ -244,7 +241,7 @@ pub(super) fn has_undelivered(topology: Topology<'_>, alerting: &Alerting, now: 
 
 /// The alarms for the next document.
 pub(super) fn for_next_document(topology: Topology<'_>, alerting: &Alerting) -> Option<Box<Alarms>> {
-    let alarms = alerting.leading().or_else(|| alarms_of(topology.group()?.accepted()))?;
+    let alarms = alerting.leading().or_else(|| topology.accepted_alarms())?;
     let alarms = Alarms { agreed: Vec::new(), ..alarms.clone() };
     (alarms != Alarms::default()).then(|| Box::new(alarms))
 }
@@ -335,10 +332,6 @@ impl Cluster for ClusterState<'_> {
     }
 }
 
-fn alarms_of(document: &Document) -> Option<&Alarms> {
-    document.header().alarms.as_deref()
-}
-
 fn leadership(topology: Topology<'_>) -> Leadership<'_> {
     match topology.region.leader() {
         _ if topology.is_leader() => Leadership::Own,
@@ -359,11 +352,4 @@ fn observes_lost_majority(topology: Topology<'_>) -> bool {
         |voter: &Voter| topology.replica().system(&voter.node).is_some_and(|info: NodeInfo| info.store == voter.store);
     let running = voters.iter().filter(|voter| topology.is_running(&voter.node) && has_same_store(voter));
     2 * running.count() <= voters.iter().count()
-}
-
-/// The id of the last merged incident of each gateway, according to the committed document. Empty unless this node
-/// leads.
-pub(super) fn resumed_incidents(topology: Topology<'_>) -> BTreeMap<NodeId, u64> {
-    let committed = topology.group().filter(|group| group.is_leader()).and_then(Group::committed);
-    committed.and_then(alarms_of).map(|alarms| alarms.resumed.clone()).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ use crate::hlc::Hlc;
 use crate::id::{Channel, Index, NodeId, PersistSeq, RegionId, RequestId};
 use crate::ledger::document::Document;
 use crate::message::gossip::Confirm;
-use crate::node::replication::{Replication, Retracted, Stamped};
+use crate::replication::{Replication, Retracted, Stamped};
 use crate::session::Sessions;
 use crate::time::Mono;
 use crate::work::Work;
@@ -90,16 +90,6 @@ impl Default for Clients {
     }
 }
 
-/// Answers a client.
-pub(super) fn reply(cx: &mut Cx<'_>, request: RequestId, reply: Reply) {
-    cx.fx.push(Effect::Reply { request, reply });
-}
-
-/// Answers a client that its request is refused.
-pub(super) fn refuse(cx: &mut Cx<'_>, request: RequestId, why: RefusedCommand) {
-    reply(cx, request, Reply::Refused { why });
-}
-
 /// The answer to a write with these stamps.
 pub(super) fn put(stamps: &Stamped) -> Reply {
     Reply::Put { stamps: stamps.iter().map(|(_, stamp)| *stamp).collect() }
@@ -131,7 +121,7 @@ impl Clients {
     ) {
         match write {
             Ok(write) => self.await_disk(request, write, Reply::Done),
-            Err(why) => refuse(cx, request, why),
+            Err(why) => cx.refuse(request, why),
         }
     }
 
@@ -143,14 +133,14 @@ impl Clients {
     /// A write's readings are durable in the history, or storing them has failed.
     pub(crate) fn on_history_durable(&mut self, cx: &mut Cx<'_>, request: RequestId, outcome: Result<(), String>) {
         let held = self.history.remove(&request).flatten();
-        let Err(why) = outcome else { return held.map_or((), |held| reply(cx, request, held)) };
+        let Err(why) = outcome else { return held.map_or((), |held| cx.reply(request, held)) };
         let before = self.len();
         self.disk.retain(|ack| ack.request != request);
         self.peers.remove(&request);
         self.checkpoint.retain(|(other, _)| *other != request);
         // A request that is no longer pending was already refused for another reason.
         if held.is_some() || self.len() < before {
-            refuse(cx, request, RefusedCommand::NotStored(why));
+            cx.refuse(request, RefusedCommand::NotStored(why));
         }
     }
 
@@ -158,7 +148,7 @@ impl Clients {
     pub(super) fn acknowledge(&mut self, cx: &mut Cx<'_>, request: RequestId, answer: Reply) {
         match self.history.get_mut(&request) {
             Some(held) => *held = Some(answer),
-            None => reply(cx, request, answer),
+            None => cx.reply(request, answer),
         }
     }
 
@@ -281,7 +271,7 @@ impl Clients {
         self.peers.retain(|_, ack| !is_beyond(&ack.stamps));
         let checkpoint = self.checkpoint.extract_if(.., |(_, stamps)| is_beyond(stamps));
         over.extend(checkpoint.map(|(request, _)| request));
-        over.into_iter().for_each(|request| refuse(cx, request, RefusedCommand::ClockSetBack));
+        over.into_iter().for_each(|request| cx.refuse(request, RefusedCommand::ClockSetBack));
     }
 
     /// Answers the requests about the votes of nodes that a committed document fulfils, and refuses the others if another
@@ -296,16 +286,16 @@ impl Clients {
             })
         };
         let done = self.voting.extract_if(.., |requested| is_done(requested)).collect::<Vec<_>>();
-        done.into_iter().for_each(|requested| reply(cx, requested.request, Reply::Done));
+        done.into_iter().for_each(|requested| cx.reply(requested.request, Reply::Done));
         if !group.is_leader() {
-            self.voting.drain(..).for_each(|requested| refuse(cx, requested.request, RefusedCommand::Deposed));
+            self.voting.drain(..).for_each(|requested| cx.refuse(requested.request, RefusedCommand::Deposed));
         }
     }
 
     /// Called once a top level exists. Answers the requests to create it, and those for region changes that are
     /// committed. Refuses the remaining region requests if this node no longer leads the top.
     pub(crate) fn answer_regions(&mut self, cx: &mut Cx<'_>, top: &Group) {
-        self.growing.drain(..).for_each(|request| reply(cx, request, Reply::Done));
+        self.growing.drain(..).for_each(|request| cx.reply(request, Reply::Done));
         let is_done = |region: &RegionId, change| {
             top.committed().is_some_and(|document| match change {
                 RegionChange::Add => document.header().has_region(region),
@@ -314,15 +304,15 @@ impl Clients {
             })
         };
         let done = self.regions.extract_if(.., |(_, region, change)| is_done(region, *change)).collect::<Vec<_>>();
-        done.into_iter().for_each(|(request, ..)| reply(cx, request, Reply::Done));
+        done.into_iter().for_each(|(request, ..)| cx.reply(request, Reply::Done));
         if !top.is_leader() {
-            self.regions.drain(..).for_each(|(request, ..)| refuse(cx, request, RefusedCommand::Deposed));
+            self.regions.drain(..).for_each(|(request, ..)| cx.refuse(request, RefusedCommand::Deposed));
         }
     }
 
     /// Refuses the requests for a top level, since this node no longer leads. They have to go to the next leader.
     pub(crate) fn abort_growing(&mut self, cx: &mut Cx<'_>) {
-        self.growing.drain(..).for_each(|request| refuse(cx, request, RefusedCommand::Deposed));
+        self.growing.drain(..).for_each(|request| cx.refuse(request, RefusedCommand::Deposed));
     }
 
     /// Refuses all requests that wait for a committed document, since this node has left its cluster.
@@ -331,6 +321,6 @@ impl Clients {
         let voting = self.voting.drain(..).map(|requested| requested.request);
         let regions = self.regions.drain(..).map(|(request, ..)| request);
         let all = checkpoint.chain(voting).chain(regions).chain(self.growing.drain(..));
-        all.for_each(|request| refuse(cx, request, why.clone()));
+        all.for_each(|request| cx.refuse(request, why.clone()));
     }
 }

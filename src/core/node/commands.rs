@@ -11,13 +11,13 @@ use crate::id::{Channel, Index, NodeId, RegionId, RequestId, Voter};
 use crate::lookup::Lookup;
 use crate::node::Node;
 use crate::node::admission;
-use crate::node::clients::{RegionChange, put, refuse, reply};
+use crate::node::clients::{RegionChange, put};
 use crate::node::compat;
 use crate::node::forgetting;
-use crate::node::topology::Topology;
 use crate::node::upgrade;
 use crate::reading::Reading;
 use crate::roster::NotAdmitted;
+use crate::topology::Topology;
 
 type Readings = Vec<(Channel, Reading)>;
 
@@ -50,7 +50,7 @@ impl Node {
             Command::SetReceivers { names } => {
                 Arc::make_mut(&mut self.params).alarms.sends = names;
                 self.tick_alarms(cx);
-                reply(cx, request, Reply::Done);
+                cx.reply(request, Reply::Done);
             }
             Command::Admit { newcomer, me } => {
                 self.change_roster(cx, request, admission::admit(self.topology(), cx.now.wall, &newcomer, me))
@@ -97,16 +97,16 @@ impl Node {
         published: fn(Readings) -> Readings,
     ) {
         if let Some(why) = write_refusal(self.topology(), self.history.as_ref(), &readings, ack) {
-            return refuse(cx, request, why);
+            return cx.refuse(request, why);
         }
         let before = self.history.as_ref().map(History::last).unwrap_or_default();
         self.store_readings(cx, &readings);
         let Some(stamps) = self.replication.put(cx, published(readings), matches!(ack, Ack::Peers(_))) else {
-            return refuse(cx, request, RefusedCommand::DiskBehind);
+            return cx.refuse(request, RefusedCommand::DiskBehind);
         };
         self.await_durable_readings(cx, request, before, ack);
         match ack {
-            Ack::Memory | Ack::Peers(0) => reply(cx, request, put(&stamps)),
+            Ack::Memory | Ack::Peers(0) => cx.reply(request, put(&stamps)),
             Ack::Disk | Ack::Mirrored => {
                 let write = self.replication.write_own(cx);
                 self.clients.await_disk(request, write, put(&stamps));
@@ -123,7 +123,7 @@ impl Node {
         let leader = self.region.leader().cloned();
         let Some(group) = self.region.group_mut() else {
             let why = self.topology().not_joined();
-            return refuse(cx, request, why);
+            return cx.refuse(request, why);
         };
         read(cx, request, group, linearizable, leader);
     }
@@ -133,7 +133,7 @@ impl Node {
         if !self.follows_top() {
             return redirect(cx, request, leader);
         }
-        let Some(hierarchy) = &mut self.hierarchy else { return refuse(cx, request, RefusedCommand::IsFlat) };
+        let Some(hierarchy) = &mut self.hierarchy else { return cx.refuse(request, RefusedCommand::IsFlat) };
         let top = hierarchy.group_mut(cx, self.region.lead());
         read(cx, request, top, linearizable, leader);
     }
@@ -144,10 +144,10 @@ impl Node {
         let voters = self.region.group().map(Group::voters);
         let voting = voters.as_ref().and_then(|voters| voters.of_node(&node)).cloned();
         if voting.is_some() && voters.is_some_and(|voters| voters.len() == 1) {
-            return refuse(cx, request, RefusedCommand::LastVoter(node));
+            return cx.refuse(request, RefusedCommand::LastVoter(node));
         }
         let known = || Some(Voter { node: node.clone(), store: self.replication.info_of(&node)?.store });
-        let Some(voter) = voting.or_else(known) else { return reply(cx, request, Reply::Done) };
+        let Some(voter) = voting.or_else(known) else { return cx.reply(request, Reply::Done) };
         self.region.take_out(voter);
         self.publish_voter_change(cx, request, node, false, after);
     }
@@ -156,10 +156,10 @@ impl Node {
     fn on_allow_voter(&mut self, cx: &mut Cx<'_>, request: RequestId, node: NodeId) {
         let Some(after) = index_or_redirect(cx, self.topology(), request) else { return };
         if self.replication.info_of(&node).is_none() {
-            return refuse(cx, request, RefusedCommand::UnknownNode(node));
+            return cx.refuse(request, RefusedCommand::UnknownNode(node));
         }
         if self.access.roster().outposts().any(|outpost| *outpost == node) {
-            return refuse(cx, request, RefusedCommand::IsOutpost(node));
+            return cx.refuse(request, RefusedCommand::IsOutpost(node));
         }
         self.region.allow_voter(node.clone());
         self.publish_voter_change(cx, request, node, true, after);
@@ -184,7 +184,7 @@ impl Node {
     /// Gives a cluster without regions a top level.
     fn on_grow(&mut self, cx: &mut Cx<'_>, request: RequestId) {
         if self.hierarchy.is_some() {
-            return reply(cx, request, Reply::Done);
+            return cx.reply(request, Reply::Done);
         }
         let leader = self.region.leader().cloned();
         match self.region.group_mut() {
@@ -195,7 +195,7 @@ impl Node {
             }
             None => {
                 let why = self.topology().not_joined();
-                refuse(cx, request, why);
+                cx.refuse(request, why);
             }
         }
     }
@@ -208,7 +208,7 @@ impl Node {
         let mut voters = BTreeSet::new();
         let mut is_metered = true;
         if let Some(outpost) = self.access.roster().outposts().find(|outpost| nodes.contains(outpost)).cloned() {
-            return refuse(cx, request, RefusedCommand::IsOutpost(outpost));
+            return cx.refuse(request, RefusedCommand::IsOutpost(outpost));
         }
         for node in nodes {
             let info = self.replication.info_of(node);
@@ -217,13 +217,13 @@ impl Node {
                 Some(info) if info.region == region => voters.insert(Voter { node: node.clone(), store: info.store }),
                 _ => {
                     let why = RefusedCommand::NotOfRegion(node.clone(), region);
-                    return refuse(cx, request, why);
+                    return cx.refuse(request, why);
                 }
             };
         }
         let hierarchy = if voters.is_empty() { None } else { self.hierarchy.as_mut() };
         let Some(hierarchy) = hierarchy else {
-            return refuse(cx, request, RefusedCommand::NoVoters(region));
+            return cx.refuse(request, RefusedCommand::NoVoters(region));
         };
         hierarchy.regions_mut().add(region.clone(), voters);
         hierarchy.regions_mut().set_wants_metering(region.clone(), is_metered);
@@ -239,7 +239,7 @@ impl Node {
             None => Some(RefusedCommand::IsFlat),
             Some(_) if !self.topology().leads_top() => Some(RefusedCommand::NoLeader),
             Some(present) if !present.has_region(&region) => {
-                return reply(cx, request, Reply::Done);
+                return cx.reply(request, Reply::Done);
             }
             Some(present) if present.voters.regions().keys().eq([&region]) => {
                 Some(RefusedCommand::LastRegion(region.clone()))
@@ -291,7 +291,7 @@ fn write_refusal(
 /// The index of the last accepted document if this node leads its region. Otherwise replies with the leader.
 pub(super) fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId) -> Option<Index> {
     match topology.region.group() {
-        None => refuse(cx, request, topology.not_joined()),
+        None => cx.refuse(request, topology.not_joined()),
         Some(group) if !group.is_leader() => redirect(cx, request, topology.region.leader().cloned()),
         Some(group) => return Some(group.hard().accepted.index),
     }
@@ -302,9 +302,9 @@ pub(super) fn index_or_redirect(cx: &mut Cx<'_>, topology: Topology<'_>, request
 pub(super) fn refuse_or_redirect_top(cx: &mut Cx<'_>, topology: Topology<'_>, request: RequestId, why: RefusedCommand) {
     match topology.top_leader().filter(|leader| *leader != topology.me.node) {
         Some(leader) if why == RefusedCommand::NoLeader => {
-            reply(cx, request, Reply::Redirect { leader });
+            cx.reply(request, Reply::Redirect { leader });
         }
-        _ => refuse(cx, request, why),
+        _ => cx.refuse(request, why),
     }
 }
 
@@ -312,15 +312,15 @@ pub(super) fn refuse_or_redirect_top(cx: &mut Cx<'_>, topology: Topology<'_>, re
 /// and its answer is the newest in the whole group.
 fn read(cx: &mut Cx<'_>, request: RequestId, group: &mut Group, linearizable: bool, leader: Option<NodeId>) {
     if !linearizable {
-        return reply(cx, request, Reply::Latest { latest: group.hard().committed });
+        return cx.reply(request, Reply::Latest { latest: group.hard().committed });
     }
     if group.is_leader() { group.read_latest(cx, request) } else { redirect(cx, request, leader) }
 }
 
 fn redirect(cx: &mut Cx<'_>, request: RequestId, leader: Option<NodeId>) {
     match leader {
-        Some(leader) => reply(cx, request, Reply::Redirect { leader }),
-        None => refuse(cx, request, RefusedCommand::NoLeader),
+        Some(leader) => cx.reply(request, Reply::Redirect { leader }),
+        None => cx.refuse(request, RefusedCommand::NoLeader),
     }
 }
 

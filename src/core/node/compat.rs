@@ -10,10 +10,10 @@ use crate::fusion::params::Rules;
 use crate::hierarchy::Hierarchy;
 use crate::id::{NodeId, RegionId, Voter};
 use crate::ledger::document::Document;
-use crate::node::region::Region;
-use crate::node::replication::Replication;
-use crate::node::topology::Topology;
+use crate::region::Region;
+use crate::replication::Replication;
 use crate::system::{Feature, NodeInfo};
+use crate::topology::Topology;
 
 /// Marks a new region as outdated if one of its voters runs a version without uplinks. An outdated region keeps the
 /// cluster from being quiet (H12).

@@ -3,7 +3,7 @@
 use crate::cx::Cx;
 use crate::id::Channel;
 use crate::node::Node;
-use crate::node::replication::Replication;
+use crate::replication::Replication;
 use crate::state::entry::{KeyedEntry, Value};
 use crate::system;
 use crate::system::{OutputProgress, SenderState};

@@ -12,10 +12,10 @@ use crate::node::Node;
 use crate::node::clients::RegionChange;
 use crate::node::commands::refuse_or_redirect_top;
 use crate::node::compat;
-use crate::node::topology::Topology;
 use crate::state::entry::Scope;
 use crate::system::RegionVoters;
 use crate::time::Wall;
+use crate::topology::Topology;
 
 /// After this long without a checkpoint, a region may be recovered although its known voters run.
 const STALLED_AFTER: Duration = Duration::from_secs(60);

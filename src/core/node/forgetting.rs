@@ -5,8 +5,8 @@
 use crate::cx::Cx;
 use crate::event::RefusedCommand;
 use crate::id::{NodeId, PersistSeq};
-use crate::node::region::Region;
-use crate::node::replication::Replication;
+use crate::region::Region;
+use crate::replication::Replication;
 use crate::state::entry::Key;
 use crate::view::Liveness;
 

@@ -14,13 +14,12 @@ use crate::lookup::Lookup;
 use crate::message::HistoryMessage;
 use crate::message::history::Medium;
 use crate::node::Node;
-use crate::node::clients::refuse;
-use crate::node::topology::Topology;
 use crate::node::uplink;
 use crate::reading::Reading;
 use crate::series::Sample;
 use crate::state::entry::Value;
 use crate::system;
+use crate::topology::Topology;
 use crate::view::Liveness;
 
 /// Batches of at least this many readings are grouped by channel first, which saves a search for each.
@@ -77,10 +76,10 @@ impl Node {
     pub(super) fn on_correct(&mut self, cx: &mut Cx<'_>, request: RequestId, samples: Vec<(Channel, Vec<Sample>)>) {
         let history = if self.replication.start().is_some() { self.history.as_mut() } else { None };
         let Some(history) = history else {
-            return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
+            return cx.refuse(request, RefusedCommand::NotStored("this gateway keeps no history now".to_owned()));
         };
         if history.refuses_writes() {
-            return refuse(cx, request, RefusedCommand::HistoryBehind);
+            return cx.refuse(request, RefusedCommand::HistoryBehind);
         }
         let before = history.last();
         for (channel, samples) in samples {
@@ -101,11 +100,11 @@ impl Node {
         samples: Vec<(Channel, Vec<Sample>)>,
     ) {
         let Some(history) = &mut self.history else {
-            return refuse(cx, request, RefusedCommand::NotStored("this gateway keeps no history".to_owned()));
+            return cx.refuse(request, RefusedCommand::NotStored("this gateway keeps no history".to_owned()));
         };
         let samples = samples.into_iter().map(|(channel, samples)| ((node.clone(), channel), samples)).collect();
         if let Err(why) = history.correct_gone(cx, request, node, &samples) {
-            return refuse(cx, request, why);
+            return cx.refuse(request, why);
         }
         self.clients.await_history(request);
         self.clients.acknowledge(cx, request, Reply::Done);

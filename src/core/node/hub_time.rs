@@ -7,9 +7,9 @@ use crate::id::{LinkId, NodeId};
 use crate::message::AccessMessage;
 use crate::message::access::Roster;
 use crate::node::Node;
-use crate::node::topology::Topology;
 use crate::session::Peer;
 use crate::time::Wall;
+use crate::topology::Topology;
 
 impl Node {
     /// Sends the time to all neighbours that follow it, if that is due.

@@ -14,12 +14,12 @@ use crate::ledger::document::{Document, TopOrigin};
 use crate::message::content::Content;
 use crate::node::Node;
 use crate::node::ledgers::Ledgers;
-use crate::node::topology::{Topology, topology};
 use crate::notice::Notice;
 use crate::session;
 use crate::session::Standing;
 use crate::state::entry::Key;
 use crate::system;
+use crate::topology::{Topology, topology};
 use crate::vec_map::VecMap;
 
 /// The cluster and the groups that this node is about to join.

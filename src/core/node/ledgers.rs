@@ -7,7 +7,7 @@ use crate::cx::Cx;
 use crate::hard_state::Position;
 use crate::id::{GroupId, Index};
 use crate::ledger::document::Document;
-use crate::node::topology::Topology;
+use crate::topology::Topology;
 use crate::vec_map::VecMap;
 
 /// This node's progress in each ledger.

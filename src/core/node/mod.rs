@@ -1,16 +1,11 @@
 //! The node: hands each event to the part that handles it, and the facts of one part to the next.
 //!
-//! These components own their state, and decide on it:
-//! - [`replication`]: the replica, and the entries that this node writes.
-//! - [`region`]: the group of its region.
+//! The protocols are in `protocol`. These components keep what only their combination needs:
 //! - [`clients`]: requests that wait for an answer.
 //! - [`joining`]: the cluster and groups that it is about to join.
 //! - [`ledgers`]: which documents are missing.
 //! - [`pace`]: when the region's next checkpoint is due.
 //! - [`quiet`]: how little an idle top level may send.
-//! - [`restart_leases`]: which gateway may restart.
-//! - [`metering`]: whether the region is metered, and who has its uplink.
-//! - [`shared_tree`]: whether the region pushes along one tree.
 //! - [`region_reports`]: the checkpoints that regions report to the top.
 //! - [`restores`]: giving way to a restored cluster.
 //! - [`rules`]: the agreed rules.
@@ -32,8 +27,6 @@ mod admission;
 mod alarms;
 mod restores;
 mod rules;
-mod replication;
-mod region;
 mod clients;
 mod joining;
 mod agreement;
@@ -45,14 +38,9 @@ mod uplink;
 mod reporting;
 mod pace;
 mod quiet;
-mod traffic;
-mod shared_tree;
-mod topology;
-mod metering;
 mod region_reports;
 mod spreading;
 mod top;
-mod restart_leases;
 mod upgrade;
 mod compat;
 mod commands;
@@ -83,33 +71,33 @@ use crate::hlc::Hlc;
 use crate::id::{ClusterId, LinkId, NodeId, PersistSeq, Voter};
 use crate::ledger::body::Body;
 use crate::message::{AccessMessage, Message, SessionMessage};
+use crate::metering::Metering;
 use crate::notice::Notice;
 use crate::params::Params;
 use crate::probes::Probes;
 use crate::queries::Queries;
+use crate::region::Region;
 use crate::replica::Replica;
+use crate::replication::Replication;
+use crate::restart_leases::RestartLeases;
 use crate::rng::Rng;
 use crate::roster::Roster;
 use crate::session::Sessions;
+use crate::shared_tree::{self, SharedTree};
 use crate::time::{Mono, Now, Wall};
+use crate::topology::{Topology, topology};
 use crate::writes::Writes;
 
 use clients::Clients;
 use delivery::Deliveries;
 use joining::Joining;
 use ledgers::Ledgers;
-use metering::Metering;
 use pace::Pace;
 use quiet::Quiet;
-use region::Region;
 use region_reports::RegionReports;
-use replication::Replication;
-use restart_leases::RestartLeases;
 use rules::RuleState;
-use shared_tree::SharedTree;
-use topology::{Topology, topology};
 
-pub use restart_leases::TURN_MAX;
+pub use crate::restart_leases::TURN_MAX;
 
 /// A node that leaves goes on sending for this long, so that the others learn of it.
 const LEAVE_DRAIN: Duration = Duration::from_millis(300);

@@ -7,13 +7,13 @@ use std::time::Duration;
 use crate::cx::Cx;
 use crate::id::RegionId;
 use crate::node::compat;
-use crate::node::region::{Region, TopLevel};
-use crate::node::replication::Replication;
-use crate::node::topology::Topology;
 use crate::params::Params;
+use crate::region::{Region, TopLevel};
+use crate::replication::Replication;
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Waiting;
+use crate::topology::Topology;
 
 /// Brings the region's next checkpoint forward when somebody needs it.
 #[derive(Debug)]

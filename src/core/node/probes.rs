@@ -8,14 +8,13 @@ use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId, RequestId};
 use crate::message::ProbeMessage;
 use crate::node::Node;
-use crate::node::clients::refuse;
-use crate::node::replication::Replication;
-use crate::node::topology::Topology;
 use crate::probes::{Probes, TIMEOUT_MAX};
+use crate::replication::Replication;
 use crate::session::Sessions;
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::{Feature, Probe};
+use crate::topology::Topology;
 
 impl Node {
     pub(super) fn on_probe_request(
@@ -27,13 +26,13 @@ impl Node {
     ) {
         // Without a group, the node could not tell which gateways are missing.
         if self.group().is_none() {
-            return refuse(cx, request, self.topology().not_joined());
+            return cx.refuse(request, self.topology().not_joined());
         }
         let timeout = timeout.min(TIMEOUT_MAX);
         let admitted = self.probes.admit(cx.now.mono, awaited.len());
         match admitted.and_then(|()| write_probe(cx, &self.me.node, &mut self.replication, timeout)) {
             Ok(stamp) => self.probes.on_written(cx, request, stamp, timeout, awaited),
-            Err(why) => refuse(cx, request, why),
+            Err(why) => cx.refuse(request, why),
         }
     }
 }

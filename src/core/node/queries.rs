@@ -7,11 +7,11 @@ use crate::effect::Effect;
 use crate::id::{LinkId, NodeId};
 use crate::message::QueryMessage;
 use crate::message::query::{Outcome, Query, QueryAnswer};
-use crate::node::topology::Topology;
 use crate::notice::Notice;
 use crate::queries::{HOPS_MAX, Queries, is_within_limits};
 use crate::roster::Role;
 use crate::system::Feature;
+use crate::topology::Topology;
 
 /// Routes a query or an answer: one of this node's driver, or one of a peer that has passed the checks.
 #[inline(never)]

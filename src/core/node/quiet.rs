@@ -15,10 +15,10 @@ use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, Message, RelayMessage};
 use crate::node::Node;
 use crate::node::compat;
-use crate::node::topology::{Topology, topology};
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::{Feature, LeaderClaim, Outline, TopClaim};
+use crate::topology::{Topology, topology};
 use crate::view::Liveness;
 
 /// Above this many regions, leaders forward global documents to each other.

@@ -13,11 +13,11 @@ use crate::ledger::document::{Document, RegionCheckpoint};
 use crate::message::NewsMessage;
 use crate::message::news::{RegionNews, RegionNewsAck};
 use crate::message::uplink::BATCH_INTERVAL;
-use crate::node::topology::Topology;
 use crate::node::uplink;
 use crate::params::Params;
 use crate::session::Sessions;
 use crate::time::Mono;
+use crate::topology::Topology;
 use crate::view::Liveness;
 
 /// A global document marks a region's checkpoint as stale if the region has missed this many since.

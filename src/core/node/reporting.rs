@@ -11,11 +11,11 @@ use crate::message::news::RegionNews;
 use crate::node::Node;
 use crate::node::queries;
 use crate::node::region_reports::Timing;
-use crate::node::topology::topology;
 use crate::node::uplink;
 use crate::state::entry::{Scope, Value};
 use crate::system;
 use crate::system::CheckpointRef;
+use crate::topology::topology;
 
 /// Hop limit for reports.
 const HOPS_MAX: usize = 16;

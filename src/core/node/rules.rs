@@ -17,8 +17,7 @@ use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
-use crate::fusion::document::Fused;
-use crate::fusion::params::{FusionParams, Rules};
+use crate::fusion::params::Rules;
 use crate::hierarchy::Hierarchy;
 use crate::id::{Index, NodeId, RegionId, RequestId};
 use crate::ledger::document::Document;
@@ -26,16 +25,14 @@ use crate::ledger::rules::RuleSet;
 use crate::ledger::rules_report;
 use crate::ledger::rules_report::RulesReport;
 use crate::node::Node;
-use crate::node::alarms;
-use crate::node::clients::{refuse, reply};
 use crate::node::compat;
-use crate::node::region::Region;
-use crate::node::topology::{Topology, topology};
 use crate::params::Params;
+use crate::region::{DocumentRules, Recorded, Region};
 use crate::replica::Replica;
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::time::Now;
+use crate::topology::{Topology, topology};
 
 /// The rules of this node.
 #[derive(Debug)]
@@ -58,43 +55,6 @@ pub(super) struct RuleState {
     refused: Option<(u64, String)>,
     /// A change that waits until it is committed.
     pending: Option<(RequestId, Arc<RuleSet>)>,
-}
-
-/// The rules of a document that is being made.
-#[derive(Clone, Debug)]
-pub(super) struct DocumentRules {
-    pub set: Option<Arc<RuleSet>>,
-    pub fusion: Arc<Rules>,
-    recorded: Recorded,
-}
-
-/// What a document records of the fusion rules of its estimates.
-#[derive(Clone, Debug)]
-enum Recorded {
-    All,
-    /// The rules of the file and the region's gateways, since it names the agreed rules by hash.
-    File(FusionParams, Vec<NodeId>),
-    /// It has no estimates: they were made with a large set other than its own.
-    Nothing,
-}
-
-impl DocumentRules {
-    /// The `rules` and `fused` of the document.
-    pub(super) fn into_fields(
-        self,
-        archive: &mut Archive,
-        fused: Option<Box<Fused>>,
-    ) -> (Option<Arc<RuleSet>>, Option<Box<Fused>>) {
-        self.set.iter().for_each(|set| archive.cache_rules(set));
-        let fused = match self.recorded {
-            Recorded::All => fused,
-            Recorded::File(params, members) => {
-                fused.map(|it| Box::new(Fused { params, members: Some(members), ..*it }))
-            }
-            Recorded::Nothing => None,
-        };
-        (self.set.map(|set| set.in_document()), fused)
-    }
 }
 
 impl RuleState {
@@ -219,13 +179,13 @@ impl RuleState {
     fn answer_pending(&mut self, topology: Topology<'_>, cx: &mut Cx<'_>) {
         let Some((request, set)) = self.pending.clone() else { return };
         if self.newest == set {
-            reply(cx, request, Reply::Done);
+            cx.reply(request, Reply::Done);
         } else if self.newest.number >= set.number {
-            refuse(cx, request, RefusedCommand::RulesChanged);
+            cx.refuse(request, RefusedCommand::RulesChanged);
         } else if topology.deciding_group().is_some_and(Group::is_leader) {
             return;
         } else {
-            refuse(cx, request, RefusedCommand::Deposed);
+            cx.refuse(request, RefusedCommand::Deposed);
         }
         self.pending = None;
     }
@@ -298,19 +258,20 @@ impl RuleState {
     fn due_report(&self, topology: Topology<'_>, alerting: &mut Alerting, now: Now) -> Option<Value> {
         // Nothing is published before the node may issue stamps.
         topology.replication.start()?;
+        let led = topology.committed_alarms().filter(|_| topology.is_leader());
         let report = RulesReport {
             number: self.set.number,
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
             file: self.file.clone(),
             receivers: alerting.receiver_states(now.mono),
             flaws: alerting.flaws().cloned(),
-            ringing: firing_by_rule(topology, alerting),
+            ringing: firing_by_rule(alerting.evaluated().or(led)),
             firing: alerting
                 .evaluated()
                 .filter(|it| it.last > 0 && topology.count_regions() > 1)
                 .map(Alarms::firing_handles),
             incidents: alerting.listed_incidents(),
-            resumed: alarms::resumed_incidents(topology),
+            resumed: led.map(|alarms| alarms.resumed.clone()).unwrap_or_default(),
             degraded: alerting.stops_heartbeat(),
         };
         let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
@@ -349,13 +310,13 @@ impl Node {
         let Some(group) = topology.deciding_group().filter(|group| group.is_leader()) else {
             let leader = if self.top().is_some() { topology.top_leader() } else { self.region.leader().cloned() };
             return match leader.filter(|leader| *leader != self.me.node) {
-                Some(leader) => reply(cx, request, Reply::Redirect { leader }),
-                None => refuse(cx, request, RefusedCommand::NoLeader),
+                Some(leader) => cx.reply(request, Reply::Redirect { leader }),
+                None => cx.refuse(request, RefusedCommand::NoLeader),
             };
         };
         match self.rule_state.begin_change(topology, group, request, set) {
             Ok(()) => self.tick_rules(cx),
-            Err(why) => refuse(cx, request, why),
+            Err(why) => cx.refuse(request, why),
         }
     }
 
@@ -382,9 +343,8 @@ pub(super) fn reports(replica: &Replica) -> BTreeMap<NodeId, Value> {
 }
 
 /// As the leader or while there is none, the number of firing alarms of each rule.
-fn firing_by_rule(topology: Topology<'_>, alerting: &Alerting) -> BTreeMap<String, u64> {
+fn firing_by_rule(alarms: Option<&Alarms>) -> BTreeMap<String, u64> {
     let mut firing = BTreeMap::new();
-    let alarms = if topology.is_leader() { alarms::current(topology, alerting) } else { alerting.evaluated() };
     let alarms = alarms.into_iter().flat_map(|alarms| &alarms.alarms);
     for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
         *firing.entry(alarm.rule.clone()).or_default() += 1;

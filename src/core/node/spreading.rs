@@ -14,14 +14,14 @@ use crate::node::Node;
 use crate::node::hub_time;
 use crate::node::probes;
 use crate::node::quiet;
-use crate::node::replication::ClockReport;
-use crate::node::topology::topology;
 use crate::node::upgrade::finish_upgrade;
+use crate::replication::ClockReport;
 use crate::session::Peer;
 use crate::state::entry::{Entry, Key};
 use crate::system;
 use crate::system::{NodeInfo, SystemValue};
 use crate::time::Wall;
+use crate::topology::topology;
 
 impl Node {
     pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer) {

@@ -13,14 +13,13 @@ use crate::message::relay::Carried;
 use crate::message::{AgreementMessage, RelayMessage};
 use crate::node::Node;
 use crate::node::agreement::deliver_to_group;
-use crate::node::clients::{refuse, reply};
 use crate::node::compat;
 use crate::node::quiet;
-use crate::node::replication::Replication;
-use crate::node::topology::topology;
+use crate::replication::Replication;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::{CheckpointRef, Outline, SystemValue, TopClaim};
+use crate::topology::topology;
 use crate::view::Liveness;
 
 impl Node {
@@ -126,8 +125,8 @@ impl Node {
             consensus::Fact::WantCheckpoint => self.propose_global(cx),
             consensus::Fact::Committed { position, document } => self.on_global_committed(cx, position, &document),
             consensus::Fact::LeadershipChanged => self.on_top_leadership(cx),
-            consensus::Fact::ReadReady { request, latest } => reply(cx, request, Reply::Latest { latest }),
-            consensus::Fact::ReadFailed { request } => refuse(cx, request, RefusedCommand::Deposed),
+            consensus::Fact::ReadReady { request, latest } => cx.reply(request, Reply::Latest { latest }),
+            consensus::Fact::ReadFailed { request } => cx.refuse(request, RefusedCommand::Deposed),
         }
     }
 

@@ -5,7 +5,7 @@ use crate::event::RefusedCommand;
 use crate::hard_state::{LAYOUT, Record};
 use crate::id::PersistSeq;
 use crate::node::compat;
-use crate::node::replication::Replication;
+use crate::replication::Replication;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::Upgrade;

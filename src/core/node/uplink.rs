@@ -8,13 +8,13 @@ use crate::message::session::ErrorCode;
 use crate::message::uplink::{UplinkBatch, UplinkDigest};
 use crate::message::{GossipMessage, Message, UplinkMessage};
 use crate::node::Node;
-use crate::node::topology::topology;
 use crate::notice::Notice;
 use crate::session::Sessions;
 use crate::state::entry::{Scope, Value};
 use crate::system;
 use crate::system::{Chains, Feature, UplinkReport};
 use crate::time::Mono;
+use crate::topology::topology;
 
 impl Node {
     /// Decides whether our region is metered now (M1).

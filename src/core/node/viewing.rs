@@ -6,14 +6,14 @@ use crate::consensus::Group;
 use crate::hard_state::Position;
 use crate::id::{GroupId, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
+use crate::metering::Metering;
 use crate::node::Node;
-use crate::node::metering::Metering;
 use crate::node::quiet::Quiet;
 use crate::node::rules;
-use crate::node::topology::Topology;
 use crate::spelling::check_label;
 use crate::system::{Feature, NodeInfo};
 use crate::time::Now;
+use crate::topology::Topology;
 use crate::view::{CheckpointView, Condition, Footprint, GroupView, Liveness, MemberView, RegionView, Role, View};
 
 impl Node {

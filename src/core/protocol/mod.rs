@@ -1,4 +1,4 @@
-//! The state machines, one for each part of the protocol. Only `hierarchy` builds on others.
+//! The state machines, one for each part of the protocol. From `hierarchy` on, each builds on those before it.
 
 pub mod consensus;
 pub mod archive;
@@ -12,3 +12,9 @@ pub mod queries;
 #[doc(hidden)]
 pub mod probes;
 pub mod hierarchy;
+pub(crate) mod replication;
+pub(crate) mod region;
+pub(crate) mod topology;
+pub(crate) mod metering;
+pub(crate) mod restart_leases;
+pub(crate) mod shared_tree;

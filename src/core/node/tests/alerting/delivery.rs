@@ -155,17 +155,6 @@ fn an_alarm_without_any_receiver_is_undelivered_until_it_is_acknowledged() {
     fleet.world.run_until(SECONDS(10), |w| !is_undelivered(w));
 }
 
-#[test]
-fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hours() {
-    let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
-    fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
-    fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
-    fleet.world.pass(SECONDS(60));
-    // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
-    fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
-    assert_eq!(fleet.states(0), [State::Ringing]);
-}
-
 /// A cluster in which the start of an alarm from `gw-1` has just been answered, after `gw-2` has sent its start and its end.
 fn fleet_with_an_overtaken_alarm() -> Fleet {
     let mut fleet = Fleet::with(FLAT, warm(), |params| {

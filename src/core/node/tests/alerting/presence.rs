@@ -235,3 +235,14 @@ fn a_region_is_not_back_when_its_gateway_runs_in_another() {
     fleet.world.start_in("shop-1", "yard", &fleet.voters, 9);
     assert_eq!(fleet.states(200), []);
 }
+
+#[test]
+fn a_reading_of_a_clock_that_has_jumped_ahead_does_not_count_as_current_for_hours() {
+    let (mut fleet, _, follower) = pair_with_clocks_ahead(Duration::ZERO);
+    fleet.world.ahead.insert(follower.to_owned(), SECONDS(3 * 3600));
+    fleet.put_reading(follower, "temp", Reading::new(1.0, fleet.world.now.wall + SECONDS(3 * 3600)));
+    fleet.world.pass(SECONDS(60));
+    // The follower takes its leader for dead for a moment, and sends an unconfirmed alarm too.
+    fleet.world.told.retain(|(_, notification)| !notification.unconfirmed);
+    assert_eq!(fleet.states(0), [State::Ringing]);
+}

@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use crate::hlc::{CLOCKS_SET, Hlc, MARK_STEP};
-use crate::node::replication::clock::wall_offset;
-use crate::node::replication::hub_clock::STEP_MS;
+use crate::replication::clock::wall_offset;
+use crate::replication::hub_clock::STEP_MS;
 use crate::time::Now;
 
 /// Takes the place of the wall clock until that is set, or turns out to be right.

@@ -1,18 +1,21 @@
 //! Decides whether the region is metered, which of its gateways has the uplink, and which sites have had none for too long
 //! (M1, M3, M7). Counts the traffic of the uplink.
 
+mod traffic;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use crate::consensus::Group;
 use crate::id::{LinkId, NodeId, RegionId};
 use crate::message::Message;
-use crate::node::topology::Topology;
-use crate::node::traffic::Traffic;
+use crate::metering::traffic::Traffic;
 use crate::state::entry::Key;
 use crate::system;
 use crate::system::UplinkReport;
 use crate::time::Mono;
+use crate::topology::Topology;
 use crate::vec_map::VecMap;
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// If its region has had no uplink for this long, a gateway dials although it does not lead.
 const LEADER_FIRST: Duration = Duration::from_secs(3);
@@ -25,7 +28,7 @@ const REPORT_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from
 
 /// This node's metering state.
 #[derive(Debug, Default)]
-pub(super) struct Metering {
+pub(crate) struct Metering {
     /// True if the hub runs a version without uplinks.
     is_hub_outdated: bool,
     /// When another gateway of the region was last seen to have the uplink.
@@ -38,7 +41,7 @@ pub(super) struct Metering {
 
 impl Metering {
     /// Whether our region is metered now (M1).
-    pub(super) fn is_metered(&self, topology: Topology<'_>) -> bool {
+    pub(crate) fn is_metered(&self, topology: Topology<'_>) -> bool {
         let region = &topology.params.region;
         let top = topology.top();
         // Until the loss of its vote is committed, the top may need the region.
@@ -129,7 +132,7 @@ impl Metering {
 
     /// Counts a frame that is sent or received, if the link is our uplink.
     #[inline]
-    pub(super) fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
+    pub(crate) fn count_frame(&mut self, topology: Topology<'_>, now: Mono, link: LinkId, message: &Message) {
         if topology.params.uplink.metered && topology.own_uplink() == Some(link) {
             let mut frame = Vec::new();
             message.encode(&mut frame);

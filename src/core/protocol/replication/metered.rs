@@ -5,7 +5,7 @@ use crate::gossip::Gossip;
 use crate::id::{LinkId, NodeId};
 use crate::message::gossip::SensorUpdate;
 use crate::message::uplink::UplinkSync;
-use crate::node::replication::{Part, Replication};
+use crate::replication::{Part, Replication};
 use crate::time::Mono;
 
 impl Replication {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::cx::Cx;
 use crate::id::NodeId;
-use crate::node::replication::Replication;
+use crate::replication::Replication;
 use crate::state::entry::{Key, Value};
 use crate::system;
 use crate::system::Health;

@@ -11,10 +11,10 @@ use crate::hard_state::Record;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId, PersistSeq};
 use crate::lookup::Lookup;
-use crate::node::replication::unwritten::Unwritten;
-use crate::node::replication::{Part, Replication};
 use crate::reading::{Quality, Reading};
 use crate::replica::Share;
+use crate::replication::unwritten::Unwritten;
+use crate::replication::{Part, Replication};
 use crate::signature::is_batch;
 use crate::state::entry::{Entry, Key, KeyedEntry, Scope, Value};
 use crate::system;
@@ -75,7 +75,7 @@ impl Own {
 }
 
 /// Own entries stamped while our clock was ahead. All peers reject them, so they are retracted.
-pub(in crate::node) struct Retracted {
+pub(crate) struct Retracted {
     /// All entries with later stamps were retracted.
     pub bound: Hlc,
     entries: Vec<(Key, Entry)>,

@@ -6,7 +6,7 @@ use crate::fusion::document::{Fused, Summary, fuse_global};
 use crate::fusion::params::Rules;
 use crate::id::RegionId;
 use crate::ledger::document::RegionCheckpoint;
-use crate::node::replication::Replication;
+use crate::replication::Replication;
 use crate::system;
 use crate::system::SystemValue;
 use crate::time::Wall;

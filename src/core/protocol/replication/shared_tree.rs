@@ -7,7 +7,7 @@ use crate::cx::Cx;
 use crate::gossip::SharedTreeState;
 use crate::hlc::Hlc;
 use crate::id::NodeId;
-use crate::node::replication::Replication;
+use crate::replication::Replication;
 use crate::state::entry::{Key, Scope, Value};
 use crate::system;
 use crate::system::SharedTree;

@@ -1,6 +1,7 @@
 //! What this node does in its region: it takes part in the group, knows the leader, and makes checkpoints.
 
 mod naming;
+mod rules;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,11 +17,8 @@ use crate::hierarchy::Lead;
 use crate::hlc::Stamp;
 use crate::id::{Channel, GroupId, Hash, Index, NodeId, RegionId, Term, Voter};
 use crate::ledger::document::Document;
-use crate::node::clients::Clients;
-use crate::node::replication::{Part, Replication};
-use crate::node::rules::DocumentRules;
-use crate::node::topology::Topology;
 use crate::params::Params;
+use crate::replication::{Part, Replication};
 use crate::state::entry::{Scope, Value};
 use crate::system;
 use crate::system::{CheckpointRef, LeaderClaim, RegionVoters};
@@ -31,11 +29,13 @@ use crate::work::{Made, Readings, Work};
 
 use naming::ReferencedChains;
 
+pub(crate) use rules::{DocumentRules, Recorded};
+
 /// How often a leader checks whether its voters should change.
 const PLAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The region, as this node sees it.
-pub(super) struct Region {
+pub(crate) struct Region {
     params: Arc<Params>,
     me: Voter,
     /// The group, once this store belongs to a cluster that has the region.
@@ -81,7 +81,7 @@ enum PendingCheckpoint {
 
 impl Region {
     /// No group yet.
-    pub(super) fn new(params: &Arc<Params>, me: &Voter) -> Self {
+    pub(crate) fn new(params: &Arc<Params>, me: &Voter) -> Self {
         Self {
             group: None,
             claims: VecMap::new(),
@@ -104,51 +104,51 @@ impl Region {
     }
 
     /// Leaves the group, since this store no longer belongs to the cluster.
-    pub(super) fn let_go(&mut self) {
+    pub(crate) fn let_go(&mut self) {
         self.group = None;
         self.published_voters = None;
     }
 
     /// The id of the region's group.
-    pub(super) fn id(&self) -> GroupId {
+    pub(crate) fn id(&self) -> GroupId {
         GroupId::Region(self.params.region.clone())
     }
 
     /// The group, once this node takes part in it.
-    pub(super) fn group(&self) -> Option<&Group> {
+    pub(crate) fn group(&self) -> Option<&Group> {
         self.group.as_ref()
     }
 
     /// The group, mutably.
-    pub(super) fn group_mut(&mut self) -> Option<&mut Group> {
+    pub(crate) fn group_mut(&mut self) -> Option<&mut Group> {
         self.group.as_mut()
     }
 
     /// True while this node leads the region.
-    pub(super) fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.group.as_ref().is_some_and(Group::is_leader)
     }
 
     /// Whether this node votes, and whether it leads.
-    pub(super) fn part(&self) -> Part {
+    pub(crate) fn part(&self) -> Part {
         Part { votes: self.group.as_ref().is_some_and(Group::is_voter), leads: self.is_leader() }
     }
 
     /// Whether this node leads, and in which term, for the top (H1).
-    pub(super) fn lead(&self) -> Lead {
+    pub(crate) fn lead(&self) -> Lead {
         let group = self.group.as_ref();
         Lead { leads: self.is_leader(), term: group.map_or(Term(0), |group| group.hard().term) }
     }
 
     /// The region's leader, as far as this node knows.
-    pub(super) fn leader(&self) -> Option<&NodeId> {
+    pub(crate) fn leader(&self) -> Option<&NodeId> {
         let claimed = self.claims.get(&self.params.region).map(|(_, node)| node);
         let group = self.group.as_ref()?;
         group.leader().or_else(|| if group.is_voter() { None } else { claimed })
     }
 
     /// A node has published that it leads a region. Observers rely on that; voters know their leader from the group.
-    pub(super) fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
+    pub(crate) fn on_claim(&mut self, origin: &NodeId, claim: LeaderClaim) {
         let newest = self.claims.entry(claim.region).or_insert((claim.term, origin.clone()));
         if claim.term >= newest.0 {
             *newest = (claim.term, origin.clone());
@@ -156,7 +156,7 @@ impl Region {
     }
 
     /// When the group, or the check of its voters, is next due.
-    pub(super) fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         let plan_due = if self.is_leader() { self.plan_due } else { Mono::NEVER };
         self.group.as_ref().map_or(Mono::NEVER, Group::deadline).min(plan_due)
     }
@@ -188,7 +188,7 @@ impl Region {
     }
 
     /// Lets the group plan the next change of its voters, if this node leads it.
-    pub(super) fn plan_voters(&mut self, cx: &mut Cx<'_>, replication: &Replication) {
+    pub(crate) fn plan_voters(&mut self, cx: &mut Cx<'_>, replication: &Replication) {
         let (members, unwanted) = self.candidates(replication, cx.now.mono);
         if let Some(group) = &mut self.group {
             group.plan_voters(cx, &members, &unwanted);
@@ -201,7 +201,7 @@ impl Region {
     }
 
     /// An operator lets a removed node vote again. The next document says so.
-    pub(super) fn allow_voter(&mut self, node: NodeId) {
+    pub(crate) fn allow_voter(&mut self, node: NodeId) {
         self.requested.insert(node, VoterRequest::Allow);
     }
 
@@ -232,7 +232,7 @@ impl Region {
     }
 
     /// Number of live nodes of the region that do not vote.
-    pub(super) fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
+    pub(crate) fn observers_alive(&self, replication: &Replication, now: Mono) -> u64 {
         let voters = self.group.as_ref().map(|group| group.voters());
         let votes = |member: &Member| voters.as_ref().is_some_and(|voters| voters.contains(&member.voter));
         let members = replication.members_of_region(now);
@@ -315,7 +315,7 @@ impl Region {
 
     /// Announces the newest committed checkpoint to the region, unless an entry already does. The previous leader's may
     /// have expired (W7).
-    pub(super) fn share_checkpoint(&self, cx: &mut Cx<'_>, replication: &mut Replication) {
+    pub(crate) fn share_checkpoint(&self, cx: &mut Cx<'_>, replication: &mut Replication) {
         let Some(document) = self.group().and_then(Group::committed) else { return };
         let region = self.params.region.clone();
         let header = document.header();
@@ -357,21 +357,11 @@ impl Region {
 
 /// Whether the cluster has a top level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TopLevel {
+pub(crate) enum TopLevel {
     /// It has none.
     None,
     /// It has none, and an operator wants one.
     Wanted,
     /// It has one.
     Present,
-}
-
-impl TopLevel {
-    pub(super) fn of(topology: Topology<'_>, clients: &Clients) -> Self {
-        match topology.hierarchy {
-            Some(_) => Self::Present,
-            None if clients.want_top() => Self::Wanted,
-            None => Self::None,
-        }
-    }
 }

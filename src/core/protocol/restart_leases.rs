@@ -11,10 +11,9 @@ use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::{RefusedCommand, Reply};
 use crate::id::{NodeId, RequestId};
-use crate::node::clients::{refuse, reply};
-use crate::node::region::Region;
-use crate::node::replication::Replication;
 use crate::params::Params;
+use crate::region::Region;
+use crate::replication::Replication;
 use crate::state::entry::Value;
 use crate::system;
 use crate::system::Turn;
@@ -34,7 +33,7 @@ const FIRST_GRANT_AFTER: u32 = 16;
 
 /// This node's restart lease state.
 #[derive(Debug)]
-pub(super) struct RestartLeases {
+pub(crate) struct RestartLeases {
     me: NodeId,
     election_timeout: Duration,
     /// The clients waiting for our lease, and since when.
@@ -60,7 +59,7 @@ struct LeaderState {
 }
 
 impl RestartLeases {
-    pub(super) fn new(params: &Params) -> Self {
+    pub(crate) fn new(params: &Params) -> Self {
         Self {
             me: params.node.clone(),
             election_timeout: params.consensus.election_timeout,
@@ -73,7 +72,7 @@ impl RestartLeases {
     }
 
     /// Handles a client's request to restart this gateway. The reply is sent once the gateway has the lease.
-    pub(super) fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         cx: &mut Cx<'_>,
         region: &Region,
@@ -84,14 +83,14 @@ impl RestartLeases {
             self.acquired_at.is_some_and(|acquired_at| cx.now.mono < acquired_at + self.timeouts(RENEW_AFTER));
         // Nobody relies on a gateway without a cluster.
         if has_lease || region.group().is_none() {
-            return reply(cx, request, Reply::Done);
+            return cx.reply(request, Reply::Done);
         }
         self.waiting.push((request, cx.now.mono));
         self.tick(cx, region, replication);
     }
 
     /// Does the due work on restart leases. Called every second.
-    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         self.tick_own_lease(cx, region, replication);
         if !region.is_leader() {
             self.leader = None;
@@ -124,7 +123,7 @@ impl RestartLeases {
             self.last_grant.clone_from(&given);
         }
         let late = self.waiting.extract_if(.., |(_, since)| now >= *since + REQUEST_TIMEOUT).collect::<Vec<_>>();
-        late.into_iter().for_each(|(request, _)| refuse(cx, request, RefusedCommand::NoTurn));
+        late.into_iter().for_each(|(request, _)| cx.refuse(request, RefusedCommand::NoTurn));
         if self.acquired_at.is_some_and(|acquired_at| now < acquired_at + valid) {
             // This gateway has the lease, and is about to shut down.
             return;
@@ -145,7 +144,7 @@ impl RestartLeases {
             self.acquired_at = Some(now);
             // A newer request may be in flight, but the granted number is the valid one.
             self.publish(cx, replication, &Turn { asks: Some(number), ..own });
-            return self.waiting.drain(..).for_each(|(request, _)| reply(cx, request, Reply::Done));
+            return self.waiting.drain(..).for_each(|(request, _)| cx.reply(request, Reply::Done));
         }
         if self.requests.last().is_none_or(|(_, at)| now >= *at + self.timeouts(RENEW_AFTER)) {
             let number = cx.rng.bits() as u32;

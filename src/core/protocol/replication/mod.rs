@@ -29,12 +29,12 @@ use crate::id::{Channel, LinkId, NodeId, Voter};
 use crate::ledger::body::Body;
 use crate::liveness::Liveness;
 use crate::message::GossipMessage;
-use crate::node::replication::orphans::Orphans;
-use crate::node::replication::signing::Signing;
-use crate::node::replication::verifying::Unverified;
 use crate::notice::{Notice, SuspicionCause};
 use crate::params::Params;
 use crate::replica::Replica;
+use crate::replication::orphans::Orphans;
+use crate::replication::signing::Signing;
+use crate::replication::verifying::Unverified;
 use crate::session::Peer;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyRef, KeyedEntry, Scope};
 use crate::system::{Addr, NodeInfo, SenderState, Suspicion, SystemValue};
@@ -43,19 +43,19 @@ use crate::vec_map::VecMap;
 use crate::view::{Footprint, Liveness as Life};
 use crate::{gossip, liveness, system};
 
-pub(super) use clock::ClockReport;
+pub(crate) use clock::ClockReport;
 use clock::Timekeeper;
 use hub_clock::HubClock;
 use own::Own;
 
-pub(super) use own::{Retracted, Stamped};
+pub(crate) use own::{Retracted, Stamped};
 
 /// Longest time between two searches for entries that are too old.
 const AGE_INTERVAL_MAX: Duration = Duration::from_secs(10);
 const SKETCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replica with gossip and liveness.
-pub(super) struct Replication {
+pub(crate) struct Replication {
     params: Arc<Params>,
     me: Voter,
     clock: Timekeeper,
@@ -91,7 +91,7 @@ pub(super) struct Replication {
 
 /// The role of this node in its region, as far as it matters for its entries.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Part {
+pub(crate) struct Part {
     /// True if it votes. Then other regions know it as well, and it asks suspects of other regions directly.
     pub votes: bool,
     /// True if it leads. Then its claim to lead is published again before it expires.
@@ -100,7 +100,7 @@ pub(super) struct Part {
 
 impl Replication {
     /// An empty replica.
-    pub(super) fn new(
+    pub(crate) fn new(
         params: &Arc<Params>,
         me: &Voter,
         mark: Hlc,
@@ -133,7 +133,7 @@ impl Replication {
     }
 
     /// Fills the replica with our own entries from disk, and with the readings of the newest checkpoints.
-    pub(super) fn restore(&mut self, cx: &Cx<'_>, own: Vec<KeyedEntry>, bodies: &[Body]) {
+    pub(crate) fn restore(&mut self, cx: &Cx<'_>, own: Vec<KeyedEntry>, bodies: &[Body]) {
         for keyed in own {
             let (key, entry) = keyed.into_parts();
             self.replica.insert_own(key, entry);
@@ -163,17 +163,17 @@ impl Replication {
     }
 
     /// The replica.
-    pub(super) fn replica(&self) -> &Replica {
+    pub(crate) fn replica(&self) -> &Replica {
         &self.replica
     }
 
     /// The state of another node; `None` if it is not known.
-    pub(super) fn liveness_of(&self, node: &NodeId) -> Option<Life> {
+    pub(crate) fn liveness_of(&self, node: &NodeId) -> Option<Life> {
         self.liveness.state_of(node)
     }
 
     /// All known nodes, from their `@node` entries.
-    pub(super) fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = (&NodeId, NodeInfo)> {
         self.replica.system_values()
     }
 
@@ -186,12 +186,12 @@ impl Replication {
     }
 
     /// True if the node is known to be of another region.
-    pub(super) fn is_remote(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_remote(&self, node: &NodeId) -> bool {
         self.gossip.is_foreign(node)
     }
 
     /// A node's published `@node` information.
-    pub(super) fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
+    pub(crate) fn info_of(&self, node: &NodeId) -> Option<NodeInfo> {
         self.replica.system(node)
     }
 
@@ -234,22 +234,22 @@ impl Replication {
     }
 
     /// Our store belongs to a cluster.
-    pub(super) fn on_joined(&mut self) {
+    pub(crate) fn on_joined(&mut self) {
         self.gossip.on_joined();
     }
 
     /// A dial succeeded.
-    pub(super) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
+    pub(crate) fn on_connected(&mut self, link: LinkId, addr: &Addr) {
         self.gossip.on_connected(link, addr);
     }
 
     /// A connection is gone.
-    pub(super) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
+    pub(crate) fn on_disconnected(&mut self, now: Mono, link: LinkId) {
         self.gossip.on_disconnected(now, link);
     }
 
     /// A dial failed; `refused` if the connection was refused.
-    pub(super) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
+    pub(crate) fn on_dial_failed(&mut self, cx: &mut Cx<'_>, addr: &Addr, refused: bool) {
         let Some((node, since)) = self.gossip.on_dial_failed(cx, addr) else { return };
         if self.has_many_regions && self.is_remote(&node) {
             self.liveness.on_remote_dial_failed(cx.now.mono, &node, since)
@@ -259,32 +259,32 @@ impl Replication {
     }
 
     /// An address is our own.
-    pub(super) fn on_self_dialed(&mut self, addr: &Addr) {
+    pub(crate) fn on_self_dialed(&mut self, addr: &Addr) {
         self.gossip.on_self_dialed(addr);
     }
 
     /// Records the node's scheduling lag.
-    pub(super) fn on_behind(&mut self, by: Duration) {
+    pub(crate) fn on_behind(&mut self, by: Duration) {
         self.gossip.on_behind(by);
     }
 
     /// There is room for more on a link.
-    pub(super) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn on_link_ready(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.gossip.on_link_ready(cx, &self.replica, link);
     }
 
     /// Something was sent on a link, which needs no keepalive for a while.
-    pub(super) fn on_sent(&mut self, now: Mono, link: LinkId) {
+    pub(crate) fn on_sent(&mut self, now: Mono, link: LinkId) {
         self.liveness.on_sent(now, link);
     }
 
     /// Something came on a link in use.
-    pub(super) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
+    pub(crate) fn on_frame(&mut self, cx: &mut Cx<'_>, link: LinkId) {
         self.liveness.on_frame(cx, link);
     }
 
     /// A link is ready for use. The peer is asked to confirm the `unconfirmed` channels, for which clients wait.
-    pub(super) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer, unconfirmed: &BTreeSet<Channel>) {
+    pub(crate) fn on_peer_up(&mut self, cx: &mut Cx<'_>, peer: Peer, unconfirmed: &BTreeSet<Channel>) {
         let link = peer.link;
         self.liveness.on_link_up(cx, &peer);
         self.gossip.on_link_up(cx, &self.replica, peer);
@@ -300,7 +300,7 @@ impl Replication {
     }
 
     /// Handles a gossip message.
-    pub(super) fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: GossipMessage) {
+    pub(crate) fn on_message(&mut self, cx: &mut Cx<'_>, link: LinkId, message: GossipMessage) {
         self.gossip.on_message(cx, &mut self.replica, link, message);
     }
 
@@ -315,13 +315,13 @@ impl Replication {
     }
 
     /// Keeps direct links to these nodes. `votes` says whether this node votes in its region.
-    pub(super) fn pin(&mut self, nodes: BTreeSet<NodeId>, votes: bool) {
+    pub(crate) fn pin(&mut self, nodes: BTreeSet<NodeId>, votes: bool) {
         self.gossip.pin(nodes);
         self.gossip.set_votes(votes);
     }
 
     /// When something here is next due.
-    pub(super) fn deadline(&self) -> Mono {
+    pub(crate) fn deadline(&self) -> Mono {
         let signatures = self.signing.deadline().min(self.unverified.deadline());
         self.gossip
             .deadline()
@@ -332,7 +332,7 @@ impl Replication {
     }
 
     /// Does all due work except the clock watermark, which goes first (see [`Replication::persist_watermark`]).
-    pub(super) fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
+    pub(crate) fn on_deadline(&mut self, cx: &mut Cx<'_>, part: Part) {
         if self.sketches_due <= cx.now.mono {
             self.sketches_due = cx.now.mono + SKETCH_INTERVAL;
             self.replica.flush_sketches();
@@ -357,7 +357,7 @@ impl Replication {
     }
 
     /// The wall clock at this node's start, once it may issue stamps.
-    pub(super) fn began(&self) -> Option<Wall> {
+    pub(crate) fn began(&self) -> Option<Wall> {
         self.own.began()
     }
 
@@ -435,7 +435,7 @@ impl Replication {
     }
 
     /// Takes the facts of gossip and liveness since the last call.
-    pub(super) fn take_facts(&mut self) -> (Vec<gossip::Fact>, Vec<liveness::Fact>) {
+    pub(crate) fn take_facts(&mut self) -> (Vec<gossip::Fact>, Vec<liveness::Fact>) {
         (self.gossip.take_facts(), self.liveness.take_facts())
     }
 
@@ -496,7 +496,7 @@ impl Replication {
     }
 
     /// A node has published its `@node` entry.
-    pub(super) fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
+    pub(crate) fn on_member(&mut self, cx: &mut Cx<'_>, node: &NodeId, info: &NodeInfo, stamp: Hlc) {
         let was_running = matches!(self.liveness.state_of(node), Some(Life::Alive | Life::Suspect));
         self.liveness.on_member(cx, &self.me.node, node, info, stamp);
         self.gossip.on_member(node, info, self.liveness.state_of(node));
@@ -517,7 +517,7 @@ impl Replication {
     }
 
     /// A node has published a suspicion.
-    pub(super) fn on_suspicion(
+    pub(crate) fn on_suspicion(
         &mut self,
         cx: &mut Cx<'_>,
         by: &NodeId,
@@ -533,7 +533,7 @@ impl Replication {
     }
 
     /// Drops the entries of a forgotten node. If that is this node, it is alive, and publishes its entries again.
-    pub(super) fn forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, up_to: Hlc, part: Part) {
+    pub(crate) fn forget(&mut self, cx: &mut Cx<'_>, node: &NodeId, up_to: Hlc, part: Part) {
         if *node == self.me.node {
             self.clock.observe(up_to);
             self.publish_live_again(cx, part);
@@ -566,26 +566,26 @@ impl Replication {
     }
 
     /// Entries refused so far, by reason, with the last refused origin.
-    pub(super) fn refusals(&self) -> Vec<(&'static str, u64, NodeId)> {
+    pub(crate) fn refusals(&self) -> Vec<(&'static str, u64, NodeId)> {
         self.refusals.iter().map(|(why, (n, who))| (*why, *n, who.clone())).collect()
     }
 
-    pub(super) fn anti_entropy(&self) -> &crate::view::AntiEntropy {
+    pub(crate) fn anti_entropy(&self) -> &crate::view::AntiEntropy {
         self.gossip.anti_entropy()
     }
 
     /// Share of peers with which the last repair found no difference.
-    pub(super) fn converged(&self) -> Option<f64> {
+    pub(crate) fn converged(&self) -> Option<f64> {
         self.gossip.converged()
     }
 
     /// Number of keys that wait to be sent, on all links.
-    pub(super) fn waiting(&self) -> usize {
+    pub(crate) fn waiting(&self) -> usize {
         self.gossip.waiting()
     }
 
     /// Counts entries, suspects and the like.
-    pub(super) fn count(&self, footprint: &mut Footprint) {
+    pub(crate) fn count(&self, footprint: &mut Footprint) {
         footprint.entries = self.replica.len();
         footprint.unwritten = self.own.unwritten();
         self.gossip.count(footprint);
@@ -600,13 +600,13 @@ impl Replication {
     }
 
     /// `now` with the wall clock that this node trusts.
-    pub(super) fn believed(&self, now: Now) -> Now {
+    pub(crate) fn believed(&self, now: Now) -> Now {
         self.clock.believed(now)
     }
 
     /// Milliseconds by which the median of the neighbours' clocks is ahead of ours, and whether ours is too wrong to be
     /// used.
-    pub(super) fn clock_offset(&self) -> (Option<i64>, bool) {
+    pub(crate) fn clock_offset(&self) -> (Option<i64>, bool) {
         (self.clock.last_median(), self.clock.is_unused())
     }
 
@@ -616,21 +616,21 @@ impl Replication {
     }
 
     /// A neighbour has sent its wall clock.
-    pub(super) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, report: ClockReport) {
+    pub(crate) fn on_clock_offset(&mut self, cx: &mut Cx<'_>, node: NodeId, report: ClockReport) {
         self.clock.on_offset(cx, node, report);
     }
 
     /// True if the time is counted from the clock watermark (T11).
-    pub(super) fn is_time_estimated(&self) -> bool {
+    pub(crate) fn is_time_estimated(&self) -> bool {
         self.clock.is_estimated()
     }
 
     /// True if the time comes from the hub, or this node has started with a clock that was behind.
-    pub(super) fn has_other_time_source(&self) -> bool {
+    pub(crate) fn has_other_time_source(&self) -> bool {
         self.clock.has_other_source()
     }
 
-    pub(super) fn on_clock_synchronized(&mut self) {
+    pub(crate) fn on_clock_synchronized(&mut self) {
         self.clock.on_synchronized();
     }
 
@@ -669,12 +669,12 @@ impl Replication {
 #[cfg(test)]
 impl Replication {
     /// Mutable access to the replica, to insert entries without gossip.
-    pub(super) fn replica_mut(&mut self) -> &mut Replica {
+    pub(crate) fn replica_mut(&mut self) -> &mut Replica {
         &mut self.replica
     }
 
     /// Restarts with another scope of readings, as far as that matters here.
-    pub(super) fn set_scope(&mut self, scope: crate::state::entry::Scope) {
+    pub(crate) fn set_scope(&mut self, scope: crate::state::entry::Scope) {
         Arc::make_mut(&mut self.params).scope = scope;
     }
 }

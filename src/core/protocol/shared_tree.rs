@@ -11,13 +11,13 @@ use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::gossip::SharedTreeState;
 use crate::id::NodeId;
-use crate::node::region::Region;
-use crate::node::replication::Replication;
-use crate::node::topology::Topology;
 use crate::params::Params;
+use crate::region::Region;
+use crate::replication::Replication;
 use crate::state::entry::Scope;
 use crate::system::{Feature, NodeInfo};
 use crate::time::Mono;
+use crate::topology::Topology;
 use crate::view::Liveness;
 
 /// In a smaller region an origin has links to many of the others, and a shared tree would only add hops.
@@ -153,19 +153,19 @@ impl OverloadDetector {
 }
 
 /// Chooses the root of the region's shared tree, and decides as the root whether the tree is used.
-pub(super) struct SharedTree {
+pub(crate) struct SharedTree {
     me: NodeId,
     scope: Scope,
     overload: OverloadDetector,
 }
 
 impl SharedTree {
-    pub(super) fn new(params: &Params) -> Self {
+    pub(crate) fn new(params: &Params) -> Self {
         Self { me: params.node.clone(), scope: params.scope, overload: OverloadDetector::default() }
     }
 
     /// Records the node's scheduling lag.
-    pub(super) fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
+    pub(crate) fn on_behind(&mut self, cx: &mut Cx<'_>, replication: &mut Replication, by: Duration) {
         replication.on_behind(by);
         let tree = replication.shared_tree(cx.now.mono);
         self.overload.measure(cx.now.mono, tree);
@@ -176,7 +176,7 @@ impl SharedTree {
     }
 
     /// Called once a second. The first live voter becomes the root if there is none, and the root decides.
-    pub(super) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
+    pub(crate) fn tick(&mut self, cx: &mut Cx<'_>, region: &Region, replication: &mut Replication) {
         let now = cx.now.mono;
 
         let tree = replication.shared_tree(now);
@@ -244,7 +244,7 @@ impl SharedTree {
 }
 
 /// The next gateways on the way from this one to the roots of other regions (P18).
-pub(super) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
+pub(crate) fn backbone(topology: Topology<'_>, now: Mono) -> BTreeSet<NodeId> {
     let tree = topology.replication.shared_tree(now);
     let (Some(hierarchy), true) = (topology.hierarchy, tree.is_used) else { return BTreeSet::new() };
     if hierarchy.group().is_leader() {

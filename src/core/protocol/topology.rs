@@ -4,16 +4,17 @@
 use std::collections::BTreeMap;
 
 use crate::access::Access;
+use crate::alarm::judge::Alarms;
 use crate::consensus::Group;
 use crate::cx::Cx;
 use crate::event::RefusedCommand;
 use crate::hierarchy::{Claim, Hierarchy};
 use crate::hlc::Hlc;
 use crate::id::{LinkId, NodeId, RegionId, Voter};
-use crate::node::region::Region;
-use crate::node::replication::Replication;
 use crate::params::Params;
+use crate::region::Region;
 use crate::replica::Replica;
+use crate::replication::Replication;
 use crate::roster::Setting;
 use crate::session::Sessions;
 use crate::state::entry::Entry;
@@ -30,19 +31,19 @@ const FEW_REGIONS: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Topology<'a> {
-    pub(super) params: &'a Params,
-    pub(super) me: &'a Voter,
-    pub(super) access: &'a Access,
-    pub(super) sessions: &'a Sessions,
-    pub(super) replication: &'a Replication,
-    pub(super) region: &'a Region,
-    pub(super) hierarchy: Option<&'a Hierarchy>,
+    pub(crate) params: &'a Params,
+    pub(crate) me: &'a Voter,
+    pub(crate) access: &'a Access,
+    pub(crate) sessions: &'a Sessions,
+    pub(crate) replication: &'a Replication,
+    pub(crate) region: &'a Region,
+    pub(crate) hierarchy: Option<&'a Hierarchy>,
 }
 
 /// Like `Node::topology`, but borrows only these fields, so that a component can be borrowed mutably beside them.
 macro_rules! topology {
     ($node:expr) => {
-        $crate::node::topology::Topology {
+        $crate::topology::Topology {
             params: &$node.params,
             me: &$node.me,
             access: &$node.access,
@@ -53,27 +54,37 @@ macro_rules! topology {
         }
     };
 }
-pub(super) use topology;
+pub(crate) use topology;
 
 impl<'a> Topology<'a> {
-    pub(super) fn replica(&self) -> &'a Replica {
+    pub(crate) fn replica(&self) -> &'a Replica {
         self.replication.replica()
     }
 
-    pub(super) fn group(&self) -> Option<&'a Group> {
+    pub(crate) fn group(&self) -> Option<&'a Group> {
         self.region.group()
     }
 
-    pub(super) fn top(&self) -> Option<&'a Group> {
+    pub(crate) fn top(&self) -> Option<&'a Group> {
         self.hierarchy.map(Hierarchy::group)
     }
 
-    pub(super) fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.region.is_leader()
     }
 
+    /// The alarms of the region's newest committed document.
+    pub(crate) fn committed_alarms(&self) -> Option<&'a Alarms> {
+        self.group()?.committed()?.header().alarms.as_deref()
+    }
+
+    /// The alarms of the region's newest accepted document.
+    pub(crate) fn accepted_alarms(&self) -> Option<&'a Alarms> {
+        self.group()?.accepted().header().alarms.as_deref()
+    }
+
     /// True if the cluster has a top level, and no gateway of an older version as far as is known (H12).
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.hierarchy.is_some_and(|top| top.regions().is_quiet(top.group().newest().header()))
     }
 
@@ -82,18 +93,18 @@ impl<'a> Topology<'a> {
         header.map_or(1, |header| header.voters.regions().len() + header.metered.len())
     }
 
-    pub(super) fn has_many_regions(&self) -> bool {
+    pub(crate) fn has_many_regions(&self) -> bool {
         self.count_regions() > FEW_REGIONS
     }
 
     /// True if this node fetches every global document. Otherwise the top-level leader serves that ledger (H16).
-    pub(super) fn follows_top(&self) -> bool {
+    pub(crate) fn follows_top(&self) -> bool {
         let votes = || self.group().into_iter().chain(self.top()).any(Group::is_voter);
         !self.replication.is_metered() && (!self.has_many_regions() || votes() || !self.is_quiet())
     }
 
     /// The top-level leader, and its term.
-    pub(super) fn top_claim(&self) -> Option<Claim> {
+    pub(crate) fn top_claim(&self) -> Option<Claim> {
         let hierarchy = self.hierarchy?;
         let top = hierarchy.group();
         let claimed = hierarchy.regions().top_claim();
@@ -105,16 +116,16 @@ impl<'a> Topology<'a> {
     }
 
     /// The leader of the top, as far as this node knows.
-    pub(super) fn top_leader(&self) -> Option<NodeId> {
+    pub(crate) fn top_leader(&self) -> Option<NodeId> {
         self.top_claim().map(|claim| claim.node)
     }
 
-    pub(super) fn leads_top(&self) -> bool {
+    pub(crate) fn leads_top(&self) -> bool {
         self.hierarchy.is_some_and(|hierarchy| hierarchy.group().is_leader())
     }
 
     /// The first `PREFERRED_REGIONS` voting regions.
-    pub(super) fn preferred_regions(&self) -> Vec<RegionId> {
+    pub(crate) fn preferred_regions(&self) -> Vec<RegionId> {
         let Some(voters) = self.top().map(Group::voters) else { return Vec::new() };
         let first = self.params.initial_voters.keys().filter(|region| voters.regions().contains_key(*region));
         let first: Vec<RegionId> = first.take(PREFERRED_REGIONS).cloned().collect();
@@ -122,33 +133,30 @@ impl<'a> Topology<'a> {
     }
 
     /// Our region's rank among the voting regions.
-    pub(super) fn rank(&self) -> Option<usize> {
+    pub(crate) fn rank(&self) -> Option<usize> {
         self.top()?.voters().regions().keys().position(|region| *region == self.params.region)
     }
 
-    pub(super) fn has_live_leader(&self, region: &RegionId) -> bool {
+    pub(crate) fn has_live_leader(&self, region: &RegionId) -> bool {
         let leader = self.hierarchy.and_then(|hierarchy| hierarchy.regions().leader(region));
-        let is_alive = |node| matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect));
-        leader.is_some_and(|claim| claim.node == self.me.node || is_alive(&claim.node))
+        leader.is_some_and(|claim| claim.node == self.me.node || self.is_running(&claim.node))
     }
 
     /// The group that decides on rules. `None` while this node has not joined it.
-    pub(super) fn deciding_group(&self) -> Option<&'a Group> {
+    pub(crate) fn deciding_group(&self) -> Option<&'a Group> {
         self.top().or_else(|| self.group().filter(|group| group.accepted().header().top.is_none()))
     }
 
-    pub(super) fn is_running(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_running(&self, node: &NodeId) -> bool {
         matches!(self.replication.liveness_of(node), Some(Liveness::Alive | Liveness::Suspect))
     }
 
-    pub(super) fn is_down(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_down(&self, node: &NodeId) -> bool {
         *node != self.me.node && matches!(self.replication.liveness_of(node), Some(Liveness::Dead | Liveness::Left))
     }
 
-    pub(super) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
-        let is_running = gateway.node == self.me.node
-            || matches!(self.replication.liveness_of(&gateway.node), Some(Liveness::Alive | Liveness::Suspect));
-        is_running
+    pub(crate) fn runs_in(&self, region: &RegionId, gateway: &Voter) -> bool {
+        (gateway.node == self.me.node || self.is_running(&gateway.node))
             && self
                 .replication
                 .info_of(&gateway.node)
@@ -156,29 +164,29 @@ impl<'a> Topology<'a> {
     }
 
     /// True if more than half of these voters are running in the region.
-    pub(super) fn has_majority(&self, region: &RegionId, voters: &[Voter]) -> bool {
+    pub(crate) fn has_majority(&self, region: &RegionId, voters: &[Voter]) -> bool {
         2 * voters.iter().filter(|voter| self.runs_in(region, voter)).count() > voters.len()
     }
 
-    pub(super) fn is_site(&self, region: &RegionId) -> bool {
+    pub(crate) fn is_site(&self, region: &RegionId) -> bool {
         self.access.roster().is_closed() && !self.params.initial_voters.contains_key(region)
     }
 
-    pub(super) fn is_outpost(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_outpost(&self, node: &NodeId) -> bool {
         self.access.roster().outposts().any(|outpost| outpost == node)
     }
 
-    pub(super) fn sender_on(&self, link: LinkId) -> Option<Voter> {
+    pub(crate) fn sender_on(&self, link: LinkId) -> Option<Voter> {
         self.sessions.peer_on(link).map(|peer| Voter { node: peer.node, store: peer.store })
     }
 
     /// A link to a node, if possible one in use.
-    pub(super) fn any_link_of(&self, node: &NodeId) -> Option<LinkId> {
+    pub(crate) fn any_link_of(&self, node: &NodeId) -> Option<LinkId> {
         self.sessions.link_of(node).or_else(|| self.sessions.known_link_of(node))
     }
 
     /// Returns the node if there is a link to it, otherwise any peer: everybody holds committed documents.
-    pub(super) fn linked_or_any_peer(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
+    pub(crate) fn linked_or_any_peer(&self, cx: &mut Cx<'_>, node: NodeId) -> NodeId {
         if self.any_link_of(&node).is_some() {
             node
         } else {
@@ -186,12 +194,12 @@ impl<'a> Topology<'a> {
         }
     }
 
-    pub(super) fn own_uplink(&self) -> Option<LinkId> {
+    pub(crate) fn own_uplink(&self) -> Option<LinkId> {
         self.replication.gossip().uplink_of(&self.params.region)
     }
 
     /// The gateways that a metered region may dial: the voters of the first regions.
-    pub(super) fn hubs(&self) -> Vec<NodeId> {
+    pub(crate) fn hubs(&self) -> Vec<NodeId> {
         let Some(hierarchy) = self.hierarchy else { return Vec::new() };
         let regions = self.preferred_regions();
         let listed = hierarchy.group().voters();
@@ -200,7 +208,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The hub that a live gateway has a link to, by its report.
-    pub(super) fn reported_hub(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
+    pub(crate) fn reported_hub(&self, node: &NodeId, entry: &Entry) -> Option<(NodeId, Hlc)> {
         let is_alive = *node == self.me.node || self.replication.liveness_of(node) == Some(Liveness::Alive);
         if !is_alive {
             return None;
@@ -210,7 +218,7 @@ impl<'a> Topology<'a> {
     }
 
     /// For each metered region that has an uplink now, the gateway at its end and what that reports.
-    pub(super) fn uplinks(&self) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
+    pub(crate) fn uplinks(&self) -> BTreeMap<RegionId, (NodeId, UplinkReport)> {
         let is_alive = |(hub, start): (NodeId, _)| {
             let lives = hub == self.me.node || self.replication.liveness_of(&hub) == Some(Liveness::Alive);
             self.replication.is_metered()
@@ -228,7 +236,7 @@ impl<'a> Topology<'a> {
     }
 
     /// True if a region has no vote at the top, and its gateways say that they are metered.
-    pub(super) fn is_region_metered(&self, region: &RegionId) -> bool {
+    pub(crate) fn is_region_metered(&self, region: &RegionId) -> bool {
         let Some(hierarchy) = self.hierarchy else { return false };
         let Some(voters) = hierarchy.group().newest().header().metered.get(region) else { return false };
         if hierarchy.regions().wants_metering(region) {
@@ -242,7 +250,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The gateway at our end of a metered region's uplink.
-    pub(super) fn uplink_end(&self, site: &RegionId) -> Option<NodeId> {
+    pub(crate) fn uplink_end(&self, site: &RegionId) -> Option<NodeId> {
         let is_metered = self.is_region_metered(site);
         let is_own = *site == self.params.region;
         let (holder, report) = (is_metered || is_own).then(|| self.uplinks().remove(site))??;
@@ -250,18 +258,18 @@ impl<'a> Topology<'a> {
     }
 
     /// The refusal of a node that belongs to no cluster yet.
-    pub(super) fn not_joined(&self) -> RefusedCommand {
+    pub(crate) fn not_joined(&self) -> RefusedCommand {
         let names: Vec<String> = self.sessions.waiting_for().iter().map(ToString::to_string).collect();
         RefusedCommand::NotJoined(names.join(", "))
     }
 
     /// True if writes to this node would reach no other: it was removed, or all reachable peers reject its key.
-    pub(super) fn is_excluded(&self) -> bool {
+    pub(crate) fn is_excluded(&self) -> bool {
         self.access.roster().is_closed() && (self.sessions.is_denied() || self.access.is_removed())
     }
 
     /// The region of a gateway, however long it has been silent.
-    pub(super) fn region_of(&self, node: &NodeId) -> Option<RegionId> {
+    pub(crate) fn region_of(&self, node: &NodeId) -> Option<RegionId> {
         let roster = self.access.roster();
         let as_voter = || {
             let header = self.top().or(self.group())?.newest().header();
@@ -277,7 +285,7 @@ impl<'a> Topology<'a> {
     }
 
     /// The regions that only the roster knows, with their gateways: after a restore, sites that have not joined again.
-    pub(super) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
+    pub(crate) fn absent_regions(&self) -> BTreeMap<RegionId, Vec<NodeId>> {
         let mut absent: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
         let Some(header) = self.top().or(self.group()).map(|group| group.newest().header()) else { return absent };
         for (node, region) in self.access.roster().members() {

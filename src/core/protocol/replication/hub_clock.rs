@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::NodeId;
-use crate::node::replication::clock::wall_offset;
+use crate::replication::clock::wall_offset;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
@@ -15,7 +15,7 @@ pub(super) const STEP_MS: u64 = 1000;
 /// The hub's clock as this node knows it. All numbers are milliseconds by which a wall clock is ahead of our monotonic
 /// clock.
 #[derive(Debug, Default)]
-pub(in crate::node) struct HubClock {
+pub(crate) struct HubClock {
     /// What each neighbour has sent last.
     samples: VecMap<NodeId, Sample>,
     /// The sample in use. It outlasts its link, so that stamps do not jump back while the uplink is down.

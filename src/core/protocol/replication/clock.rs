@@ -8,10 +8,10 @@ use crate::cx::Cx;
 use crate::hard_state::Record;
 use crate::hlc::{Clock, Hlc, MARK_STEP};
 use crate::id::{NodeId, PersistSeq};
-use crate::node::replication::boot_clock::{BootClock, is_unset};
-use crate::node::replication::hub_clock::HubClock;
 use crate::notice::Notice;
 use crate::params::Params;
+use crate::replication::boot_clock::{BootClock, is_unset};
+use crate::replication::hub_clock::HubClock;
 use crate::time::{Mono, Now, Wall};
 use crate::vec_map::VecMap;
 
@@ -51,7 +51,7 @@ pub(super) struct Timekeeper {
 
 /// What a neighbour has said about its wall clock.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::node) struct ClockReport {
+pub(crate) struct ClockReport {
     /// Milliseconds by which it is ahead of ours.
     pub offset_ms: i64,
     /// The later time that the neighbour uses in its place, if it has said so.

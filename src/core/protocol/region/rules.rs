@@ -1,0 +1,46 @@
+//! What a document records of the rules that it was made with.
+
+use std::sync::Arc;
+
+use crate::archive::Archive;
+use crate::fusion::document::Fused;
+use crate::fusion::params::{FusionParams, Rules};
+use crate::id::NodeId;
+use crate::ledger::rules::RuleSet;
+
+/// The rules of a document that is being made.
+#[derive(Clone, Debug)]
+pub(crate) struct DocumentRules {
+    pub set: Option<Arc<RuleSet>>,
+    pub fusion: Arc<Rules>,
+    pub recorded: Recorded,
+}
+
+/// What a document records of the fusion rules of its estimates.
+#[derive(Clone, Debug)]
+pub(crate) enum Recorded {
+    All,
+    /// The rules of the file and the region's gateways, since it names the agreed rules by hash.
+    File(FusionParams, Vec<NodeId>),
+    /// It has no estimates: they were made with a large set other than its own.
+    Nothing,
+}
+
+impl DocumentRules {
+    /// The `rules` and `fused` of the document.
+    pub(crate) fn into_fields(
+        self,
+        archive: &mut Archive,
+        fused: Option<Box<Fused>>,
+    ) -> (Option<Arc<RuleSet>>, Option<Box<Fused>>) {
+        self.set.iter().for_each(|set| archive.cache_rules(set));
+        let fused = match self.recorded {
+            Recorded::All => fused,
+            Recorded::File(params, members) => {
+                fused.map(|it| Box::new(Fused { params, members: Some(members), ..*it }))
+            }
+            Recorded::Nothing => None,
+        };
+        (self.set.map(|set| set.in_document()), fused)
+    }
+}
