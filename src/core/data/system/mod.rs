@@ -2,6 +2,7 @@
 
 mod compat;
 mod output;
+mod policy;
 mod typed;
 
 use std::collections::BTreeSet;
@@ -27,6 +28,7 @@ pub(crate) use compat::LEVEL;
 pub use output::{ChainProgress, OutputProgress};
 #[doc(hidden)]
 pub use output::{OutputSettings, ProgressStep, SenderState};
+pub(crate) use policy::policy;
 #[doc(hidden)]
 pub use typed::SystemChannel;
 

@@ -32,7 +32,7 @@ use crate::replica::{Outcome, Replica};
 use crate::session::Peer;
 use crate::signature::is_batch;
 use crate::state::entry::{Entry, EntryRefusal, Key, KeyedEntry, Scope};
-use crate::system::{Addr, CHECKPOINT, Metering, NodeInfo, SUMMARY, SUSPECT, SystemValue, has_priority};
+use crate::system::{Addr, Metering, NodeInfo, SystemValue, has_priority, policy};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 use crate::view::{AntiEntropy, Footprint, Liveness as Life};
@@ -87,13 +87,6 @@ enum Route {
     SharedIfUsed,
     /// Its origin's tree among voters, and the shared tree for observers (P20).
     Foreign,
-}
-
-/// True for readings and their signatures (P17). Also for suspicions, which all neighbours of a dead gateway write just
-/// when their trees are broken, and for what every region publishes with each checkpoint.
-fn suits_shared_tree(channel: &Channel) -> bool {
-    let name = channel.as_str();
-    !has_priority(channel) || is_batch(channel) || name.starts_with(SUSPECT) || name == CHECKPOINT || name == SUMMARY
 }
 
 impl Gossip {
@@ -229,7 +222,7 @@ impl Gossip {
         for (key, scope) in keys {
             let offer = Offer::Own { confirm };
             if !confirm
-                && suits_shared_tree(&key.channel)
+                && policy(&key.channel).suits_shared_tree
                 && let Some(entry) = replica.held(key)
             {
                 let passing = SharedEntry { key, stamp: entry.stamp, lag: Duration::ZERO, marked_on: None };
@@ -370,7 +363,7 @@ impl Gossip {
                         // Push should have brought it (P9).
                         self.push.on_missed(cx.now.mono, link, &origin, lag);
                     }
-                    let mut is_suitable = marked.is_some() || suits_shared_tree(&key.channel);
+                    let mut is_suitable = marked.is_some() || policy(&key.channel).suits_shared_tree;
                     if let SystemValue::Node(info) = &meaning {
                         is_suitable |= self.push.is_newcomer(&origin);
                         self.push.on_start(&origin, info.start);

@@ -12,16 +12,14 @@ use crate::alarm::post::Marks;
 use crate::cx::Cx;
 use crate::hlc::Hlc;
 use crate::id::{Channel, LinkId, NodeId, RegionId, Term};
-use crate::ledger::rules_report;
 use crate::message::gossip::{Rest, SensorUpdate};
 use crate::message::uplink::{BATCH_INTERVAL, UplinkBatch, UplinkDigest, UplinkSync};
 use crate::message::{GossipMessage, HistoryMessage, Message, NewsMessage, UplinkMessage};
 use crate::replica::{Replica, Share};
-use crate::signature::SIGNED;
 use crate::state::entry::{Entry, Key, KeyRef, KeyedEntry};
 use crate::state::filter::Filter;
 use crate::system;
-use crate::system::{NodeInfo, TopClaim};
+use crate::system::{NodeInfo, TopClaim, policy};
 use crate::time::Mono;
 use crate::vec_map::VecMap;
 
@@ -63,27 +61,11 @@ struct Uplink {
     stale: usize,
 }
 
-/// True for the channels that every site gets of all gateways.
-fn concerns_all(channel: &Channel) -> bool {
-    use system::{ALARMS, HEALTH, LEADER, NODE, TELL, TOLD, TOP, UPGRADE, VOTERS};
-    let named = [NODE, LEADER, VOTERS, TOP, HEALTH, ALARMS, TOLD, TELL, UPGRADE, rules_report::CHANNEL];
-    let name = channel.as_str();
-    channel.is_system() && (named.contains(&name) || name.starts_with(system::SUSPECT) || system::is_forget(channel))
-}
-
 /// The regions for which an entry of `@told` has receipts. These regions wait for the receipts before they send their
 /// next notifications.
 fn regions_with_receipts(replica: &Replica, key: &Key) -> BTreeSet<RegionId> {
     let marks: Marks = replica.held(key).and_then(|entry| entry.value.read().ok()).unwrap_or_default();
     marks.marks.into_iter().chain(marks.unconfirmed).filter_map(|mark| mark.region).collect()
-}
-
-/// True for a site's channels whose entries may wait for the next batch.
-fn may_wait(channel: &Channel) -> bool {
-    let name = channel.as_str();
-    !channel.is_system()
-        || [system::HISTORY, system::HEALTH, system::WAITING, system::TURN, system::PROBE].contains(&name)
-        || [system::OUTPUT, SIGNED].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The gateway that a channel of suspicions is about.
@@ -111,7 +93,7 @@ fn shared<'a>(replica: &'a Replica, site: &RegionId) -> impl Iterator<Item = (u6
     let members = replica.of_channel(system::NODE).map(|(node, _)| node);
     let members: BTreeSet<&NodeId> = members.filter(|node| region_of(replica, node).as_ref() == Some(site)).collect();
     let global = replica.fingerprints(Share::Global).map(|(fingerprint, key, _)| (fingerprint, key));
-    global.filter(move |(_, key)| concerns_all(key.channel) || members.contains(key.origin))
+    global.filter(move |(_, key)| policy(key.channel).reaches_sites || members.contains(key.origin))
 }
 
 fn digest(replica: &Replica, site: &RegionId) -> (u64, u64) {
@@ -221,7 +203,7 @@ impl Uplinks {
     /// Notes a new global entry for the links that carry it. `is_near` if its origin is of our region.
     #[inline(never)]
     pub(super) fn offer(&mut self, replica: &Replica, key: &Key, is_near: bool, from: Option<LinkId>, confirm: bool) {
-        if !concerns_all(&key.channel) && !self.0.values().next().is_some_and(|first| first.is_own) {
+        if !policy(&key.channel).reaches_sites && !self.0.values().next().is_some_and(|first| first.is_own) {
             return;
         }
         let name = key.channel.as_str();
@@ -247,7 +229,7 @@ impl Uplinks {
             self.0.iter_mut().filter(|(link, uplink)| Some(**link) != from && (is_near || !uplink.is_own))
         {
             let is_urgent = match name {
-                _ if uplink.is_own => confirm || !may_wait(&key.channel),
+                _ if uplink.is_own => confirm || !policy(&key.channel).may_wait,
                 system::TELL => true,
                 system::TOLD => notified.contains(&uplink.site),
                 system::TOP => std::mem::replace(&mut uplink.top, top) != top || stale < uplink.stale,

@@ -219,17 +219,7 @@ impl Replication {
 
     /// The scope of a channel: global for system channels that other regions need, otherwise as configured.
     fn scope_of(&self, channel: &Channel) -> Scope {
-        let needed = match channel.as_str() {
-            system::LEADER | system::CHECKPOINT | system::SUMMARY | system::VOTERS | system::TOP | system::HEALTH => {
-                true
-            }
-            system::UPLINK => true,
-            // A gateway's alarm rules apply in all regions, and regions send notifications on each other's behalf.
-            system::ALARMS | system::TOLD | system::TELL | crate::ledger::rules_report::CHANNEL => true,
-            system::MISSED | system::INCIDENTS => return Scope::Region,
-            _ => system::is_forget(channel),
-        };
-        if needed { Scope::Global } else { self.params.scope }
+        system::policy(channel).scope.unwrap_or(self.params.scope)
     }
 
     /// The scope of our `@node` entry. Voters, metered gateways and those with alarm receivers are known in all regions,
@@ -379,13 +369,7 @@ impl Replication {
     /// An entry of our own is new in the replica: it is signed soon, and written to disk if its kind is persistent.
     fn note_own_change(&mut self, cx: &Cx<'_>, channel: &Channel) {
         self.signing.note(channel);
-        let name = channel.as_str();
-        if !channel.is_system()
-            || system::is_forget(channel)
-            || name.starts_with(system::OUTPUT)
-            || name == system::MISSED
-            || name == system::INCIDENTS
-        {
+        if system::policy(channel).is_stored {
             self.flush_soon(cx, channel.clone());
         }
     }
