@@ -105,6 +105,7 @@ impl RuleState {
     }
 
     fn use_rules(&mut self, topology: Topology<'_>, set: Arc<RuleSet>) {
+        debug_assert!(set.number >= self.set.number, "a gateway never goes back to older rules");
         let members = members_for(topology, &set);
         let Some((fusion, alarms)) = self.compile(topology, &set, &members) else { return };
 

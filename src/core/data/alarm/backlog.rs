@@ -54,7 +54,10 @@ pub(super) fn next_message(backlog: &[&Alarm], to: &str) -> Alarm {
     let mut missed = backlog[..newest].to_vec();
     missed.retain(|alarm| is_missed(alarm, &alarm.told[to]) && alarm.violation().cause == first.violation().cause);
     let mut alarm = match missed[..] {
-        [_, .., last] if is_missed(first, &first.told[to]) => summary(&missed, last),
+        [_, .., last] if is_missed(first, &first.told[to]) => {
+            debug_assert!(missed.iter().all(|alarm| !std::ptr::eq(*alarm, backlog[newest])));
+            summary(&missed, last)
+        }
         _ => first.clone(),
     };
     alarm.told.clear();

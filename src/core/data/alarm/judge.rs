@@ -576,6 +576,7 @@ fn step(alarm: &mut Alarm, rule: &Checked, finding: Finding, now: Wall, last: &m
     match verdict {
         Verdict::Unknown => {}
         Verdict::Right => {
+            debug_assert!(!alarm.is_newer_than(&finding), "only newer evidence resolves an alarm");
             resolve(alarm, finding.sight, finding.evidence, now);
             return true;
         }

@@ -76,6 +76,7 @@ impl Alarms {
 
     /// Gives an alarm the next number. Receivers get a subject's alarms in the order of the list.
     fn insert(&mut self, alarm: Alarm, before: Option<usize>, now: Wall) -> &mut Alarm {
+        debug_assert!(!alarm.is_on() || !self.active().contains(&(alarm.rule.as_str(), &alarm.about)));
         self.last += 1;
         let at = before.unwrap_or(self.alarms.len());
         self.alarms.insert(at, Alarm { number: Some(self.last), news_at: Some(now), ..alarm });

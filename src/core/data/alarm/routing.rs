@@ -177,6 +177,7 @@ impl<'a> Senders<'a> {
                 // The receiver gets the end of an alarm that it knows, without the repeats that it missed.
                 delivery.news = alarm.news - 1;
             }
+            debug_assert!(delivery.news < alarm.news, "only a receipt completes a notification");
             delivery.due = Some(delivery.due.map_or(now, |due| due.min(now)));
             let senders = self.of(name);
             let current = senders.iter().find(|sender| Some(sender.node) == delivery.by.as_ref());
