@@ -160,3 +160,38 @@ impl Inbox {
         open.map(|((_, region), (alarm, received))| (region, alarm, *received))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sensorctl_core::alarm::about::Sight;
+
+    const SECOND: u64 = 1_000_000;
+
+    fn message(state: State, value: f64) -> Alarm {
+        Alarm { state, sight: Sight { value: Some(value), ..Sight::default() }, ..Alarm::default() }
+    }
+
+    #[test]
+    fn an_all_clear_without_a_newer_good_reading_is_detected() {
+        let region = RegionId::new("main").unwrap();
+        for (second, is_warm, is_valid) in [(20, false, true), (5, false, false), (20, true, false)] {
+            let mut inbox = Inbox::default();
+            let start = message(State::Ringing, value_at(10 * SECOND, true));
+            assert_eq!(inbox.on_received(0, &region, &start, true), Ok(()));
+            let end = message(State::Over, value_at(second * SECOND, is_warm));
+            assert_eq!(inbox.on_received(0, &region, &end, true).is_ok(), is_valid, "{second}, {is_warm}");
+        }
+    }
+
+    #[test]
+    fn an_excursion_without_a_message_is_detected() {
+        let mut measured = Measured::default();
+        let values = [false, true, true, true, false].into_iter().zip(0..);
+        let values: Vec<f64> =
+            values.map(|(is_warm, at)| measured.measure(0, 1, at * SECOND, SECOND, is_warm)).collect();
+        assert_eq!([2, 3].map(|length| measured.missed(0, length * SECOND)), [Some(SECOND), None]);
+        measured.on_notified(0, &message(State::Ringing, values[2]));
+        assert_eq!(measured.missed(0, 2 * SECOND), None);
+    }
+}

@@ -71,3 +71,20 @@ impl Traffic {
         all.get(all.len() / 2).map(|bytes| *bytes as f64 / 1e6 * DAY.div_duration_f64(counted))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_frames_between_regions_count_for_an_uplink() {
+        let [hub, site] = ["hub", "site"].map(|name| RegionId::new(name).unwrap());
+        let party = |region, is_metered| Party { region, is_metered, is_observer: false, leads_top: false };
+        let mut traffic = Traffic::default();
+        traffic.add(party(&site, true), party(&site, true), 5000);
+        assert_eq!(traffic.uplink_mb_per_day(DAY), None);
+        traffic.add(party(&site, true), party(&hub, false), 5000);
+        traffic.add(party(&hub, false), party(&site, true), 5000);
+        assert_eq!(traffic.uplink_mb_per_day(DAY), Some(2.0 * bytes_on_the_line(5000) as f64 / 1e6));
+    }
+}

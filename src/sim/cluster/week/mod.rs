@@ -80,8 +80,8 @@ pub(super) struct Week {
     /// When an alarm about each gateway's temperature may last have been acknowledged.
     acknowledged: BTreeMap<usize, u64>,
     inboxes: BTreeMap<&'static str, Inbox>,
-    /// For each subject, when a long-delayed notification about it last arrived.
-    backlog: BTreeMap<About, u64>,
+    /// For each subject, when the first and the last of a run of long-delayed notifications about it arrived.
+    backlog: BTreeMap<About, std::ops::Range<u64>>,
 }
 
 impl Week {

@@ -27,6 +27,9 @@ pub(super) const MANAGER: &str = "manager";
 /// Each receiver, and the gateways of the hub that send to it.
 pub(super) const RECEIVERS: [(&str, Range<usize>); 3] = [(DUTY, 0..2), (OFFICE, 0..2), (MANAGER, 1..3)];
 
+/// The longest backlog about a subject: an end, a summary for each of four causes, and the newest start and end.
+const BACKLOG_MAX: u64 = 7;
+
 /// For how long the office has been open. `None` outside its hours.
 pub(super) fn office_open_for(now: u64) -> Option<u64> {
     let time_of_day = now % (24 * HOUR);
@@ -44,9 +47,12 @@ impl Cluster {
         !self.is_down(receiver) && senders.any(|sender| self.reaches(m, sender))
     }
 
-    /// Whether old notifications about a subject are still arriving. Each takes two rounds.
+    /// Whether old notifications about a subject are still arriving. Each takes two rounds, and a receiver that is
+    /// behind gets only a few.
     pub(super) fn has_backlog(&self, subject: &About) -> bool {
-        self.week.backlog.get(subject).is_some_and(|last| self.queue.now() < last + 4 * ROUND)
+        let now = self.queue.now();
+        let is_arriving = |times: &Range<u64>| now < (times.end + 4 * ROUND).min(times.start + 2 * BACKLOG_MAX * ROUND);
+        self.week.backlog.get(subject).is_some_and(is_arriving)
     }
 
     fn is_down(&self, receiver: &str) -> bool {
@@ -91,7 +97,8 @@ impl Cluster {
             }
         }
         if alarm.news_at.is_some_and(|due| due < truth(now.saturating_sub(SETTLED_AFTER))) {
-            self.week.backlog.insert(about.clone(), now);
+            let times = self.week.backlog.entry(about.clone()).or_insert(now..now);
+            *times = if now < times.end + 4 * ROUND { times.start..now } else { now..now };
         }
         let inbox = self.week.inboxes.get_mut(to.as_str()).expect("rules name only the receivers of the week");
         let evidence = inbox.on_received(now, &region, alarm, sensor.is_some());
