@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::alarm::judge::{Alarms, State};
 use crate::alarm::rule::Rule;
-use crate::alerting::Alerting;
+use crate::alerting::{Alerting, Room};
 use crate::archive::Archive;
 use crate::consensus::Group;
 use crate::cx::Cx;
@@ -29,7 +29,7 @@ use crate::node::compat;
 use crate::params::Params;
 use crate::region::{DocumentRules, Recorded, Region};
 use crate::replica::Replica;
-use crate::state::entry::{Key, Value};
+use crate::state::entry::{Key, VALUE_BYTES_MAX, Value};
 use crate::system;
 use crate::time::Now;
 use crate::topology::{Topology, topology};
@@ -260,7 +260,7 @@ impl RuleState {
         // Nothing is published before the node may issue stamps.
         topology.replication.start()?;
         let led = topology.committed_alarms().filter(|_| topology.is_leader());
-        let report = RulesReport {
+        let mut report = RulesReport {
             number: self.set.number,
             refused: self.refused.as_ref().map(|(_, why)| why.clone()),
             file: self.file.clone(),
@@ -271,10 +271,12 @@ impl RuleState {
                 .evaluated()
                 .filter(|it| it.last > 0 && topology.count_regions() > 1)
                 .map(Alarms::firing_handles),
-            incidents: alerting.listed_incidents(),
+            incidents: Vec::new(),
             resumed: led.map(|alarms| alarms.resumed.clone()).unwrap_or_default(),
             degraded: alerting.stops_heartbeat(),
         };
+        let used = Value::of(&report).as_str().len() + r#","incidents":[]"#.len();
+        report.incidents = alerting.listed_incidents(VALUE_BYTES_MAX.saturating_sub(used));
         let key = Key::new(topology.me.node.clone(), system::channel(rules_report::CHANNEL));
         let is_due = match topology.replica().get(&key) {
             None => report != RulesReport::default(),
@@ -350,7 +352,8 @@ fn firing_by_rule(alarms: Option<&Alarms>) -> BTreeMap<String, u64> {
     for alarm in alarms.filter(|alarm| alarm.state == State::Ringing) {
         *firing.entry(alarm.rule.clone()).or_default() += 1;
     }
-    firing.into_iter().take(rules_report::FIRING_MAX).collect()
+    let mut room = Room(rules_report::FIRING_BYTES_MAX);
+    firing.into_iter().take_while(|counted| room.take(counted)).collect()
 }
 
 fn members_for(topology: Topology<'_>, set: &RuleSet) -> Vec<(NodeId, RegionId)> {

@@ -20,8 +20,8 @@ pub const SETTINGS: &str = "[fusion]";
 const LISTED_MAX: usize = 200;
 /// Maximum number of rules that a leader lists as unmatched, and as unreachable.
 pub(crate) const WARNINGS_MAX: usize = 16;
-/// Maximum number of rules listed as firing.
-pub(crate) const FIRING_MAX: usize = 128;
+/// Maximum size of the list of firing rules, in bytes: room for the 512 alarms of a region, with names of 25 bytes.
+pub(crate) const FIRING_BYTES_MAX: usize = 16 * 1024;
 
 /// What a gateway reports. One that has no rules of any kind publishes none.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -233,13 +233,13 @@ impl Incidents {
 
     /// The oldest requests of each region, in order, and then its other incidents if it is lost. The limited space is
     /// filled round-robin by region, so that a dead region does not block the others.
-    pub(super) fn listed(&self) -> Vec<Incident> {
+    pub(super) fn listed(&self, bytes: usize) -> Vec<Incident> {
         let mut listed: Vec<&Incident> = self.listable().collect();
         listed.sort_by_key(|it| (&it.region, it.request.is_none(), it.request));
         let regions = listed.chunk_by(|a, b| a.region == b.region);
         let mut ranked: Vec<_> = regions.flat_map(|of_region| of_region.iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, it)| (*rank, Reverse(it.request)));
-        Room(LISTED_BYTES_MAX).fill(ranked.into_iter().map(|(_, it)| *it))
+        Room(LISTED_BYTES_MAX.min(bytes)).fill(ranked.into_iter().map(|(_, it)| *it))
     }
 
     /// What this gateway has to list, and what the live others list. An outpost's acknowledgements do not count.

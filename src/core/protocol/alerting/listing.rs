@@ -220,11 +220,11 @@ fn counted<'a>(episodes: impl Iterator<Item = &'a Episode>) -> BTreeMap<&'a str,
 }
 
 /// The bytes that are left for items of JSON arrays.
-pub(super) struct Room(pub usize);
+pub(crate) struct Room(pub usize);
 
 impl Room {
     /// Takes the room for an item. After one that does not fit, none does.
-    fn take(&mut self, item: &impl Serialize) -> bool {
+    pub(crate) fn take(&mut self, item: &impl Serialize) -> bool {
         let left = self.0.checked_sub(Value::of(item).as_str().len() + 1);
         self.0 = left.unwrap_or_default();
         left.is_some()

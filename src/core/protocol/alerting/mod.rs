@@ -51,6 +51,7 @@ use incidents::Incidents;
 use listing::Listing;
 
 pub(crate) use inputs::{Cluster, Inputs, Leadership, RegionState};
+pub(crate) use listing::Room;
 
 /// Something that the node has to act on.
 #[derive(Debug, PartialEq)]
@@ -261,9 +262,9 @@ impl Alerting {
         self.incidents.open_at(receiver)
     }
 
-    /// The incidents that this gateway lists for the others.
-    pub(crate) fn listed_incidents(&self) -> Vec<Incident> {
-        self.incidents.listed()
+    /// The incidents that this gateway lists for the others, in at most this many bytes.
+    pub(crate) fn listed_incidents(&self, bytes: usize) -> Vec<Incident> {
+        self.incidents.listed(bytes)
     }
 
     /// The alarms as this gateway has evaluated them since it leads.

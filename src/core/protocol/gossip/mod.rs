@@ -24,7 +24,7 @@ use crate::gossip::push::{Offer, Push, SharedEntry};
 use crate::gossip::repair::{Merged, Repair};
 use crate::gossip::uplink::Uplinks;
 use crate::hlc::Hlc;
-use crate::id::{Channel, LinkId, NodeId};
+use crate::id::{LinkId, NodeId};
 use crate::message::GossipMessage;
 use crate::message::gossip::{Confirm, Graft, Prune, SensorUpdate, StateDigest, StateUpdate};
 use crate::params::Params;
