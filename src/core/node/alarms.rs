@@ -225,6 +225,7 @@ fn with_inputs<T>(
         agreed_rules: &agreed_rules,
         fusion: rules.fusion(),
         has_other_regions: topology.count_regions() > 1 || access.roster().awaits_sites(&params.region),
+        named_here: Default::default(),
     }))
 }
 

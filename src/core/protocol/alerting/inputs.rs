@@ -1,5 +1,6 @@
 //! What alerting may read of the rest of the node.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use crate::alarm::rule::{Checked, Rule};
 use crate::alerting::Fact;
 use crate::fusion::params::Rules;
 use crate::id::{Index, NodeId, RegionId, Voter};
-use crate::ledger::rules::{ALARM, RuleSet};
+use crate::ledger::rules::{ALARM, RuleSet, Table};
 use crate::ledger::rules_report::RulesReport;
 use crate::params::Params;
 use crate::replica::Replica;
@@ -41,6 +42,8 @@ pub(crate) struct Inputs<'a> {
     pub agreed_rules: &'a [Rule],
     pub fusion: &'a Arc<Rules>,
     pub has_other_regions: bool,
+    /// The agreed alarms that name this region, once they are needed.
+    pub named_here: OnceCell<BTreeSet<String>>,
 }
 
 /// Who leads the region.
@@ -131,8 +134,9 @@ impl Inputs<'_> {
 
     /// Whether a rule is an agreed one that names this region.
     pub(super) fn is_for_this_region(&self, rule: &Checked) -> bool {
-        let mut alarms = self.rule_set.tables.iter().filter(|table| table.kind == ALARM);
-        alarms.any(|table| table.regions.contains(&self.params.region) && table.name() == rule.rule().name)
+        let is_named = |table: &&Table| table.kind == ALARM && table.regions.contains(&self.params.region);
+        let names = || self.rule_set.tables.iter().filter(is_named).map(|table| table.name().to_owned()).collect();
+        self.named_here.get_or_init(names).contains(&rule.rule().name)
     }
 
     /// The live gateways that have receivers, those of this region first.
@@ -179,7 +183,9 @@ impl Inputs<'_> {
             }
             alarms.said.insert(node.clone(), config);
         }
-        alarms.agreed = self.agreed_rules.to_vec();
+        if alarms.agreed != self.agreed_rules {
+            alarms.agreed = self.agreed_rules.to_vec();
+        }
         alarms.said.retain(|node, config| {
             let is_empty = config.rules.is_empty() && config.sends.is_empty();
             !is_empty && (self.entry(node, system::ALARMS).is_some() || !self.is_removed(node))
