@@ -12,6 +12,7 @@ mod load;
 mod pace;
 mod profile;
 mod sim;
+mod stats;
 mod threshold;
 
 use clap::Subcommand;

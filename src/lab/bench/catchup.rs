@@ -8,6 +8,7 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
+use crate::bench::bar;
 use crate::bench::convergence::times::Times;
 use crate::bench::host::Host;
 use crate::bench::pool::orders::{
@@ -15,9 +16,9 @@ use crate::bench::pool::orders::{
 };
 use crate::bench::pool::plan::Schedule;
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
-use crate::bench::{Percentiles, bar};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
+use crate::stats::{Percentiles, integer_median};
 use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
@@ -121,7 +122,7 @@ const FIGURES: &[Figure<Report>] = &[
 impl Report {
     /// The median over all gateways that joined, if any did.
     fn newcomers(&self, pick: fn(&Newcomer) -> u64) -> Option<f64> {
-        (!self.newcomers.is_empty()).then(|| median(self.newcomers.iter().map(pick)) as f64)
+        (!self.newcomers.is_empty()).then(|| integer_median(self.newcomers.iter().map(pick)) as f64)
     }
 }
 
@@ -134,7 +135,7 @@ enum Line<'a> {
 impl Line<'_> {
     fn of_newcomers(&self, pick: fn(&Newcomer) -> u64) -> Option<u64> {
         match self {
-            Self::Newcomers(report) => Some(median(report.newcomers.iter().map(pick))),
+            Self::Newcomers(report) => Some(integer_median(report.newcomers.iter().map(pick))),
             Self::Paused(..) => None,
         }
     }
@@ -354,10 +355,4 @@ fn format_report(report: &Report, wide: bool) -> String {
     let newcomers = (!report.newcomers.is_empty()).then_some(Line::Newcomers(report));
     let paused = report.paused.as_ref().map(|paused| Line::Paused(report, paused));
     output::table(&columns(), &newcomers.into_iter().chain(paused).collect::<Vec<_>>(), wide)
-}
-
-fn median(values: impl Iterator<Item = u64>) -> u64 {
-    let mut values: Vec<u64> = values.collect();
-    values.sort_unstable();
-    values.get(values.len() / 2).copied().unwrap_or(0)
 }

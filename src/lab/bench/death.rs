@@ -8,15 +8,16 @@ use indicatif::ProgressBar;
 use rustix::process::Signal;
 use serde::Serialize;
 
+use crate::bench::bar;
 use crate::bench::convergence::List;
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::pool::orders::WorkerMessage;
 use crate::bench::pool::plan::name;
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
-use crate::bench::{Percentiles, bar, histogram, record};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
+use crate::stats::Percentiles;
 use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
@@ -167,20 +168,19 @@ impl Cluster {
     }
 
     async fn measure(&mut self, how: How, deaths: u32, progress: &ProgressBar) -> Result<Deaths, CliError> {
-        let mut each = histogram();
-        let mut last = histogram();
-        let mut gone = histogram();
+        let mut all = Vec::new();
         for _ in 0..deaths {
-            let Death { times, gone_us } = self.death(how).await?;
-            record(&mut gone, gone_us);
-            times.iter().for_each(|us| record(&mut each, *us));
-            record(&mut last, times.into_iter().max().unwrap_or(0));
+            all.push(self.death(how).await?);
             progress.inc(1);
         }
-        let nodes = self.pool.plan().nodes;
-        let times = deaths as usize;
-        let gone = (how == How::Killed).then(|| Percentiles::of(&gone));
-        Ok(Deaths { nodes, how, times, each: Percentiles::of(&each), last: Percentiles::of(&last), gone })
+        Ok(Deaths {
+            nodes: self.pool.plan().nodes,
+            how,
+            times: all.len(),
+            each: Percentiles::of_values(all.iter().flat_map(|death| death.times.iter().copied())),
+            last: Percentiles::of_values(all.iter().filter_map(|death| death.times.iter().copied().max())),
+            gone: (how == How::Killed).then(|| Percentiles::of_values(all.iter().map(|death| death.gone_us))),
+        })
     }
 
     /// Kills or stops one gateway, then brings it back.

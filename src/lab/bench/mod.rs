@@ -18,8 +18,6 @@ mod world;
 
 use clap::{Args, Subcommand};
 use futures_util::future::LocalBoxFuture;
-use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
 
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind};
@@ -88,71 +86,4 @@ fn measure(bench: LocalBoxFuture<'_, Result<(), CliError>>) -> Result<(), CliErr
     });
     runtime.shutdown_background();
     done
-}
-
-/// Percentiles of times in µs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Percentiles {
-    /// Median.
-    pub p50_us: u64,
-    /// 90th percentile.
-    pub p90_us: u64,
-    /// 99th percentile.
-    pub p99_us: u64,
-    /// Maximum.
-    pub max_us: u64,
-}
-
-impl Percentiles {
-    /// The percentiles of a histogram.
-    pub(crate) fn of(times: &Histogram<u64>) -> Self {
-        let at = |quantile| times.value_at_quantile(quantile);
-        Self { p50_us: at(0.5), p90_us: at(0.9), p99_us: at(0.99), max_us: times.max() }
-    }
-
-    /// The median of each percentile over the repetitions; zeros if there are none.
-    pub(crate) fn median(repetitions: &[Self]) -> Self {
-        let median = |pick: fn(&Self) -> u64| {
-            let mut values: Vec<u64> = repetitions.iter().map(pick).collect();
-            values.sort_unstable();
-            values.get(values.len() / 2).copied().unwrap_or(0)
-        };
-        Self {
-            p50_us: median(|p| p.p50_us),
-            p90_us: median(|p| p.p90_us),
-            p99_us: median(|p| p.p99_us),
-            max_us: median(|p| p.max_us),
-        }
-    }
-}
-
-/// An auto-resizing histogram of times in µs, with three significant digits.
-pub(crate) fn histogram() -> Histogram<u64> {
-    Histogram::new(3).expect("three significant digits are a valid precision")
-}
-
-/// Records a time.
-pub(crate) fn record(times: &mut Histogram<u64>, us: u64) {
-    times.record(us).expect("the histogram resizes automatically");
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn percentiles_are_of_what_was_recorded() {
-        let mut times = histogram();
-        (1..=1000).for_each(|us| record(&mut times, us));
-        let p = Percentiles::of(&times);
-        assert_eq!((p.p50_us, p.p90_us, p.p99_us, p.max_us), (500, 900, 990, 1000));
-    }
-
-    #[test]
-    fn medians_are_taken_percentile_by_percentile() {
-        let run = |p50_us, max_us| Percentiles { p50_us, p90_us: 0, p99_us: 0, max_us };
-        let median = Percentiles::median(&[run(5, 10), run(1, 90), run(9, 20)]);
-        assert_eq!((median.p50_us, median.max_us), (5, 20));
-        assert_eq!(Percentiles::median(&[]), Percentiles::default());
-    }
 }

@@ -16,6 +16,7 @@ use crate::bench::pool::plan::Traffic;
 use crate::bench::pool::{Hosting, PoolPlan, WorkerPool};
 use crate::figure;
 use crate::figure::{Figure, Measured, number, time};
+use crate::stats::median;
 use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
@@ -329,12 +330,6 @@ impl FloodResult {
 
 fn per_second(count: u64, took_us: u64) -> f64 {
     count as f64 * 1e6 / took_us.max(1) as f64
-}
-
-fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
 }
 
 /// The report as a table.

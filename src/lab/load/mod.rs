@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
+use crate::stats::{histogram, record};
 use crate::threshold::{Threshold, verdict};
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::{CliError, Kind as ErrorKind};
@@ -39,7 +40,7 @@ use sensorctl_shell::config::Span;
 use drive::{Job, Live, RunResult};
 use find::Search;
 use schedule::{Mix, Plan, Ramp};
-use stats::{Convergence, Latency, histogram, record};
+use stats::{Convergence, Latency};
 
 #[derive(Args)]
 #[command(

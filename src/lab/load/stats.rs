@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::load::conn::RequestError;
 use crate::load::schedule::{Kind, Op};
+use crate::stats::{histogram, record};
 
 /// Percentiles of times in µs; zeros without samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -38,16 +39,6 @@ impl Latency {
             max_us: times.max(),
         }
     }
-}
-
-/// A histogram of times in µs.
-pub(super) fn histogram() -> Histogram<u64> {
-    Histogram::new(3).expect("three significant digits are a valid precision")
-}
-
-/// Records a time.
-pub(super) fn record(times: &mut Histogram<u64>, us: u64) {
-    times.record(us).expect("the histogram resizes automatically");
 }
 
 /// Result of one operation. Times are in µs after the start.

@@ -8,7 +8,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use serde::Serialize;
 
-use crate::bench::failover::{Times, round_trip, us, virtual_time};
+use crate::bench::failover::{round_trip, us, virtual_time};
 use crate::bench::host::Host;
 use crate::bench::mark::Mark;
 use crate::bench::pool::WorkerPool;
@@ -17,6 +17,7 @@ use crate::bench::world::{Transport, WorldArgs};
 use crate::bench::{bar, world};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
+use crate::stats::PercentilesMs;
 use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
@@ -73,16 +74,16 @@ struct Timed {
     /// Number of checkpoints for which the last answer came from the leader's own region or disk.
     decided_at_home: usize,
     /// Time from proposal to commit, for all checkpoints.
-    total: Times,
+    total: PercentilesMs,
     /// Time of the round trip between regions.
-    across: Times,
+    across: PercentilesMs,
     /// Time of the round trip within the region that answered last, with its write.
-    in_region: Times,
-    out: Times,
-    in_region_out: Times,
-    write: Times,
-    in_region_back: Times,
-    back: Times,
+    in_region: PercentilesMs,
+    out: PercentilesMs,
+    in_region_out: PercentilesMs,
+    write: PercentilesMs,
+    in_region_back: PercentilesMs,
+    back: PercentilesMs,
 }
 
 const FIGURES: &[Figure<Timed>] = &[
@@ -103,7 +104,8 @@ impl Timed {
     }
 
     fn of(args: &CheckpointArgs, far_ms: Option<f64>, watched: &Observed) -> Self {
-        let times = |pick: fn(Stages) -> u64| Times::of(watched.remote.iter().map(|stages| pick(*stages) as f64 / 1e3));
+        let times =
+            |pick: fn(Stages) -> u64| PercentilesMs::of(watched.remote.iter().map(|stages| pick(*stages) as f64 / 1e3));
         let all = watched.remote.iter().map(|stages| stages.total_us()).chain(watched.local_us.iter().copied());
         Self {
             transport: args.world.transport,
@@ -112,7 +114,7 @@ impl Timed {
             disk_ms: far_ms.map(|_| args.world.disk_ms),
             checkpoints: watched.remote.len() + watched.local_us.len(),
             decided_at_home: watched.local_us.len(),
-            total: Times::of(all.map(|us| us as f64 / 1e3)),
+            total: PercentilesMs::of(all.map(|us| us as f64 / 1e3)),
             across: times(Stages::across_us),
             in_region: times(Stages::in_region_us),
             out: times(|s| s.out_us),
@@ -134,15 +136,15 @@ const COLUMNS: &[Column<Timed>] = &[
     number("p99", |timed| figure::render(FIGURES, "across_p99", timed)),
     number("in region p50", |timed| figure::render(FIGURES, "in_region_p50", timed)),
     number("p99", |timed| figure::render(FIGURES, "in_region_p99", timed)),
-    wide(number("out", |timed| median(timed.out))),
-    wide(number("in region out", |timed| median(timed.in_region_out))),
+    wide(number("out", |timed| p50_text(timed.out))),
+    wide(number("in region out", |timed| p50_text(timed.in_region_out))),
     number("of which write", |timed| figure::render(FIGURES, "write_p50", timed)),
-    wide(number("in region back", |timed| median(timed.in_region_back))),
-    wide(number("back", |timed| median(timed.back))),
+    wide(number("in region back", |timed| p50_text(timed.in_region_back))),
+    wide(number("back", |timed| p50_text(timed.back))),
     wide(number("at home", |timed| timed.decided_at_home.to_string())),
 ];
 
-fn median(times: Times) -> String {
+fn p50_text(times: PercentilesMs) -> String {
     duration_us((times.p50_ms * 1000.0) as u64)
 }
 

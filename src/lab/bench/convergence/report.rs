@@ -8,8 +8,9 @@ use crate::bench::convergence::curve::{Curve, curves};
 use crate::bench::convergence::live::show;
 use crate::bench::convergence::result::{Live, Report, Run};
 use crate::bench::convergence::{compare, table};
+use crate::bench::svg;
 use crate::bench::svg::{Axis, Line, STYLE, escape, percent, trim, us};
-use crate::bench::{Percentiles, svg};
+use crate::stats::Percentiles;
 
 /// The whole page. With a baseline, it shows both results.
 pub(super) fn page(report: &Report, baseline: Option<&Report>) -> String {

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bench::Percentiles;
 use crate::bench::convergence::setting::Setting;
 use crate::bench::convergence::times::{HeatMap, Times};
 use crate::bench::host::Host;
 use crate::bench::pool::plan::Traffic;
 use crate::figure;
 use crate::figure::{Figure, memory, number, time};
+use crate::stats::{Percentiles, median};
 use sensorctl_cli::print::output::NONE;
 use sensorctl_shell::api::probes::TargetState;
 
@@ -251,8 +251,10 @@ impl Run {
         let median_of = |pick: fn(&Repetition) -> &hdrhistogram::Histogram<u64>| {
             Percentiles::median(&repetitions.iter().map(|r| Percentiles::of(pick(r))).collect::<Vec<_>>())
         };
-        let median = |values: Vec<f64>| median(values);
         let per = (writes * setting.nodes as u64).max(1) as f64;
+        let per_update = |count: fn(&Repetition) -> Option<u64>| {
+            median(repetitions.iter().filter_map(count).map(|count| count as f64 / per))
+        };
         let missed_sends = repetitions.iter().map(|r| r.missed).sum();
         let all_writes = (writes * repetitions.len() as u64).max(1);
         let raw = raw_percentiles(repetitions);
@@ -260,7 +262,6 @@ impl Run {
         let regional = setting.regions > 1 && !repetitions.is_empty();
         let mut total = Times::default();
         repetitions.iter().for_each(|r| total.add(&r.times));
-        let cpu: Option<Vec<f64>> = repetitions.iter().map(|r| r.cpu_us.map(|us| us as f64 / per)).collect();
         Self {
             setting,
             frame_bytes,
@@ -278,12 +279,10 @@ impl Run {
             own_region: regional.then(|| median_of(|r| &r.times.own_region)),
             other_regions: regional.then(|| median_of(|r| &r.times.other_regions)),
             each_to_all: repetitions.iter().map(|r| Percentiles::of(&r.times.to_all)).collect(),
-            data_messages_per_node_update: median(
-                repetitions.iter().map(|r| r.received.of("SENSOR_UPDATE").0 as f64 / per).collect(),
-            ),
-            bytes_per_node_update: median(repetitions.iter().map(|r| r.received.bytes() as f64 / per).collect()),
+            data_messages_per_node_update: per_update(|r| Some(r.received.of("SENSOR_UPDATE").0)).unwrap_or(0.0),
+            bytes_per_node_update: per_update(|r| Some(r.received.bytes())).unwrap_or(0.0),
             traffic: traffic(repetitions, per),
-            cpu_us_per_node_update: cpu.filter(|cpu| !cpu.is_empty()).map(median),
+            cpu_us_per_node_update: per_update(|r| r.cpu_us),
             shared_tree: repetitions.iter().any(|r| r.used_shared_tree),
             rss_per_node_kib: repetitions.iter().filter_map(|r| r.rss_kib).max().map(|kib| kib / setting.nodes as u64),
             raw_tcp: raw,
@@ -351,11 +350,7 @@ impl Run {
 }
 
 fn raw_percentiles(repetitions: &[Repetition]) -> Option<Percentiles> {
-    let value_of = |r: &Repetition| {
-        let mut times = crate::bench::histogram();
-        r.raw.iter().for_each(|us| crate::bench::record(&mut times, *us));
-        Percentiles::of(&times)
-    };
+    let value_of = |r: &Repetition| Percentiles::of_values(r.raw.iter().copied());
     let measured: Vec<Percentiles> = repetitions.iter().filter(|r| !r.raw.is_empty()).map(value_of).collect();
     (!measured.is_empty()).then(|| Percentiles::median(&measured))
 }
@@ -368,12 +363,6 @@ fn traffic(repetitions: &[Repetition], per: f64) -> BTreeMap<String, PerNodeUpda
         (kind, PerNodeUpdate { messages: messages as f64 / per, bytes: bytes as f64 / per })
     };
     sum.0.into_iter().map(each).collect()
-}
-
-/// The median; for an even count, the upper of the two middle values.
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(0.0)
 }
 
 /// Points of a distribution. There are more of them for the longest times.

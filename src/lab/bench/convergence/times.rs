@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::Schedule;
-use crate::bench::{histogram, record};
+use crate::stats::{histogram, record};
 
 /// Times in µs of one repetition.
 #[derive(Clone)]

@@ -10,7 +10,7 @@ use crate::bench::convergence::times::Times;
 use crate::bench::pool::nodes::{resident_kib, update_of};
 use crate::bench::pool::orders::ArrivalLog;
 use crate::bench::pool::plan::{Schedule, Traffic};
-use crate::bench::record;
+use crate::stats::record;
 use sensorctl_cli::error::CliError;
 use sensorctl_core::rng::Rng;
 use sensorctl_sim::crowd::{DISK_US, Links, Plan, ScaleSim};

@@ -12,9 +12,10 @@ use serde::Serialize;
 
 use crate::bench::host::Host;
 use crate::bench::world::{Transport, WorldArgs};
-use crate::bench::{Percentiles, bar, histogram, record, world};
+use crate::bench::{bar, world};
 use crate::figure;
 use crate::figure::{Figure, Measured, time};
+use crate::stats::PercentilesMs;
 use crate::threshold::Threshold;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
@@ -86,33 +87,11 @@ struct Failovers {
     far_ms: Option<f64>,
     kills: usize,
     /// Time from the kill until a new leader was elected.
-    elected: Times,
+    elected: PercentilesMs,
     /// Time from the kill until the new leader committed a checkpoint.
-    committed: Times,
+    committed: PercentilesMs,
     /// All times until that commit, sorted, in ms.
     each_ms: Vec<f64>,
-}
-
-/// Percentiles in ms.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
-pub(super) struct Times {
-    /// Median.
-    pub p50_ms: f64,
-    /// 99th percentile.
-    pub p99_ms: f64,
-    /// Maximum.
-    pub max_ms: f64,
-}
-
-impl Times {
-    /// Percentiles of these times in ms.
-    pub(super) fn of(ms: impl Iterator<Item = f64>) -> Self {
-        let mut times = histogram();
-        ms.for_each(|ms| record(&mut times, (ms * 1000.0) as u64));
-        let Percentiles { p50_us, p99_us, max_us, .. } = Percentiles::of(&times);
-        let ms = |us: u64| us as f64 / 1000.0;
-        Self { p50_ms: ms(p50_us), p99_ms: ms(p99_us), max_ms: ms(max_us) }
-    }
 }
 
 impl Failovers {
@@ -246,13 +225,14 @@ fn report(args: &FailoverArgs, measured: Vec<(Option<f64>, Vec<Failover>)>) -> R
                 link_ms: far_ms.map(|_| args.world.link_ms),
                 far_ms: *far_ms,
                 kills: each_ms.len(),
-                elected: Times::of(selected().map(|failover| failover.elected_ms)),
-                committed: Times::of(selected().map(|failover| failover.ms)),
+                elected: PercentilesMs::of(selected().map(|failover| failover.elected_ms)),
+                committed: PercentilesMs::of(selected().map(|failover| failover.ms)),
                 each_ms,
             });
         }
     }
-    let Times { p50_ms, p99_ms, max_ms } = figures.first().map_or_else(Times::default, |figure| figure.committed);
+    let PercentilesMs { p50_ms, p99_ms, max_ms } =
+        figures.first().map_or_else(PercentilesMs::default, |figure| figure.committed);
     Report {
         schema: "sensorctl/bench-failover/v1",
         host: Host::here(),

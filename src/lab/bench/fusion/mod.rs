@@ -20,6 +20,7 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::bench::fusion::baselines::Baselines;
+use crate::stats::median;
 use sensorctl_cli::context::Context;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output;
@@ -129,9 +130,26 @@ struct Detection {
     median_to_detect_s: Option<f64>,
 }
 
+impl Detection {
+    /// Sums up faults of one kind. Each outcome is `None` if the fault was not reported, and otherwise the seconds
+    /// until it was, and whether it got the right name.
+    fn of(fault: String, outcomes: &[Option<(f64, bool)>], healthy: u64, false_alarms: u64) -> Self {
+        let found = || outcomes.iter().flatten();
+        Self {
+            fault,
+            injected: outcomes.len() as u64,
+            found: found().count() as u64,
+            named: found().filter(|(_, is_named)| *is_named).count() as u64,
+            healthy,
+            false_alarms,
+            median_to_detect_s: median(found().map(|(seconds, _)| *seconds)),
+        }
+    }
+}
+
 pub(super) fn run(cx: &Context, args: FusionArgs) -> Result<(), CliError> {
-    let synthetic = synthetic::curves(args.sensors as usize, u64::from(args.windows), args.seed)?;
-    let mut detection = synthetic::detection(args.seed, u64::from(args.windows / 100).clamp(1, 20))?;
+    let synthetic = synthetic::curves(args.sensors as usize, u64::from(args.windows), args.seed);
+    let mut detection = synthetic::detection(args.seed, u64::from(args.windows / 100).clamp(1, 20));
     let recorded = match (&args.data, &args.truth) {
         (Some(data), Some(truth)) => {
             let plan = recorded::Plan {
@@ -292,9 +310,8 @@ impl Tally {
         self.width_ratio = self.width_ratio.max(interval.width() / widest);
     }
 
-    fn point(mut self, fault: &str, faulty: u64) -> Point {
+    fn point(self, fault: &str, faulty: u64) -> Point {
         let n = self.windows.max(1) as f64;
-        self.ratios.sort_unstable_by(f64::total_cmp);
         let rms = self.baselines.map(|squares| (squares / n).sqrt());
         Point {
             fault: fault.to_owned(),
@@ -310,7 +327,7 @@ impl Tally {
             mean_within_2_sigma: self.mean_within as f64 / n,
             coverage: self.covered as f64 / n,
             coverage_marzullo: self.covered_marzullo as f64 / n,
-            sigma_ratio: self.ratios.get(self.ratios.len() / 2).copied().unwrap_or(f64::NAN),
+            sigma_ratio: median(self.ratios).unwrap_or(f64::NAN),
             width_ratio: self.width_ratio,
             inconsistent: self.inconsistent as f64 / n,
         }

@@ -438,19 +438,9 @@ fn detection(
     let begins = Wall::from_millis(first.as_millis() + (span * BEGINS) as u64);
     let mut found = Vec::new();
     for (name, kind) in faults {
-        let mut detection = Detection {
-            fault: name.to_owned(),
-            injected: 0,
-            found: 0,
-            named: 0,
-            healthy: nodes.len() as u64,
-            false_alarms: faulty.len() as u64,
-            median_to_detect_s: None,
-        };
-        let mut times = Vec::new();
+        let mut outcomes = Vec::new();
         let is_healthy = |node: &&(usize, &Node)| !faulty.iter().any(|faulty| faulty.node == node.1.name);
         for (i, node) in nodes.iter().enumerate().collect::<Vec<_>>().iter().filter(is_healthy) {
-            detection.injected += 1;
             let mut rng = Rng::new(seed.wrapping_add(*i as u64));
             let mut stuck_value = None;
             let broken = |at: Wall, value: f64| {
@@ -466,15 +456,10 @@ fn detection(
                     _ => value,
                 }
             };
-            if let Some((fault, at)) = watch(node, &peers[*i], limits, first, broken) {
-                detection.found += 1;
-                detection.named += u64::from(fault == kind);
-                times.push(at.millis_after(begins) as f64 / 1000.0);
-            }
+            let reported = watch(node, &peers[*i], limits, first, broken);
+            outcomes.push(reported.map(|(fault, at)| (at.millis_after(begins) as f64 / 1000.0, fault == kind)));
         }
-        times.sort_unstable_by(f64::total_cmp);
-        detection.median_to_detect_s = times.get(times.len() / 2).copied();
-        found.push(detection);
+        found.push(Detection::of(name.to_owned(), &outcomes, nodes.len() as u64, faulty.len() as u64));
     }
     found
 }

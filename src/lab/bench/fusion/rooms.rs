@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::bench::fusion::baselines::Baselines;
 use crate::bench::fusion::recorded::{BEGINS, Node, Plan, WINDOW_MS, watch};
 use crate::bench::fusion::{fuse, member, percent};
+use crate::stats::median;
 use sensorctl_cli::print::output::{Column, number, text};
 use sensorctl_core::fusion::diagnosis::{Limits, Peers};
 use sensorctl_core::fusion::params::Rules;
@@ -121,9 +122,8 @@ struct Tally {
 }
 
 impl Tally {
-    fn rooms(mut self, liars: &'static str) -> Vec<Room> {
+    fn rooms(self, liars: &'static str) -> Vec<Room> {
         let n = self.windows.max(1) as f64;
-        self.sigmas.sort_unstable_by(f64::total_cmp);
         let room = |estimator: &'static str, errors: &Errors| Room {
             liars,
             way: estimator,
@@ -134,7 +134,7 @@ impl Tally {
         };
         let fused = Room {
             within_2_sigma: Some(self.within as f64 / n),
-            median_sigma: self.sigmas.get(self.sigmas.len() / 2).copied(),
+            median_sigma: median(self.sigmas),
             ..room("fused", &self.fused)
         };
         let baselines = Baselines::NAMES.iter().zip(&self.baselines).map(|(estimator, errors)| room(estimator, errors));

@@ -150,9 +150,8 @@ fn faults_are_named_and_healthy_sensors_are_not() {
     for (kind, missed, within) in
         [("step", 2, 8.0), ("drift", 1, 26.0), ("stuck", 2, 6.0), ("real", 0, 3.0), ("real, in a pair", 0, 6.0)]
     {
-        let mut detected_after: Vec<f64> = hours[kind].iter().flatten().copied().collect();
-        detected_after.sort_by(f64::total_cmp);
-        let median = detected_after.get(detected_after.len() / 2).copied().unwrap_or(f64::INFINITY);
+        let detected_after: Vec<f64> = hours[kind].iter().flatten().copied().collect();
+        let median = crate::stats::median(detected_after.clone()).unwrap_or(f64::INFINITY);
         println!("{kind}: {} of {} named, median {median:.1} h", detected_after.len(), hours[kind].len());
         is_met &= detected_after.len() + missed >= hours[kind].len() && median <= within;
     }

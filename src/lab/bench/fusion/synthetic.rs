@@ -1,7 +1,6 @@
 //! Measures with simulated sensors and faults. Their true value is known.
 
 use crate::bench::fusion::{Detection, Point, Tally, Window, member};
-use sensorctl_cli::error::CliError;
 use sensorctl_core::fusion::diagnosis::{Diagnosis, Fault, Limits, Observation, Peers};
 use sensorctl_core::fusion::params::Rules;
 use sensorctl_core::fusion::partial::Member;
@@ -68,7 +67,7 @@ fn source(kind: Option<Kind>, index: usize, seed: u64) -> SimulatedSource {
 }
 
 /// Errors for more and more faulty sensors, up to the number that fusion tolerates and beyond.
-pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Result<Vec<Point>, CliError> {
+pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Vec<Point> {
     let terms = Rules::default().terms(None);
     let most = (sensors / 2 + 1).min(sensors - 1);
     let mut points = Vec::new();
@@ -92,7 +91,7 @@ pub(super) fn curves(sensors: usize, windows: u64, seed: u64) -> Result<Vec<Poin
             points.push(tally.point(name, faulty as u64));
         }
     }
-    Ok(points)
+    points
 }
 
 fn play(sensors: usize, faulty: usize, kind: Kind, seed: u64) -> Vec<Simulated> {
@@ -105,39 +104,20 @@ fn play(sensors: usize, faulty: usize, kind: Kind, seed: u64) -> Vec<Simulated> 
 }
 
 /// Simulates each fault `repeats` times: it begins after an hour in one of ten sensors. Measures when it is reported.
-pub(super) fn detection(seed: u64, repeats: u64) -> Result<Vec<Detection>, CliError> {
+pub(super) fn detection(seed: u64, repeats: u64) -> Vec<Detection> {
     let faults: [(&str, Fault, Kind); 3] = [
         ("stuck", Fault::Stuck, Kind::Stuck),
         ("drift", Fault::Drift, Kind::Drift),
         ("spikes", Fault::Spike, Kind::Spikes),
     ];
     const SENSORS: usize = 10;
-    let mut found = Vec::new();
-    for (name, fault, kind) in faults {
-        let mut detection = Detection {
-            fault: format!("{name} (simulated)"),
-            injected: repeats,
-            found: 0,
-            named: 0,
-            healthy: repeats * (SENSORS as u64 - 1),
-            false_alarms: 0,
-            median_to_detect_s: None,
-        };
-        let mut times = Vec::new();
-        for repeat in 0..repeats {
-            let (when, alarms) = watch(SENSORS, kind, fault, seed * 100 + repeat);
-            detection.false_alarms += alarms;
-            if let Some((seconds, right)) = when {
-                detection.found += 1;
-                detection.named += u64::from(right);
-                times.push(seconds);
-            }
-        }
-        times.sort_unstable_by(f64::total_cmp);
-        detection.median_to_detect_s = times.get(times.len() / 2).copied();
-        found.push(detection);
-    }
-    Ok(found)
+    let detection = |(name, fault, kind)| {
+        let runs = (0..repeats).map(|repeat| watch(SENSORS, kind, fault, seed * 100 + repeat));
+        let (outcomes, false_alarms): (Vec<_>, Vec<u64>) = runs.unzip();
+        let healthy = repeats * (SENSORS as u64 - 1);
+        Detection::of(format!("{name} (simulated)"), &outcomes, healthy, false_alarms.iter().sum())
+    };
+    faults.map(detection).into()
 }
 
 /// Returns the time until the fault of the first sensor was reported, whether it was the right one, and how many of the
@@ -198,7 +178,7 @@ mod tests {
     /// Up to a third of the sensors may be faulty. With more, fusion must say that the sensors contradict each other.
     #[test]
     fn a_third_of_faulty_sensors_is_tolerated_and_more_are_flagged() {
-        let points = curves(10, 200, 1).unwrap();
+        let points = curves(10, 200, 1);
         let of = |fault: &str, faulty: u64| points.iter().find(|p| p.fault == fault && p.faulty == faulty).unwrap();
         for (_, name) in KINDS {
             for faulty in 0..=faults_tolerated(10) {

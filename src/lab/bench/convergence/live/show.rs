@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::bench::Percentiles;
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Run};
+use crate::stats::Percentiles;
 use sensorctl_cli::error::CliError;
 use sensorctl_cli::print::output::{Column, NONE, duration_ms, duration_us, number, text, wide};
 use sensorctl_shell::api::probes::TargetState;

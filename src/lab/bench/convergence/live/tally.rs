@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use crate::bench::convergence::result::{Live, Missing, RegionTimes, Repaired, Repetition, Run, SlowLink};
 use crate::bench::convergence::setting::{Setting, Transport};
 use crate::bench::convergence::times::Times;
-use crate::bench::{Percentiles, histogram, record};
+use crate::stats::{Percentiles, histogram, integer_median, record};
 use sensorctl_shell::api::probes::{ProbeArrival, ProbeTargets, TargetState};
 
 /// Times are capped at an hour, far beyond any timeout.
@@ -131,7 +131,7 @@ impl Tally {
         }
     }
 
-    pub(crate) fn into_run(mut self, rate: f64, timeout: Duration) -> Run {
+    pub(crate) fn into_run(self, rate: f64, timeout: Duration) -> Run {
         let regions = self.region_times();
         let slowest_link = self.slowest_link();
         let missing = self.gateways.iter().filter(|(_, it)| it.answered < self.probes).map(|(node, it)| Missing {
@@ -180,13 +180,13 @@ impl Tally {
     }
 
     /// The link with the greatest median.
-    fn slowest_link(&mut self) -> Option<SlowLink> {
-        let links = self.links.iter_mut().map(|((from, to), link)| SlowLink {
+    fn slowest_link(&self) -> Option<SlowLink> {
+        let links = self.links.iter().map(|((from, to), link)| SlowLink {
             from: from.clone(),
             to: to.clone(),
             probes: link.times.len() as u64,
-            p50_us: median(&mut link.times),
-            round_trip_p50_us: median(&mut link.round_trips),
+            p50_us: integer_median(link.times.iter().copied()),
+            round_trip_p50_us: integer_median(link.round_trips.iter().copied()),
         });
         links.max_by_key(|link| link.p50_us)
     }
@@ -225,11 +225,6 @@ fn record_any(times: &mut Histogram<u64>, us: Option<u64>) {
     if let Some(us) = us {
         record(times, us.min(US_MAX));
     }
-}
-
-fn median(values: &mut [u64]) -> u64 {
-    values.sort_unstable();
-    values.get(values.len() / 2).copied().unwrap_or(0)
 }
 
 #[cfg(test)]
